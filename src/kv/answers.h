@@ -20,13 +20,13 @@
 
 namespace quorate::kv {
 
-struct Found {  // get; not_found is a refusal
+struct Found {  // the answer to get; a missing key gives not_found instead
   Item item = {};
   static void fields(auto& self, auto& io) { io("item", self.item); }
   bool operator==(const Found&) const = default;
 };
 
-struct Written {  // put, append, set_range
+struct Written {  // the answer to put, append and set_range
   Revision revision = {};
   uint64_t version = 0;
   uint64_t value_bytes = 0;
@@ -40,9 +40,9 @@ struct Written {  // put, append, set_range
   bool operator==(const Written&) const = default;
 };
 
-struct Removed {  // delete, delete_many, delete_range
+struct Removed {  // the answer to delete, delete_many and delete_range
   uint64_t count = 0;
-  Revision revision = {};  // of the last change of the group
+  Revision revision = {};  // the group's revision after the command
   bool more = false;       // delete_range stopped at its limit
   Item previous = {};
   static void fields(auto& self, auto& io) {
@@ -54,8 +54,9 @@ struct Removed {  // delete, delete_many, delete_range
   bool operator==(const Removed&) const = default;
 };
 
-struct Touched {       // touch, touch_many
-  uint64_t count = 0;  // keys updated; persist skips those without a TTL
+struct Touched {  // the answer to touch and touch_many
+  // The number of updated keys. Removing the TTL of a key that has none does not count.
+  uint64_t count = 0;
   Stamp expires = Stamp::never();
   static void fields(auto& self, auto& io) {
     io("count", self.count);
@@ -64,7 +65,7 @@ struct Touched {       // touch, touch_many
   bool operator==(const Touched&) const = default;
 };
 
-struct Counted {  // increment
+struct Counted {  // the answer to increment
   int64_t value = 0;
   Revision revision = {};
   uint64_t version = 0;
@@ -76,7 +77,7 @@ struct Counted {  // increment
   bool operator==(const Counted&) const = default;
 };
 
-struct Stored {  // put_many
+struct Stored {  // the answer to put_many
   uint64_t count = 0;
   Revision revision = {};
   static void fields(auto& self, auto& io) {
@@ -86,16 +87,17 @@ struct Stored {  // put_many
   bool operator==(const Stored&) const = default;
 };
 
-struct Items {  // get_many: in request order; found() is false for absent keys
+// The answer to get_many. The items are in request order, and found() is false for a missing key.
+struct Items {
   std::vector<Item> items = {};
   static void fields(auto& self, auto& io) { io("items", self.items); }
   bool operator==(const Items&) const = default;
 };
 
-struct Page {  // scan
+struct Page {  // the answer to scan
   std::vector<Item> items = {};
   std::string_view resume = {};  // last key scanned, to continue after; empty on the last page
-  Revision revision = {};        // of the group when the page was made
+  Revision revision = {};        // the group's revision when the page was read
   static void fields(auto& self, auto& io) {
     io("items", self.items);
     io("resume", self.resume);
@@ -104,26 +106,34 @@ struct Page {  // scan
   bool operator==(const Page&) const = default;
 };
 
-struct Ran {  // run
+// The answer to a Run, which is a batch of Redis commands (redis_verbs.h).
+struct Ran {
   enum class End : uint8_t {
     kDone = 0,
-    kBlocked = 1,  // the client must block; the reply is the one to send on timeout
+    // A blocking command such as BLPOP found no data, so the client must wait. `replies` has the
+    // reply to send if it times out.
+    kBlocked = 1,
 
-    // Only for queries. The commands that have no reply yet must be sent again:
-    kWrites = 2,   // through the log
-    kTooLong = 3,  // for speculative execution
+    // The last two values occur only if the Run was sent as a query, which is a cheap read that
+    // must not write or take long. The commands that have no reply yet must be sent again, as a
+    // write.
+    kWrites = 2,   // the next command needs to change the state
+    kTooLong = 3,  // the next command needs more time, so the leader must run it speculatively
   };
   End end = End::kDone;
-  bool held = true;                  // the conditions held
+  bool held = true;                  // false if a WATCHed key has changed or a compare has failed
   redis::Db db = 0;                  // database selected after the Run
-  Revision revision = {};            // of the group, afterwards
-  std::string_view replies = {};     // in RESP
-  std::vector<uint64_t> sizes = {};  // of the reply of each command that has run
-  bool has_unacked_pop = false;      // see Run::pop_id
-  uint64_t timeout_millis = 0;       // for kBlocked; 0 means no timeout
-  std::string_view again = {};       // for kBlocked: the command to retry; empty if unchanged
-  redis::Lookups lookups = {};       // counted for a query; zero for a command
-  std::vector<std::string_view> destructive = {};  // for the audit log; see redis::Session
+  Revision revision = {};            // the group's revision after the Run
+  std::string_view replies = {};     // all replies, concatenated, in RESP
+  std::vector<uint64_t> sizes = {};  // the length of each reply in `replies`
+  // True if a blocking pop took an element, which the group puts back unless the client's node
+  // acknowledges the pop (see Run::pop_id).
+  bool has_unacked_pop = false;
+  uint64_t timeout_millis = 0;  // for kBlocked; 0 means no timeout
+  std::string_view again = {};  // for kBlocked: the command to retry; empty if unchanged
+  redis::Lookups lookups = {};  // key hits and misses; only counted in a query
+  // The names of commands such as FLUSHALL that scripts have called, for the audit log.
+  std::vector<std::string_view> destructive = {};
   static void fields(auto& self, auto& io) {
     io("end", self.end);
     io("held", self.held);
@@ -151,10 +161,12 @@ struct TxnDone {
   std::vector<OpAnswer> answers = {};
 };
 
-// The answer to a Request (commands.h). It is built from the replies of a Run and never encoded.
+// The answer to a write such as Delete or Txn, which the Api sends as Redis commands (see Request
+// in commands.h). It is built from the replies to those commands, and so has no encoding of its
+// own.
 using RequestAnswer = std::variant<Status, Found, Written, Removed, Touched, Counted, TxnDone>;
 
-struct Rated {  // rate_limit
+struct Rated {  // the answer to rate_limit
   bool allowed = false;
   uint64_t tokens_left = 0;   // whole tokens
   Duration retry_after = {};  // until enough tokens are available; zero if allowed
@@ -168,12 +180,12 @@ struct Rated {  // rate_limit
   bool operator==(const Rated&) const = default;
 };
 
-// An error, or the answer type of a verb.
+// The result of any command or query: an error, or the answer type that the command declares.
 using Answer = std::variant<Status, Found, Written, Removed, Stored, Items, Page, Rated, ChangeList,
                             Usage, Expired, Settled, Dumped, Hits, IndexList, Ran, Trailed>;
 
 void encode(const Answer& answer, std::string& out);
-// For the hot path: writes the same bytes without the variant.
+// Writes the same bytes as the overload above, without constructing an Answer. This keeps Put fast.
 void encode(const Written& written, std::string& out);
 // Returns the encoded answer or error, or kCorrupted if the bytes cannot be decoded.
 [[nodiscard]] Answer decode_answer(std::string_view bytes);

@@ -53,10 +53,11 @@ struct GatherPart {
   GroupId group;
 };
 
-// Wraps one group's share of a request that has already been checked as a whole.
+// Marks one group's part of a request as checked. REQUIRES: the whole request has passed the
+// checks.
 template <class Verb>
 Checked<Verb> part_of(const Verb& part) {
-  return Checked<Verb>::of(part).value();  // a part is within the limits of the whole
+  return Checked<Verb>::of(part).value();  // cannot fail: a part is smaller than the whole
 }
 
 template <class Verb>
@@ -91,7 +92,7 @@ Result<T> whole_or(const Status& failure, T whole) {
   return failure.ok() ? Result<T>(std::move(whole)) : Result<T>(failure);
 }
 
-// The callback that gather_pages() takes.
+// Adapts `done` to the callback of gather_pages(), which passes the status and the page separately.
 template <class T>
 auto page_to(OnAnswer<T> done) {
   return
@@ -115,15 +116,17 @@ PageBounds page_bounds_of(const Asked& asked) {
           bounded(asked.bytes_max, limits::kScanBytesMax)};
 }
 
-// The list of a page type, and the field by which it is sorted.
+// Tells merge_pages() where a page type keeps its entries (`list`), and by which field of an entry
+// they are sorted (`place`).
 template <class Whole, class Each>
 struct PageShape {
   std::vector<Each> Whole::*list;
   std::string_view Each::*place;
 };
 
-// Merges one page from each group. The result stops at the earliest resume position of any group,
-// because that group's later entries are unknown. The rest is fetched again for the next page.
+// Merges one page from each group into a single sorted page. If a group has more entries, we only
+// know its entries up to its resume position. So the result ends at the earliest resume position of
+// any group. Entries beyond that are dropped here, and fetched again for the next page.
 template <class Whole, class Each>
 Whole merge_pages(const PageBounds& bounds, std::vector<Whole> pages,
                   PageShape<Whole, Each> shape) {
@@ -159,7 +162,7 @@ Whole merge_pages(const PageBounds& bounds, std::vector<Whole> pages,
   return merged;
 }
 
-// One page of each group, for gather_pages().
+// Tells gather_pages() how to decode, merge and encode the pages that the groups return.
 template <class Whole, class Each>
 struct PagesOf {
   using Page = Whole;
@@ -175,7 +178,8 @@ struct PagesOf {
   PageShape<Whole, Each> shape;
 };
 
-// The stage of an index is that of the least advanced group.
+// Adds one group's report on an index to the combined list. The entries are summed. The index is
+// only ready if it is ready in all groups, and a failure in one group outranks "building".
 void join_index(const IndexList::Index& part, IndexList& list) {
   const auto found =
       std::find_if(list.indexes.begin(), list.indexes.end(),
@@ -203,8 +207,9 @@ bool has_whole_tag(std::string_view prefix) {
 
 }  // namespace
 
-// Collects the answers of a command that was split by group. Partial success is reported
-// explicitly, since the command has neither failed without effect nor completed.
+// Collects the answers to a command that was split across groups, and calls `done` after the last.
+// If only some groups succeeded, the error says so, because the command then has neither completed
+// nor failed without effect.
 template <class Verb>
 struct Api::Join {
   using T = typename Verb::Answer;
@@ -253,10 +258,11 @@ void Api::split_write(std::vector<std::pair<GroupId, Verb>> parts, const WriteOp
   }
   WriteOptions each = options;
   if (parts.size() > 1 && !options.key.none()) {
-    // A group only refuses a reused idempotency key if it has seen the first request. So that no
-    // group writes while others refuse, all groups get a command under the key: those without a
-    // part get one that does nothing. A batch for one group goes to that group only, so it must
-    // not share the key.
+    // A client may wrongly reuse an idempotency key for a different batch. Only the groups that saw
+    // the first batch can detect that, and the others would apply their part. So every group of the
+    // keyspace gets a command under this key; a group without a part gets an empty Sweep. A batch
+    // for a single group skips this step, so split batches use a derived key that cannot collide
+    // with it.
     each.key = options.key.in_epoch(UINT64_MAX);
     for (const GroupId group : groups_of(parts.front().second.keyspace, {})) {
       if (std::ranges::find(parts, group, &std::pair<GroupId, Verb>::first) == parts.end()) {
@@ -284,7 +290,8 @@ bool Api::shrinks(GroupId group, Checked<Put> command) {
   return before.found() && command->value.size() <= before.value_bytes;
 }
 
-// True if the local replica has the routing epoch. REQUIRES: the local replica may be read.
+// True if the local replica of the service that routed this request still has the routing's epoch,
+// so that the routing is not outdated. REQUIRES: the local replica may be read.
 bool Api::is_current_here(GroupId group, const Routing& routing) {
   const Hosted* const owner =
       proposer_.read_here(group, routing.owner, {Consistency::kEventual, {}}).machine;
@@ -387,7 +394,8 @@ void Api::get_many(const GetMany& query, const ReadOptions& options, DoneOf<GetM
     return;
   }
   std::map<GroupId, GetMany> parts;
-  std::vector<std::pair<GroupId, size_t>> places;  // of each key: its group, its number there
+  // For each key: its group, and its position in the query that goes to that group.
+  std::vector<std::pair<GroupId, size_t>> places;
   places.reserve(query.keys.size());
   for (const std::string_view key : query.keys) {
     const GroupId group = group_of(query.keyspace, key);
@@ -423,7 +431,8 @@ void Api::get_many(const GetMany& query, const ReadOptions& options, DoneOf<GetM
     }
     done(whole_or(it.failure, std::move(items)), it.origin);
   };
-  // Called when the answers grow too large. Values cannot be dropped, so the request fails.
+  // `merge` is called if the collected answers grow too large. A scan could shorten its page here,
+  // but get_many must return every key, so it frees the answers and fails.
   all->merge = [](Gathered& it) {
     it.failure = Status(Code::kTooLarge, kTooManyBytes);
     std::vector<std::string>(it.answers.size()).swap(it.answers);
@@ -630,7 +639,8 @@ Status Api::permit(const Caller* caller, KeyspaceId keyspace, const redis::Comma
       return not_permitted(*caller, command.name, use.key);
     }
   }
-  // Every command needs some grant in the keyspace. A successful key check has already proved one.
+  // Even a command without keys needs some grant in the keyspace. If a key has passed the check
+  // above, the caller has such a grant, and the lookup is skipped.
   const bool is_stranger =
       std::ranges::all_of(uses, [](const redis::KeyUse& use) { return use.rights == 0; }) &&
       caller->grants_in(place).empty();

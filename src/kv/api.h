@@ -35,15 +35,20 @@
 namespace quorate::kv {
 
 struct WriteOptions {
-  SessionId session = {};  // kOwnSession: the node deduplicates retries within a group
-  CommandKey key = {};     // idempotency key; unlike a session, it works across groups
+  // Identifies retries within one group. With kOwnSession, the node assigns the session itself.
+  SessionId session = {};
+  CommandKey key = {};  // idempotency key; unlike a session, it works across groups
   Duration timeout = Duration::seconds(10);
-  Fence fence = {};                // must be valid until the call returns; see kMayBeFenced
-  const Caller* caller = nullptr;  // checked before the call returns; null has all rights
-  Routing routing = {};            // set by the cache, which may own the values of a keyspace
+  // An optional fencing token (see kMayBeFenced). Its views must be valid until the call returns.
+  Fence fence = {};
+  // The client whose rights are checked, before the call returns. Null has all rights.
+  const Caller* caller = nullptr;
+  // Only the cache service sets this, for a keyspace whose values it may own.
+  Routing routing = {};
 };
 
-// The fence domain that the cache uses to save its values. Only routed writes may use it.
+// The cache service guards its own writes with fencing tokens in this lock domain. A write without
+// WriteOptions::routing must not use it, so that clients cannot forge such a token.
 inline constexpr DomainId kCacheFences{UINT32_MAX};
 
 struct ReadOptions {
@@ -82,7 +87,7 @@ class Api {
       propose(route(*checked), *checked, options, std::forward<F>(done));
     }
   }
-  // The same for callers that already know the group of the key.
+  // Like write(), for a caller that already knows the group of the key.
   template <class F>
   void write_to(GroupId group, const Put& command, const WriteOptions& options, F&& done) {
     if (const auto checked = admit(command, options.caller, done)) {
@@ -116,15 +121,18 @@ class Api {
 
   // --- Commands of Redis ---------------------------------------------------------------------
 
-  // Checks the caller's rights for the keys of a command, and rejects internal commands.
+  // Checks the caller's rights for the keys of a Redis command, and rejects internal commands.
   // REQUIRES: the arguments match the command's arity.
   [[nodiscard]] static Status permit(const Caller* caller, KeyspaceId keyspace,
                                      const redis::Command& command, redis::Arguments arguments);
-  // The rights and slot range for a Run in the group of `slot`. The result points into `caller`.
-  // Only a speculative Run needs the grants.
+  // Returns what the state machine needs to check nested Redis commands: the caller's rights, and
+  // the hash slots of the partition that contains `slot`. The result points into `caller`. Pass
+  // `with_grants` if scripts may run; it adds the user's name and the full list of grants.
   [[nodiscard]] redis::Access access_of(const Caller* caller, KeyspaceId keyspace, uint16_t slot,
                                         bool with_grants) const;
-  // These check no rights, except those for a fence.
+  // These three send their request to the given group without checking the client's rights for its
+  // keys; call permit() first. run() proposes Redis commands to the log, and run_query() runs them
+  // as a read. listen() is the heartbeat that keeps a node's Pub/Sub subscriptions alive.
   template <class F>
   void run(GroupId group, const Run& command, const WriteOptions& options, F&& done) {
     if (const auto checked = admit(command, nullptr, done)) {
@@ -162,25 +170,28 @@ class Api {
 
   // ---- Indexes --------------------------------------------------------------------------------
 
-  // These run in every group of the keyspace. If only some groups succeed, they may be repeated. A
-  // unique index needs a keyspace of one group.
+  // These run in every group of the keyspace. They are idempotent, so repeat the call if it has
+  // failed in some groups. A unique index needs a keyspace that lives in a single group.
   void create_index(const CreateIndex& command, const WriteOptions& options,
                     DoneOf<CreateIndex> done);
   void drop_index(const DropIndex& command, const WriteOptions& options, DoneOf<DropIndex> done);
   void indexes(const Indexes& query, const ReadOptions& options, DoneOf<Indexes> done);
-  // Works like a scan, in the order of values and then of keys.
+  // Looks keys up in an index. It returns pages like scan(), sorted by indexed value and then by
+  // key.
   void find(const Find& query, const ReadOptions& options, DoneOf<Find> done);
 
-  // For administrators of the cluster.
+  // These read all data (dump) and all recent changes (trail) of one group, for backups. They check
+  // no rights, so the caller must make sure that the client is an administrator.
   void dump(GroupId group, const Dump& query, const ReadOptions& options, DoneOf<Dump> done);
   void trail(GroupId group, const Trail& query, const ReadOptions& options, DoneOf<Trail> done);
 
   // ---- Keyspaces ------------------------------------------------------------------------------
 
-  // Sets the group of each partition of a keyspace. With an empty list, the keys are in all groups,
-  // by slot. Must come before any other call that names the keyspace.
+  // Tells the Api which group stores each partition of a keyspace. With an empty list, the keys are
+  // spread over all groups by hash slot. Call it before any other call that names the keyspace.
   void define(KeyspaceId keyspace, const std::vector<GroupId>& partitions);
-  // Sends a SetKeyspace, SetCompression, DropKeyspace, Release, Forget or Sweep to one group.
+  // Sends an internal command (SetKeyspace, SetCompression, DropKeyspace, Release, Forget or Sweep)
+  // to one group, without checking rights.
   void send_control(GroupId group, const Command& command, const WriteOptions& options,
                     DoneOf<SetKeyspace> done);
 
@@ -193,13 +204,15 @@ class Api {
   // The group of a keyspace with one partition; otherwise none.
   [[nodiscard]] GroupId only_group_of(KeyspaceId keyspace) const;
   [[nodiscard]] GroupId group_of_slot(KeyspaceId keyspace, uint16_t slot) const;
-  // The groups that may have keys of the range; a single one for a prefix with a complete {tag}.
+  // Returns the groups that may have keys of the range. If the range is a prefix that contains a
+  // complete hash tag, such as "{user7}:", that is a single group.
   [[nodiscard]] std::vector<GroupId> groups_of(KeyspaceId keyspace, const Range& range) const;
   [[nodiscard]] Proposer& proposer() { return proposer_; }
 
  private:
-  // Checks rights and limits. On failure, calls `done` with the error and returns nullopt. Routing
-  // and sending take a Checked<V>, so this step cannot be skipped.
+  // Checks the caller's rights and the limits of the request. On failure, it calls `done` with the
+  // error and returns nullopt. The functions that route and send a request take a Checked<V>, so
+  // that the limits cannot be left unchecked by mistake.
   template <class V, class F>
   [[nodiscard]] static std::optional<Checked<V>> admit(const V& verb, const Caller* caller,
                                                        F& done) {
@@ -219,7 +232,8 @@ class Api {
     return group_of(verb->keyspace, verb->name);
   }
 
-  // A Request is sent as a Run.
+  // Writes such as Delete and Txn (see Request) have no command of their own in the log. This
+  // overload sends them as Redis commands, and converts the replies back to the typed answer.
   template <class V, class F>
   requires kIsRequest<V>
   void propose(GroupId group, Checked<V> checked, const WriteOptions& options, F&& done) {
@@ -241,7 +255,8 @@ class Api {
         !shrinks(group, checked)) {
       return done(Result<typename V::Answer>(Status(Reason::kShortOfMemory)), Origin{});
     }
-    std::string body = std::exchange(scratch_, {});  // a callback may reenter this function
+    // Take the buffer out of the member, because a callback may reenter this function.
+    std::string body = std::exchange(scratch_, {});
     body.clear();
     begin_routed(options.routing, body);
     if (!options.fence.none()) {
@@ -258,13 +273,14 @@ class Api {
     send<typename V::Answer>(group, {body, level}, options, std::forward<F>(done));
     scratch_ = std::move(body);
   }
-  // True if the new value is no larger than the one in the local replica.
+  // True if the Put replaces a value by one that is no larger, judging by the local replica. Such a
+  // write is allowed even while the node is short of memory.
   [[nodiscard]] bool shrinks(GroupId group, Checked<Put> command);
   [[nodiscard]] static bool shrinks(GroupId, const auto&) { return false; }
   [[nodiscard]] bool is_current_here(GroupId group, const Routing& routing);
   struct Encoded {
     std::string_view bytes;
-    uint8_t level;  // the format level that every member must know
+    uint8_t level;  // the format version that every replica must support to decode it
   };
   template <class T, class F>
   void send(GroupId group, const Encoded& command, const WriteOptions& options, F&& done) {
@@ -280,7 +296,8 @@ class Api {
                         done(result_of<T>(status, answer), origin);
                       });
   }
-  // Writes the bytes that come before a command with a fence.
+  // Checks the fencing token in `options`, and appends the prefix that turns the following command
+  // into a Fenced command.
   template <class Verb>
   [[nodiscard]] static Status begin(const WriteOptions& options, std::string& out) {
     if constexpr (!kMayBeFenced<Verb>) {
@@ -321,7 +338,8 @@ class Api {
   template <class Verb>
   void tell_all(const Verb& command, const Range& range, const WriteOptions& options,
                 DoneOf<Verb> done);
-  // Sends each group the command with its share of the keys.
+  // Splits the command's keys by group, and sends each group a copy of the command with its own
+  // keys.
   template <class Verb>
   void split_keys(const Verb& command, const WriteOptions& options, DoneOf<Verb> done);
   template <class Verb>

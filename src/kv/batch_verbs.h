@@ -109,7 +109,7 @@ struct DeleteRange {
   KeyspaceId keyspace = {};
   Range range = {};
   uint64_t limit = 0;     // 0 means the maximum batch size
-  bool is_flush = false;  // FLUSHDB and FLUSHALL send no keyspace notifications, as in Redis
+  bool is_flush = false;  // set for FLUSHDB and FLUSHALL, which send no keyspace notifications
   void need(auto& needs) const { needs.range(kVerb.rights, keyspace, range.begin, range.end); }
   static void fields(auto& self, auto& io) {
     io("keyspace", self.keyspace, kInKeyspace);
@@ -121,11 +121,12 @@ struct DeleteRange {
 };
 
 struct Compare {
-  // kEnds compares the expiry time; see Item::ends().
+  // The property of the key that is compared. kEnds is its expiry time (see Item::ends()).
   enum class What : uint8_t { kVersion = 0, kCreated = 1, kModified = 2, kValue = 3, kEnds = 4 };
   enum class Relation : uint8_t { kEqual = 0, kNotEqual = 1, kLess = 2, kGreater = 3 };
   std::string_view key = {};
-  What what = What::kVersion;  // for an absent key, numbers are 0 and no value is equal
+  // For a missing key, all numeric properties are 0, and the value is unequal to any value.
+  What what = What::kVersion;
   Relation relation = Relation::kEqual;
   uint64_t number = 0;
   std::string_view value = {};
@@ -149,7 +150,7 @@ struct Txn {
   using Answer = TxnDone;
   static constexpr Verb kVerb = {"transact", "Do several operations at once."};
   using Op = std::variant<Get, Put, Delete, Touch, Increment, Append, SetRange>;
-  KeyspaceId keyspace = {};  // of the compares
+  KeyspaceId keyspace = {};  // the keyspace of the compares and of all operations
   std::vector<Compare> compares = {};
   std::vector<Op> then = {};
   std::vector<Op> otherwise = {};
@@ -180,7 +181,8 @@ inline constexpr Rule kSettingsRevision = {.min = 1};
 struct SetKeyspace {
   using Answer = Settled;
   KeyspaceId keyspace = {};
-  uint64_t revision = 0;   // of the settings; an older one changes nothing
+  // The version of the settings. The group ignores the command unless this is newer than its own.
+  uint64_t revision = 0;
   uint64_t keys_max = 0;   // 0 means no quota
   uint64_t bytes_max = 0;  // of keys and values; 0 means no quota
   static void fields(auto& self, auto& io) {
@@ -196,8 +198,10 @@ struct SetKeyspace {
 struct SetCompression {
   using Answer = Settled;
   KeyspaceId keyspace = {};
-  uint64_t revision = 0;  // like SetKeyspace::revision, but tracked separately; starts at 1
-  uint64_t above = 0;     // bytes; 0: never
+  // The version of the settings, starting at 1. The group ignores the command unless this is newer
+  // than that of its last SetCompression.
+  uint64_t revision = 0;
+  uint64_t above = 0;  // the threshold in bytes; 0 turns compression off
   static void fields(auto& self, auto& io) {
     io("keyspace", self.keyspace, kInKeyspace);
     io("revision", self.revision, kSettingsRevision);
@@ -248,7 +252,7 @@ struct CreateIndex {
   bool operator==(const CreateIndex&) const = default;
 };
 
-// Queries stop seeing the index at once; its entries are removed incrementally.
+// Drops an index. Queries stop seeing it at once, and its entries are removed in the background.
 struct DropIndex {
   using Answer = Settled;
   using Response = ChangedResponse;
@@ -268,7 +272,8 @@ struct DropIndex {
   bool operator==(const DropIndex&) const = default;
 };
 
-// Does at most `limit` steps of background work on keyspaces and indexes; proposed by the leader.
+// Builds or removes index entries, and erases the data of dropped keyspaces, for at most `limit`
+// steps. The leader proposes this command repeatedly while such work is left.
 struct Cleanup {
   using Answer = Settled;
   uint64_t limit = 0;

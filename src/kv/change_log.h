@@ -27,7 +27,8 @@ class ChangeLog {
   explicit ChangeLog(size_t history_bytes_max = limits::kKvHistoryBytesMax)
       : history_(history_bytes_max), messages_(history_bytes_max) {}
 
-  // Mark the start of a log entry, and of a command within it.
+  // Call these before applying a log entry, and before each command in it. The history has size
+  // limits per entry and per command.
   void begin_entry() { history_.begin_entry(); }
   void begin_command(Stamp at) {
     at_ = at;
@@ -48,19 +49,21 @@ class ChangeLog {
     }
     history_.append(entry);
   }
-  // Appends a change that no watcher receives.
+  // A shorter form of append(), for a change without compressed values. It is used for changes that
+  // watchers of keys do not receive, such as a new TTL, a Pub/Sub message or changed settings.
   void note(KeyspaceId keyspace, const Change& change, Stamp expires = Stamp::never()) {
     append({.keyspace = keyspace, .change = change, .expires = expires});
   }
   void bump_wake_count() { ++wake_count_; }
-  // Speculative changes get revisions but stay out of the history. The caller must undo them.
+  // While the leader executes commands speculatively, changes get revisions but are not written to
+  // the history. The caller must undo them afterwards.
   void set_speculating(bool is_speculating) { is_speculating_ = is_speculating; }
   void return_to(const Mark& mark) {
     revision_ = mark.revision;
     history_.return_to(mark.history);
     messages_.return_to(mark.messages);
   }
-  // Drops the history; the next change has the revision after this one.
+  // Drops the history. The next change gets the revision that follows `revision`.
   void reset(Revision revision) {
     revision_ = revision;
     history_.reset(revision);
@@ -70,11 +73,13 @@ class ChangeLog {
   [[nodiscard]] Mark mark() const { return {revision_, history_.mark(), messages_.mark()}; }
   [[nodiscard]] Revision revision() const { return revision_; }
   [[nodiscard]] const History& history() const { return history_; }
-  // Messages, and the changes that end subscriptions: kForgotten and kDrop.
+  // The separate history of Pub/Sub messages. It also has the changes that end subscriptions:
+  // kForgotten (a subscribed node is gone) and kDrop (a keyspace was dropped).
   [[nodiscard]] const History& messages() const { return messages_; }
   // The time of the current command.
   [[nodiscard]] Stamp at() const { return at_; }
-  // Grows with each message and each change that may unblock a client. It is not replicated.
+  // A counter that grows with each Pub/Sub message, and with each change that may unblock a client
+  // such as one in BLPOP. It is local to this replica.
   [[nodiscard]] uint64_t wake_count() const { return wake_count_; }
   [[nodiscard]] bool is_speculating() const { return is_speculating_; }
 

@@ -19,7 +19,8 @@ namespace {
 constexpr FieldError invalid(std::string_view text) { return {Code::kInvalidArgument, text}; }
 constexpr FieldError too_large(std::string_view text) { return {Code::kTooLarge, text}; }
 
-// True if the bytes are commands of Redis, and `accepts` returns true for the words of each.
+// True if `commands` is a valid sequence of encoded Redis commands, and `accepts` returns true for
+// the words of each.
 template <class Accepts>
 bool all_commands(std::string_view commands, Accepts&& accepts) {
   Reader reader(commands);
@@ -32,7 +33,8 @@ bool all_commands(std::string_view commands, Accepts&& accepts) {
   return reader.done();
 }
 
-// Encodes a value in index order (ordered.h). Returns an empty string if it was not given.
+// Parses a JSON scalar, and encodes it as an index stores it (ordered.h). Returns an empty string
+// if `value` is unset. `name` is the name of the field, for the error message.
 Result<std::string> ordered(const std::optional<std::string_view>& value, const char* name) {
   std::string bytes;
   if (value.has_value() && !append_ordered(parse_scalar(*value), bytes)) {
@@ -117,7 +119,8 @@ FieldError SetRange::error() const {
              : too_large("a value must have at most 8 MiB");
 }
 
-// The arguments of each Redis command are validated when it runs.
+// Only the total size is checked here. The arguments of each Redis command are checked when it
+// runs.
 FieldError Run::error() const {
   return commands.size() + otherwise.size() + answer.size() <= limits::kRequestBytesMax
              ? FieldError()

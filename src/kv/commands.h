@@ -30,8 +30,8 @@ namespace quorate::kv {
 // holder of the lock has written to this keyspace in this group. Otherwise the token is recorded,
 // even if the command itself fails, and older tokens are rejected from then on.
 struct Fenced {
-  // These are the first alternatives of Command, so that a command's own bytes may follow the
-  // fence.
+  // These types have the same positions here as in Command, and so the same tags. A Fenced command
+  // can therefore be encoded as the fence followed by the ordinary encoding of the inner command.
   using Op = std::variant<Put, PutMany, DeleteRange, Run>;
   Fence fence = {};
   Op op = {};
@@ -46,8 +46,8 @@ using Command = std::variant<Put, PutMany, DeleteRange, Run, RateLimit, ExpireDu
                              DropKeyspace, Cleanup, SetCompression, CreateIndex, DropIndex, Fenced,
                              Release, Sweep, Forget, Evict>;
 
-// Writes that have no command of their own in the state machine. Api sends each as a Run of Redis
-// commands (operations.h).
+// The writes that have no command of their own in the state machine. The Api translates each into
+// Redis commands, and sends those as a Run (operations.h).
 using Request =
     std::variant<Delete, Touch, Increment, Append, SetRange, DeleteMany, TouchMany, Txn>;
 
@@ -59,21 +59,23 @@ inline constexpr bool kMayBeFenced =
 
 // Appends the command. Returns the format level that is needed to decode it (machine.h).
 uint8_t encode(const Command& command, std::string& out);
-// The same bytes for the hot path, without the variant.
+// These write the same bytes as encoding a Command or Query, but avoid constructing the variant for
+// the most frequent requests.
 uint8_t encode(const Put& put, std::string& out);
 uint8_t encode(const Run& run, std::string& out);
 void encode(const Query& query, std::string& out);
 void encode(const Get& get, std::string& out);
 
-// Appends the prefix of a Fenced. Appending an encoded Fenced::Op completes it.
+// Appends the beginning of a Fenced command: its tag and the fence. The caller completes it by
+// appending the encoded inner command.
 void begin_fenced(const Fence& fence, std::string& out);
 
 // Returns kCorrupted for malformed bytes, and another error for a command that exceeds a limit.
 [[nodiscard]] Result<Command> decode_command(std::string_view bytes);
 [[nodiscard]] Result<Query> decode_query(std::string_view bytes);
 
-// For the hot path: returns false if the bytes are another command, or one that decode_command()
-// refuses.
+// Decodes a Put without constructing a Command, for speed. Returns false if the bytes are another
+// command, or a Put that decode_command() would refuse.
 [[nodiscard]] bool decode(std::string_view bytes, Put& put);
 // Reads the keyspace and key of a Put; returns false for other commands.
 [[nodiscard]] bool decode_key(std::string_view bytes, KeyspaceId& keyspace, std::string_view& key);

@@ -50,14 +50,15 @@ class Lifetime {
   int64_t micros_ = 0;
 };
 
-// Clients pass a Lifetime as "ttl". The field's rule selects the alternative to "ttl" (form.h).
+// Clients give a Lifetime in the parameter "ttl". Each of these rules adds one alternative
+// parameter: "keep_ttl", "persist" or "expires_at_ms", in this order (form.h).
 inline constexpr Rule kTtlOrKeep = {.text = "Keep the expiry as it is."};
 inline constexpr Rule kTtlOrPersist = {.text = "Remove the expiry."};
 inline constexpr Rule kTtlOrTime = {.text = "When the key expires, in milliseconds since 1970."};
 
 using Condition = redis::Condition;
 
-// The rule of a condition for which clients may also give "if_absent".
+// A Condition field with this rule also accepts the parameter "if_absent".
 inline constexpr Rule kMayBeAbsent = {.text = "Only if the key does not exist."};
 
 }  // namespace quorate::kv

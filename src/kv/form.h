@@ -22,8 +22,8 @@
 
 namespace quorate::kv {
 
-// Owns the computed strings that a verb points to, such as the end of a prefix range. It allocates
-// nothing while empty.
+// Owns the strings that are computed while a request is parsed, such as the end of a prefix range.
+// The parsed command or query has views of them. An empty list allocates no memory.
 using Texts = std::forward_list<std::string>;
 
 class Form {
@@ -59,7 +59,8 @@ class Form {
   void read_field(Field field, std::vector<std::string_view>& keys);
   void read_field(Field field, std::vector<PutMany::Item>& items);
 
-  // These read the fields that clients give besides the declared ones.
+  // These run after the declared fields were read. They read the additional parameters of a
+  // request, such as "all" for DeleteRange and "resume" for Scan.
   static void complete(const auto&) {}
   void complete(DeleteRange& command);
   void complete(Scan& query);
@@ -70,18 +71,22 @@ class Form {
   FieldSource& source_;
   const KeyspaceId keyspace_;
   Texts& texts_;
-  bool has_empty_end_ = false;  // "end" was given but empty, which a Range would take as unbounded
+  // True if the client gave an empty "end". In a Range, that would mean "no upper bound".
+  bool has_empty_end_ = false;
 };
 
-// The types of fields that FieldType does not tell apart. A name has the same meaning in all verbs.
-// A text that may be any bytes, and may therefore be given as "NAME_base64":
+// These three refine the type of a field beyond its FieldType. They go by the field's name, which
+// has the same meaning in all requests.
+//
+// True if the field may hold arbitrary bytes, so that clients may also send it as "NAME_base64".
 [[nodiscard]] bool takes_bytes(std::string_view field);
-// A text that is any scalar of JSON, with its quotes if it has some:
+// True if the field is any JSON scalar. Its text is JSON, so a string keeps its quotes.
 [[nodiscard]] bool takes_scalar(std::string_view field);
-// A number that may be negative, as its two's complement:
+// True if the field is a number that may be negative. It is passed on as its two's complement.
 [[nodiscard]] bool takes_sign(std::string_view field);
 
-// A verb as documentation and the command line see it; fields_of() lists its fields.
+// Describes the command or query V at run time, for the API documentation and the command line.
+// fields_of() lists its fields.
 template <class V>
 inline constexpr VerbInfo kInfoOf = {
     .verb = V::kVerb,

@@ -185,7 +185,8 @@ History::Mark History::mark() const {
           blocks_.empty() ? 0 : blocks_.back().counted, begins_};
 }
 
-// make_room() may have dropped the block that was last when the mark was taken.
+// The loop compares revisions instead of counting blocks, because make_room() may have dropped old
+// blocks since the mark was taken, even the one that was then the last.
 void History::return_to(const Mark& mark) {
   while (!blocks_.empty() && end_ > mark.end) {
     Block& block = blocks_.back();

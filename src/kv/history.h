@@ -34,11 +34,12 @@
 
 namespace quorate::kv {
 
-// The remaining room for keys and values in a page. The first item always fits, so that a reader
-// always advances. An oversized item is alone in its page, which must fit into one network frame.
+// Tracks how many more bytes of keys and values fit into a page of results. The first item always
+// fits, so that a reader always advances. An oversized item is alone in its page, because a page
+// must fit into one network frame.
 class PageRoom {
  public:
-  // 0 means the largest page.
+  // A `bytes_max` of 0 selects the largest allowed page.
   explicit PageRoom(uint64_t bytes_max) : bytes_max_(bounded(bytes_max, limits::kScanBytesMax)) {}
   [[nodiscard]] bool try_reserve(uint64_t bytes) {
     if (taken_ > 0 && taken_ + bytes > bytes_max_) {
@@ -55,12 +56,14 @@ class PageRoom {
 
 class History {
  public:
-  // One command counts as at most this many bytes, so that the newest commands are always kept.
+  // However much one command writes, at most this many bytes count against the history's size
+  // limit. So a large command cannot push out the changes that watchers are about to read.
   static constexpr size_t kCommandCountedMax = limits::kKvHistoryBytesMax / 16;
-  // Previous values are kept up to this size per log entry. Copying a large value into fresh memory
-  // takes as long as the rest of the command.
+  // The history keeps the replaced values of keys up to this many bytes per log entry, and omits
+  // the rest. Copying a large old value would take as long as the write itself.
   static constexpr size_t kPreviousBytesMax = 1024 * 1024;
-  // The hard limit on stored bytes, counted or not. The largest command fits.
+  // The limit on the bytes that are really stored, including those beyond kCommandCountedMax. It is
+  // large enough for the largest command.
   static constexpr size_t kBytesMax = 6 * limits::kValueBytesMax;
 
   explicit History(size_t counted_max = limits::kKvHistoryBytesMax) : counted_max_(counted_max) {}
@@ -74,11 +77,12 @@ class History {
     KeyspaceId keyspace = {};
     Change change = {};
     Sizes packed = {};
-    Stamp at = {};                   // when it was done
-    Stamp expires = Stamp::never();  // of a put or a touch
+    Stamp at = {};                   // the timestamp of the command
+    Stamp expires = Stamp::never();  // the key's expiry time after a put or a touch
     bool begins = false;             // first change of its command; set by visit()
   };
-  // Mark the start of a log entry, and of a command within it.
+  // Call these before applying a log entry, and before each command in it. They reset the limits
+  // kPreviousBytesMax and kCommandCountedMax.
   void begin_entry() { previous_left_ = kPreviousBytesMax; }
   void begin_command() {
     countable_left_ = kCommandCountedMax;
@@ -86,11 +90,11 @@ class History {
   }
   // REQUIRES: revisions increase. Gaps are allowed, for changes that belong to another history.
   void append(const Entry& entry);
-  // A position to which the history can return, if a command is undone.
+  // A saved position. If a command is undone, return_to() removes the changes that came after it.
   struct Mark {
     Revision end;
     Stamp last;
-    size_t bytes;  // of the last block
+    size_t bytes;  // the size of the last block
     size_t counted;
     bool begins;
   };
@@ -104,17 +108,20 @@ class History {
   // The revision of the last change, or begin() if there is none.
   [[nodiscard]] Revision end() const { return end_; }
 
-  // REQUIRES: begin() <= query.after. `list.through` is the position for the next call. The views
-  // are valid until the next change, and as long as `unpacked`.
+  // Adds one page of the changes that match the query to `list`. The next call continues after
+  // `list.through`. The views in `list` are valid until the history changes or `unpacked`, which
+  // holds the decompressed values, is destroyed. REQUIRES: begin() <= query.after.
   void read(const Changes& query, ChangeList& list, std::deque<std::string>& unpacked) const;
 
   // Visits every change after a revision, of all keyspaces, until `see` returns false. Values are
   // as they were stored, perhaps compressed. REQUIRES: begin() <= after.
   void visit(Revision after, const std::function<bool(Entry& entry)>& see) const;
-  // Decompresses the values of an entry; the result is valid as long as `unpacked`.
+  // Decompresses the new value of an entry, if it is compressed. The entry then points into
+  // `unpacked`.
   static void open(Entry& entry, std::deque<std::string>& unpacked);
 
-  // Prefetch for an upcoming append(): first the last block, then the end of its bytes.
+  // These load memory into the CPU cache for an upcoming append(). Call prefetch_block() first,
+  // because prefetch_end() reads the block to find the end of its bytes.
   void prefetch_block() const {
     if (!blocks_.empty()) {
       fetch_ahead(&blocks_.back());
@@ -130,14 +137,15 @@ class History {
   [[nodiscard]] size_t memory_bytes() const { return bytes_ + blocks_.size() * sizeof(Block); }
 
  private:
-  // A string whose end is written in place: an entry has many short fields, and each append to a
-  // std::string costs more than writing a field.
+  // A byte buffer whose writer gets a raw pointer to its end. A change has many short fields, and a
+  // std::string::append() for each would cost more than writing the field.
   class Bytes {
    public:
     explicit Bytes(size_t capacity)
         : data_(std::make_unique_for_overwrite<char[]>(capacity)), capacity_(capacity) {}
     [[nodiscard]] std::string_view view() const { return {data_.get(), size_}; }
-    // open_end() returns the end, with space for `room` more bytes; close_end() sets the new end.
+    // open_end() returns a pointer to the end, with space for `room` more bytes. After writing
+    // there, pass the new end to close_end().
     [[nodiscard]] char* open_end(size_t room);
     void close_end(const char* end) { size_ = static_cast<size_t>(end - data_.get()); }
 
@@ -153,7 +161,7 @@ class History {
     size_t counted = 0;
   };
   static constexpr size_t kBlockBytes = 64 * 1024;
-  static constexpr size_t kUsualBytes = 192;  // of an entry
+  static constexpr size_t kUsualBytes = 192;  // the typical size of an encoded change
 
   static void write(const Entry& entry, bool begins, uint64_t skipped, Stamp before, Bytes& out);
   [[nodiscard]] static Entry read_one(Reader& reader, Revision last, Stamp before);
@@ -163,14 +171,14 @@ class History {
   std::deque<Block> blocks_;
   size_t bytes_ = 0;
   size_t counted_ = 0;
-  // The bytes that the current command may still add to the counted ones, and to the previous
-  // values.
+  // The parts of kCommandCountedMax and kPreviousBytesMax that the current command and log entry
+  // have not used yet.
   size_t countable_left_ = kCommandCountedMax;
   size_t previous_left_ = kPreviousBytesMax;
   bool begins_ = true;  // the current command has no change yet
   Revision begin_;
   Revision end_;
-  Stamp last_;  // of the change at end_
+  Stamp last_;  // the timestamp of the last change
 };
 
 }  // namespace quorate::kv

@@ -16,7 +16,8 @@ namespace {
 
 using Stage = IndexStage;
 
-// While an index is built, each this many bytes of a value cost one extra step.
+// Indexing an existing key costs one step of the build, plus one for every this many bytes of its
+// value.
 constexpr uint64_t kBytesPerStep = 1'024;
 
 // True if writes must keep the entries of the index up to date.
@@ -141,7 +142,8 @@ void SecondaryIndexes::add_entry(Index& index, const std::string& entry) {
   }
 }
 
-// True if a key other than this one has an entry with the prefix; an expired key does not count.
+// True if a key other than `key` already has an indexed value. `prefix` is the index's entry prefix
+// followed by that encoded value. An expired key does not count.
 bool SecondaryIndexes::is_taken(KeyspaceId keyspace, const std::string& prefix,
                                 std::string_view key, Stamp at) const {
   for (Table::Cursor entry = table_.at_or_after(prefix);
@@ -354,7 +356,7 @@ bool SecondaryIndexes::derive(const TableKeyParts& parts, std::string_view recor
     indexes_[parts.keyspace].push_back(std::move(index));
     return true;
   }
-  // Definitions come before entries, so the index of an entry is known.
+  // A definition sorts before the entries in the table, so a restore has already seen the index.
   EntryName entry;
   if (!parse_entry(parts.name, entry) || !record.empty() || ordered_size(entry.place) == 0) {
     return false;

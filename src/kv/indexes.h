@@ -34,7 +34,8 @@ class SecondaryIndexes {
 
   explicit SecondaryIndexes(Table& table) : table_(table) {}
 
-  // Returns false if the same index exists. In a keyspace without keys it is ready at once.
+  // Returns true if the index is new, and false if an identical one exists. Unless the keyspace
+  // `has_keys`, there is nothing to build, and the index is ready at once.
   [[nodiscard]] Result<bool> create(const CreateIndex& command, bool has_keys);
   // Returns false if there is no such index, or it is being dropped already.
   [[nodiscard]] bool drop(const DropIndex& command);
@@ -42,17 +43,21 @@ class SecondaryIndexes {
   // records, and passes each erased table key to forget().
   void drop_all(KeyspaceId keyspace);
   void forget(KeyspaceId keyspace, std::string_view table_key);
-  // Builds and clears for at most `left` steps. Returns true if the keyspace has no work left.
+  // Does background work on the keyspace's indexes: builds new ones, and removes the entries of
+  // dropped or failed ones. Each step decrements `left`. Returns true if no work remains.
   [[nodiscard]] bool maintain(KeyspaceId keyspace, Stamp at, uint64_t& left);
 
-  // Call plan() before changing a key and write_planned() afterwards, because `before` may point
-  // into the table. An absent key or a collection has an empty value. plan() returns the number of
-  // bytes parsed.
+  // Updating the indexes takes two calls. plan() computes the changes from the key's old and new
+  // value, and must come before the key is changed, because `before` may point into the table.
+  // write_planned() applies them afterwards. Pass an empty value for a missing key or a collection.
+  // plan() returns the number of bytes that it has parsed.
   [[nodiscard]] uint64_t plan(KeyspaceId keyspace, std::string_view key, std::string_view before,
                               std::string_view after);
   void write_planned();
 
-  // See Keys::derive(). Only a dropped keyspace may have entries without a definition.
+  // Updates the in-memory list of indexes and their entry counts for one table record, during a
+  // restore or an undo (see Keys::derive()). Returns false if the record is malformed. Only a
+  // dropped keyspace may have entries whose index has no definition.
   [[nodiscard]] bool derive(const TableKeyParts& parts, std::string_view record, int64_t sign,
                             bool is_dropped);
   void clear() { indexes_.clear(); }
@@ -89,7 +94,7 @@ class SecondaryIndexes {
 
   Table& table_;
   std::map<KeyspaceId, std::vector<Index>> indexes_;  // no list is empty
-  std::vector<Planned> planned_;                      // of the current write
+  std::vector<Planned> planned_;  // the changes from plan() that are not yet written
 };
 
 }  // namespace quorate::kv

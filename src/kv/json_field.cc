@@ -55,7 +55,8 @@ class Walk {
   }
 
  private:
-  // If `is_on_path`, `path` is the remainder of the path below this value.
+  // Parses any JSON value. `is_on_path` is true if the field names that lead to this value match
+  // the beginning of the wanted path; `path` is then the rest of that path.
   bool value(std::string_view path, bool is_on_path, size_t depth) {
     if (left_.empty() || depth > limits::kJsonDepthMax) {
       return false;

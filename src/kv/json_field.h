@@ -19,9 +19,10 @@ struct JsonScalar {
   std::string_view text = {};
 };
 
-// Returns the scalar at `path`: names of fields with dots between them. None if there is no such
-// field, if it is an object or an array, or if `json` is not a valid JSON text with a depth of at
-// most limits::kJsonDepthMax. If a name occurs twice, the last one counts.
+// Returns the scalar at `path`, which consists of field names with dots between them, such as
+// "user.age". The kind is kNone if there is no such field, if it is an object or an array, or if
+// `json` is invalid or nested deeper than limits::kJsonDepthMax. If a name occurs twice, the last
+// one counts.
 [[nodiscard]] JsonScalar find_field(std::string_view json, std::string_view path);
 
 // Resolves escapes to UTF-8; half a surrogate pair becomes U+FFFD. REQUIRES: `text` is that of a

@@ -28,7 +28,8 @@ Status KeyCommands::put(const Put& command, const ApplyContext& context, Written
     written.previous = handle.item;
     written.previous.value = previous_.assign(handle.item.value);
   }
-  // The revision is read before the write, because its notifications have revisions of their own.
+  // Compute the write's revision beforehand. Afterwards the current revision may be higher, because
+  // each keyspace notification also takes a revision.
   written.revision = revision().next();
   written.version = handle.item.version + 1;
   written.value_bytes = command.value.size();
@@ -71,7 +72,8 @@ inline void KeyCommands::write(KeyHandle& handle, std::string_view value, const 
 Answer KeyCommands::run(const PutMany& command, const ApplyContext& context) {
   RETURN_IF_ERROR(check_work(command, context.at));
   RETURN_IF_ERROR(check_many(command, context.at));
-  // Each key is a cache miss, so prefetch the hash slot kFar keys ahead and the entry kNear ahead.
+  // Looking up a key misses the CPU cache twice. So prefetch the hash slot of the key that is kFar
+  // items ahead, and the table entry of the key that is kNear items ahead.
   constexpr size_t kFar = 8;
   constexpr size_t kNear = 4;
   std::array<uint64_t, kFar> hashes{};
@@ -128,9 +130,10 @@ Status KeyCommands::check_many(const PutMany& command, Stamp at) {
   return keys_.indexes().check_unique(command, at);
 }
 
-// A batch cannot pause or be undone, so an upper bound of its work is computed in advance. The size
-// of a request already bounds that work, unless indexes parse the values or the batch can replace
-// a large amount of data.
+// Refuses a batch that would block the event loop for too long. A PutMany can neither pause nor be
+// undone, so its work is estimated before it starts. That is only needed if indexes must parse the
+// values, or if the batch may replace a lot of data; otherwise the size limit of a request is
+// enough.
 Status KeyCommands::check_work(const PutMany& command, Stamp at) const {
   const uint64_t parsing_work = kIndexingWork * keys_.indexes().of(command.keyspace).size();
   const uint64_t replaced_bytes_max =
@@ -166,7 +169,8 @@ Answer KeyCommands::run(const DeleteRange& command, const ApplyContext& context)
   const TableKey begin(command.keyspace, RecordKind::kKey, command.range.begin);
   Removed removed;
   for (uint64_t passed = 0;; ++passed) {
-    // Each removal invalidates the cursor. An expired key is removed, too, but does not count.
+    // Seek again for each key, because a removal invalidates the cursor. find() below removes a key
+    // that has expired, and such a key does not count as deleted.
     const Table::Cursor first = keys_.table().at_or_after(begin.view());
     if (!first.valid() || !first.key().starts_with(begin.prefix())) {
       break;
@@ -205,8 +209,9 @@ Answer KeyCommands::run(const ExpireDue& command, const ApplyContext& context) {
   return expired;
 }
 
-// Guards of commands: the compares of a transaction, and fences. A fence mark is a record of the
-// table, one per lock and keyspace. So it is part of snapshot and digest, and expires like a key.
+// The functions below guard commands: they evaluate the compares of a transaction, and check
+// fencing tokens. The largest token seen so far (the fence mark) is stored as one table record per
+// lock and keyspace. So it is part of snapshots and of the digest, and it expires like a key.
 namespace {
 
 template <class T>
@@ -276,8 +281,8 @@ namespace {
 using Wide = unsigned __int128;
 constexpr uint64_t kMicro = 1'000'000;
 constexpr int64_t kWaitMicrosMax = limits::kTtlMillisMax * 1'000;
-// Expiry times are rounded up to a multiple of this, so that a busy bucket seldom moves in the
-// order of expiry.
+// The expiry time of a bucket's record is rounded up to a whole second. It then rarely changes, so
+// a busy bucket does not have to be moved in the expiry queue with each request.
 constexpr int64_t kEndStepMicros = 1'000'000;
 
 uint64_t period_of(const RateLimit& command) {

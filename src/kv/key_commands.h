@@ -19,13 +19,15 @@ class KeyCommands {
  public:
   explicit KeyCommands(Keys& keys) : keys_(keys) {}
 
-  // Begins a command, and invalidates the views of earlier answers.
+  // Call this before each command. It frees the old value that the previous Put has returned, so
+  // the views in that answer become invalid.
   void begin() {
     if (!previous_.empty()) {
       std::string().swap(previous_);
     }
   }
-  // The same as run(), without the variant. REQUIRES: `written` is empty.
+  // Does the same as run() for a Put, but avoids constructing an Answer. REQUIRES: `written` is
+  // default-constructed.
   [[nodiscard]] Status put(const Put& command, const ApplyContext& context, Written& written);
   Answer run(const Put& command, const ApplyContext& context);
   Answer run(const PutMany& command, const ApplyContext& context);

@@ -20,9 +20,10 @@ bool is_of_row(const Change& change) {
   return change.kind == Change::Kind::kRow || change.kind == Change::Kind::kUnrow;
 }
 
-// Strips the parts of a change that the reader of a Trail does not need. Returns false if the
-// change is to be skipped. An archive gets empty placeholders for messages and subscriptions, so
-// that its revisions have no gaps.
+// Removes the parts of a change that the reader of a Trail query does not need, and returns false
+// if the whole change is to be skipped. The feed for a node's Redis clients needs neither values
+// nor collection elements (rows). A backup archive does not need Pub/Sub messages and
+// subscriptions, but gets empty placeholders for them, so that its revisions have no gaps.
 bool trim_for(const Trail& query, History::Entry& entry) {
   Change& change = entry.change;
   const bool is_row = is_of_row(change);
@@ -103,7 +104,8 @@ Answer KeyQueries::answer(const Scan& scan, Stamp now) const {
   const uint64_t bytes_max = bounded(scan.bytes_max, limits::kScanBytesMax);
   Page page;
   page.revision = revision();
-  // A random pick may hit an expired key. That is rare, so retry a few times, then scan.
+  // The client wants one random key. A pick may hit an expired key, which is rare, so try a few
+  // times before falling back to an ordinary scan.
   constexpr uint64_t kTries = 16;
   for (uint64_t attempted = 0; scan.random != 0 && attempted < kTries; ++attempted) {
     const Table::Cursor any =
@@ -199,8 +201,8 @@ Answer KeyQueries::answer(const Trail& query, Stamp now) const {
   return trailed;
 }
 
-// Adds the changes after dumped.since, with the present values. Returns false if not all of them
-// fitted.
+// Adds each key and row that has changed after the revision dumped.since, with its current value,
+// and advances dumped.since. Returns false if the page was full before all changes were added.
 bool KeyQueries::dump_changes(Stamp now, uint64_t bytes_max, Dumped& dumped) const {
   std::set<std::tuple<bool, KeyspaceId, std::string_view>> seen;
   PageRoom room(bytes_max);
@@ -243,7 +245,9 @@ Answer KeyQueries::answer(const Dump& query, Stamp now) const {
   if (!dump_changes(now, query.bytes_max, dumped) || query.is_done) {
     return dumped;
   }
-  PageRoom room(query.bytes_max);  // a separate limit, so that changes cannot starve the keys
+  // The keys get a size limit of their own, so that the dump advances even if there are many
+  // changes.
+  PageRoom room(query.bytes_max);
   size_t scanned = 0;
   Table::Cursor at =
       query.is_behind ? keys_.table().at_or_after(query.after) : keys_.table().first();

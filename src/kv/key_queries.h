@@ -30,7 +30,7 @@ class KeyQueries {
   Answer answer(const Stats& query, Stamp now) const;
   Answer answer(const Find& query, Stamp now) const;
   Answer answer(const Indexes& query, Stamp now) const;
-  // See State.
+  // These implement the functions of State that have the same names, and are documented there.
   [[nodiscard]] Item get(KeyspaceId keyspace, std::string_view key, Stamp now) const;
   [[nodiscard]] Item get_more(const Get& query, Stamp now) const;
   [[nodiscard]] bool is_removed(KeyspaceId keyspace) const;

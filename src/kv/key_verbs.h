@@ -183,7 +183,8 @@ struct RateLimit {
                                  .rights = rights::kWrite,
                                  .http = "POST /v1/kv:rate_limit",
                                  .details = "All clients that use the same name share the bucket."};
-  // A bucket's micro-tokens, and their refill over the longest period, must fit 128 bits.
+  // The limit on token counts. Buckets count in millionths of a token, and that number multiplied
+  // by the longest period in microseconds must fit into 128 bits.
   static constexpr uint64_t kTokensMax = 1'000'000'000'000;
   static constexpr Rule kName = {.min = 1,
                                  .max = limits::kKeyBytesMax,

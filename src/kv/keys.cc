@@ -36,8 +36,8 @@ Stamp expiry_of(std::string_view table_key, std::string_view record) {
 
 }  // namespace
 
-// Reads of the group wait until an entry is applied completely, so its commands share a limit of
-// work.
+// The work limit applies to all commands of a log entry together, because reads of the group have
+// to wait until the whole entry is applied. So the counters are only reset for a new entry.
 bool Keys::begin(const ApplyContext& context) {
   if (context.index != entry_) {
     entry_ = context.index;
@@ -56,7 +56,7 @@ bool Keys::begin(const ApplyContext& context) {
 
 KeyRecord Keys::read(KeyspaceId keyspace, std::string_view key, Stamp now) const {
   if (key.size() > limits::kKeyBytesMax) {
-    return {};  // no key has such a name, so a lookup is harmless for any input
+    return {};  // no such key can exist, and TableKey would assert on the length
   }
   const TableKey table_key(keyspace, RecordKind::kKey, key);
   const KeyRecord record = live_record(table_, table_key, now);
@@ -126,7 +126,8 @@ void Keys::write(KeyHandle& handle, std::string_view value, Stamp expires, redis
   const bool is_valid = is_string || redis::parse_head(value, head);
   ASSERT(is_valid);
   const redis::Head old_head = head_of(handle);
-  // A blocked client waits for a new collection, or for the next entry of a stream.
+  // Wake blocked clients if this write can be what they wait for: a new list or sorted set (BLPOP,
+  // BZPOPMIN), or any change of a stream (XREAD).
   if (!is_string && (type == redis::Type::kStream || type != before.type)) {
     log_.bump_wake_count();
   }
@@ -178,7 +179,8 @@ bool Keys::packs(KeyspaceId keyspace, std::string_view value) {
   return pack(value, stored_);
 }
 
-// Returns false if the keyspace has no index.
+// Prepares the index updates for giving the key this value (see SecondaryIndexes::plan()). Returns
+// false if the keyspace has no index.
 bool Keys::plan_entries(KeyHandle& handle, std::string_view value) {
   if (indexes_.empty() || indexes_.of(handle.keyspace).empty()) {
     return false;
@@ -228,7 +230,7 @@ void Keys::touch(KeyHandle& handle, Stamp expires) {
     return;
   }
   work_ += handle.stored.size();
-  stored_.assign(handle.stored);  // the record is replaced as a whole
+  stored_.assign(handle.stored);  // copy the value, since put() overwrites the old record
   set_due(handle.key.view(), item.expires, expires);
   spaces_.count(handle.keyspace, {.expiring = has_end(expires) - has_end(item.expires)});
   KeyHeader header(item.created, item.modified, item.version, expires);
@@ -286,7 +288,8 @@ void Keys::set_due(std::string_view table_key, Stamp before, Stamp after) {
 
 // ---- derived data -------------------------------------------------------------------------------
 
-// Keyspace records and index definitions are never subtracted, because Undo does not cover them.
+// Keyspace settings and index definitions are only ever added here. `sign` is never -1 for them,
+// because Undo does not roll them back.
 bool Keys::derive(std::string_view key, std::string_view record, int64_t sign) {
   TableKeyParts parts;
   if (!parse_key(key, parts)) {
@@ -346,7 +349,8 @@ void Keys::clear() {
   steps_ = 0;
 }
 
-// A machine that was never used adds nothing to the digest of its group.
+// The digest covers the table and the revision. An unused state machine must add nothing to the
+// digest of its group, so revision 0 is not mixed in.
 uint64_t Keys::digest() const {
   const Revision revision = log_.revision();
   return revision.none() ? table_.digest() : table_.digest() + mix64(revision.value());

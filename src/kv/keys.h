@@ -24,19 +24,22 @@
 
 namespace quorate::kv {
 
-// Work per byte, relative to copying it. kPackingWork: compressing it. kLargeWork: storing it in a
-// batch, as part of a value too large to compress (table and history allocate new memory).
-// kIndexingWork: parsing it for an index. kRemovedPerWork is the number of removed bytes that cost
-// as much as one copied byte.
+// The state machine limits the work of a command, in a unit where copying one byte costs 1. These
+// are the costs of other operations. Compressing a byte costs kPackingWork. Storing a byte of a
+// large value in a batch costs kLargeWork, because the value is either compressed or needs new
+// memory in the table and the history. Parsing a byte for an index costs kIndexingWork. Removing
+// kRemovedPerWork bytes costs 1.
 inline constexpr uint64_t kPackingWork = 3;
 inline constexpr uint64_t kLargeWork = 4;
 inline constexpr uint64_t kIndexingWork = 2;
 inline constexpr uint64_t kRemovedPerWork = 8;
-// The work that takes as long as a step of a Redis command.
+// Converts between the two units of cost: this much work (copied bytes) takes about as long as one
+// step of a Redis command's budget.
 inline constexpr uint64_t kWorkPerStep = 64;
 
-// A key with its record and its position in the table. An expired key has no record. A compressed
-// value is empty until Keys::open().
+// A key that is about to be written. Keys::find() fills in its current record and its position in
+// the table; the record stays empty if the key is missing or has expired. If the value is
+// compressed, it reads as empty until Keys::open() has decompressed it.
 struct KeyHandle : KeyRecord {
   KeyHandle(KeyspaceId space, std::string_view called)
       : keyspace(space), name(called), key(space, RecordKind::kKey, called) {}
@@ -55,7 +58,7 @@ class Keys {
   class Publisher {
    public:
     virtual ~Publisher() = default;
-    // Returns its work in steps.
+    // Returns the cost of the notification, in steps of a redis::Budget.
     virtual uint64_t publish(redis::Event event, std::string_view name,
                              const KeyHandle& handle) = 0;
   };
@@ -66,7 +69,7 @@ class Keys {
 
   // Begins a command. Returns false if the current log entry has used up its work limit.
   [[nodiscard]] bool begin(const ApplyContext& context);
-  // The next command counts as the first one of its entry.
+  // Makes the next begin() reset the work counters, even if the log index is the same.
   void end_entry() { entry_ = {}; }
   void add_steps(uint64_t steps) { steps_ += steps; }
 
@@ -74,20 +77,24 @@ class Keys {
   // value.
   void find(KeyHandle& handle, Stamp at);
   void open(KeyHandle& handle);
-  // Afterwards the handle still has the key's previous version and times, but its views and place
-  // are invalid. REQUIRES: `value` does not point into the table.
+  // Creates or replaces the key. Afterwards the handle still has the key's previous version and
+  // times, but its views and its table position are invalid. REQUIRES: `value` does not point into
+  // the table.
   void write(KeyHandle& handle, std::string_view value, Stamp expires,
              redis::Type type = redis::Type::kString);
-  // Leaves the handle empty. REQUIRES: the key exists.
+  // Removes the key, and resets the handle to that of a missing key. With `keeps_rows`, the
+  // elements of a collection stay in the table, for RENAME. REQUIRES: the key exists.
   void remove(KeyHandle& handle, Change::Kind kind, bool keeps_rows = false);
   // Sets the expiry time. REQUIRES: the key is found, and the time is in the future.
   void touch(KeyHandle& handle, Stamp expires);
-  // Writes a bucket or a fence, which expires at `after` instead of `before`.
+  // Writes the record of a rate limit bucket or a fencing token, and moves its expiry time from
+  // `before` to `after`. `before` is never() for a new record.
   void put_expiring(const Table::Place& place, std::string_view record, Stamp before, Stamp after);
-  // Removes a key, expired or not, with a change of this kind; or a bucket, a fence or a record of
-  // an index. REQUIRES: it exists, and `table_key` does not point into the table.
+  // Removes the record with this table key: a key, a rate limit bucket, a fencing token or an index
+  // record. A key may have expired, and its removal is logged as a change of this `kind`. REQUIRES:
+  // the record exists, and `table_key` does not point into the table.
   void erase(std::string_view table_key, Change::Kind kind);
-  // REQUIRES: next_expiry() is not never.
+  // Removes the record that expires first. REQUIRES: next_expiry() is not never().
   void expire_first();
   void notify(redis::Event event, std::string_view name, const KeyHandle& handle) {
     if (has_listeners()) {
@@ -95,10 +102,11 @@ class Keys {
     }
   }
 
-  // Adds a record's contribution to the derived data of all parts, or subtracts it if `sign` is -1.
-  // Used by restore and by Undo. Returns false if the record is malformed.
+  // Updates the in-memory data that is derived from the table, such as the expiry queue and the
+  // sizes of keyspaces, for a record that is added (`sign` is 1) or removed (-1). Restoring a
+  // snapshot and Undo use it. Returns false if the record is malformed.
   [[nodiscard]] bool derive(std::string_view key, std::string_view record, int64_t sign);
-  // Clears the derived data of all parts.
+  // Clears all in-memory data that is derived from the table, before a snapshot is restored.
   void clear();
 
   // The record is empty if the key does not exist or has expired.
@@ -109,18 +117,20 @@ class Keys {
     return !rows_.listeners().empty() && publisher_ != nullptr;
   }
   [[nodiscard]] Stamp next_expiry() const { return due_.next(); }
-  // The bytes that the commands of the current entry have written, copied, packed and parsed.
+  // The work that the commands of the current log entry have done so far, in the unit of copied
+  // bytes. It includes writing, compressing and parsing values.
   [[nodiscard]] uint64_t work() const { return work_; }
-  // The steps of the Redis commands of the current entry (redis::Budget).
+  // The budget steps (redis::Budget) that the Redis commands of the current log entry have used.
   [[nodiscard]] uint64_t steps() const { return steps_; }
-  // True if a command that works in steps must leave the rest to the next one.
+  // True if the current log entry has done so much work that an incremental command, such as
+  // DeleteRange, must stop and leave the rest to a later command.
   [[nodiscard]] bool must_stop() const { return work_ >= limits::kKvWorkBytesMax; }
   [[nodiscard]] uint64_t digest() const;
   [[nodiscard]] const Table& table() const { return table_; }
   [[nodiscard]] const ChangeLog& log() const { return log_; }
   [[nodiscard]] const Spaces& spaces() const { return spaces_; }
   [[nodiscard]] const SecondaryIndexes& indexes() const { return indexes_; }
-  // Checks all parts that Keys updates.
+  // Checks the invariants of the table and of all data that is derived from it.
   void check_invariants() const;
   [[nodiscard]] bool wants_compaction() const {
     return table_.wants_compaction() || due_.wants_compaction();

@@ -28,7 +28,8 @@ class KeyspaceCommands {
   Answer run(const CreateIndex& command, const ApplyContext& context);
   Answer run(const DropIndex& command, const ApplyContext& context);
   Answer run(const Cleanup& command, const ApplyContext& context);
-  // Must be called after the other parts have been cleared or restored.
+  // Recomputes which keyspaces need Cleanup commands. Call it after the state has been cleared or
+  // restored from a snapshot.
   void find_work() { needs_cleanup_ = with_work(); }
 
   [[nodiscard]] bool has_work() const { return !needs_cleanup_.empty(); }

@@ -265,7 +265,8 @@ void Keyspaces::create(const Creation& creation, Done<Keyspace> done) {
     create_object(creation, shared);
     return;
   }
-  // Finish the drop that another client began.
+  // A keyspace of this name is still being dropped, perhaps by a client that has crashed. Finish
+  // that drop first.
   drop(creation.name, [this, creation, shared](const Status& status, const Keyspace&) {
     if (status.ok() || status.code() == Code::kNotFound) {
       create_object(creation, shared);
@@ -397,7 +398,8 @@ void Keyspaces::drop(const std::string& name, Done<Keyspace> done) {
       }
       return;
     }
-    // A cache region would keep serving and saving its values, so it must be removed first.
+    // Refuse the drop while the cache service has settings (a region) for this keyspace. The cache
+    // would go on serving and saving the keyspace's values.
     meta_.query(meta::GetObject{ServiceId::kCache, found.name}, {},
                 [this, found, shared](const meta::Answer& region, const Origin&) {
                   if (region.status().code() == Code::kNotFound) {

@@ -39,13 +39,14 @@ inline constexpr std::string_view kDefaultKeyspace = Caller::kDefaultScopeName;
 [[nodiscard]] redis::Db database_named(std::string_view name);
 
 struct KeyspaceSettings {
-  // A client that changes settings first stores them as settling, then sends them to the groups,
-  // then marks them as ready. Any other client that finds the keyspace settling or dropping may
-  // finish that.
+  // The progress of a change. A client first stores new settings in the catalogue as kSettling,
+  // then sends them to the data groups, and then marks them kReady. That client may crash in
+  // between, so any other client that finds kSettling or kDropping may complete the remaining
+  // steps.
   enum class Stage : uint8_t { kSettling = 0, kReady = 1, kDropping = 2 };
   Stage stage = Stage::kSettling;
   uint64_t revision = 1;  // grows with each change
-  uint64_t keys_max = 0;  // of the whole keyspace; 0: no quota
+  uint64_t keys_max = 0;  // the quota for all groups together; 0: no quota
   uint64_t bytes_max = 0;
   // Values of at least this size are compressed; 0: never.
   uint64_t compress_above = limits::kKvCompressAboveDefault;
@@ -55,8 +56,9 @@ struct KeyspaceSettings {
 struct Keyspace {
   std::string name;
   KeyspaceId id = {};
-  uint64_t object = 0;                   // id in the catalogue; 0 if not catalogued
-  std::vector<GroupId> partitions = {};  // the group of each; empty: every group, by slot
+  uint64_t object = 0;  // id in the catalogue; 0 if not catalogued
+  // The group of each partition. If empty, the keys are spread over all groups by hash slot.
+  std::vector<GroupId> partitions = {};
   KeyspaceSettings settings = {};
   Stamp created_at = {};
 };

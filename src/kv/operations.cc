@@ -74,7 +74,8 @@ void append_row(const Delete& op, std::string& out) {
 }
 
 void append_row(const Touch& op, std::string& out) {
-  constexpr std::string_view kWhen[] = {"always", "nx", "xx", "gt", "lt"};  // as Touch::When
+  // The conditions of _KV.TOUCH, in the order of Touch::When.
+  constexpr std::string_view kWhen[] = {"always", "nx", "xx", "gt", "lt"};
   CommandBuilder{"_kv.touch", op.key, kWhen[static_cast<size_t>(op.when)]}
       .lifetime(op.lifetime)
       .append_to(out);
@@ -101,7 +102,8 @@ class MapReader {
   uint64_t count() { return static_cast<uint64_t>(integer()); }
   Revision revision() { return Revision(count()); }
   Stamp stamp() { return Stamp::from_micros(integer()); }
-  // Reads the fields of this map as a key.
+  // Reads the next values as the fields of a key, in the order of write_whole_key() in
+  // redis/plain/kv.cc.
   Item item() {
     return {.value = next_value().text,
             .version = count(),
@@ -112,7 +114,7 @@ class MapReader {
             .type = static_cast<redis::Type>(count()),
             .count = count()};
   }
-  // Reads a value that is a key or null.
+  // Reads a value that is either null or a nested map with the fields of a key.
   Item nested_item() { return next_value().kind == '*' ? item() : Item(); }
 
  private:
@@ -161,7 +163,8 @@ void Operations::add(const Txn& txn) {
   }
 }
 
-// A batch uses one command per key, because a Run's work limit is only checked between commands.
+// A batch becomes one Redis command per key instead of one with all keys, because the state machine
+// only checks its work limit between commands.
 void Operations::add(const DeleteMany& request) {
   decoder_.shape_ = Decoder::Shape::kDeleteMany;
   for (const std::string_view key : request.keys) {

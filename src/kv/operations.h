@@ -16,10 +16,12 @@
 
 namespace quorate::kv {
 
-// A Request as a Run.
+// Translates one request, such as a Delete or a Txn, into a Run: a batch of Redis commands that the
+// state machine can execute.
 class Operations {
  public:
-  // Converts the answer of the Run to that of the request. A Decoder may outlive the request.
+  // Converts the Redis replies in the Run's answer to the typed answer of the request. A Decoder
+  // does not refer to the request, so a copy can be kept until the answer arrives.
   class Decoder {
    public:
     // The result points into `ran`.

@@ -31,7 +31,7 @@ namespace quorate::kv {
 // The exclusive upper bound of all values with the type of `ordered`: null, boolean, number or
 // string. REQUIRES: `ordered` is an encoded value.
 [[nodiscard]] std::string end_of_kind(std::string_view ordered);
-// The corresponding inclusive lower bound.
+// The inclusive lower bound of all encoded values that have the same type as `ordered`.
 [[nodiscard]] std::string begin_of_kind(std::string_view ordered);
 
 }  // namespace quorate::kv

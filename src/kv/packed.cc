@@ -19,7 +19,8 @@ constexpr size_t kLastMatchBefore = 12;
 constexpr size_t kInToken = 15;  // counts from this value up continue in extra bytes
 constexpr unsigned kTableBitsMin = 8;
 constexpr unsigned kTableBitsMax = 13;
-// The search step grows by one per 2^kSkipShift literals, to skip incompressible data quickly.
+// After every 2^kSkipShift bytes without a match, the search advances one byte further per attempt.
+// That skips incompressible data quickly.
 constexpr unsigned kSkipShift = 6;
 
 uint32_t word_at(std::string_view bytes, size_t at) {
@@ -55,7 +56,8 @@ class Encoder {
   }
 
  private:
-  // Finds an earlier position of the four bytes at `at`; returns `at` if there is none in reach.
+  // Returns an earlier position that has the same four bytes as position `at`, or `at` itself if
+  // none is known within the maximum distance. It also records `at` for later searches.
   size_t find(size_t at) {
     const uint32_t word = word_at(value_, at);
     uint32_t& place = seen_[(word * 2'654'435'761u) >> (32 - bits_)];
@@ -167,8 +169,9 @@ class Decoder {
     if (distance == 0 || distance > out_.size() - base_ || length > left()) {
       return false;
     }
-    // A match may overlap the bytes that it writes, and then repeats them. Each copy doubles the
-    // source, so that a long run of one byte needs only a few.
+    // In LZ4, a match may be longer than its distance, and then repeats the bytes that it has just
+    // produced. Each pass copies everything from `source` to the end, which doubles the available
+    // bytes. So even a long run of one byte takes only a few passes.
     const size_t source = out_.size() - distance;
     for (size_t done = 0; done < length;) {
       const size_t part = std::min(length - done, distance + done);

@@ -29,10 +29,11 @@ struct Item {
   Revision created = {};
   Revision modified = {};
   Stamp expires = Stamp::never();
-  uint64_t value_bytes = 0;  // for a collection, includes all its rows
-  // A collection has no value, except in a Dump, where that is its head.
+  uint64_t value_bytes = 0;  // the size of the value; for a collection, of all its elements
+  // A collection has no `value`. The exception is a Dump, where `value` holds the collection's
+  // head: the record that refers to its elements (redis/store.h).
   redis::Type type = redis::Type::kString;
-  uint64_t count = 0;  // elements of a collection
+  uint64_t count = 0;  // the number of elements of a collection
   [[nodiscard]] bool is_collection() const { return type != redis::Type::kString; }
   [[nodiscard]] bool found() const { return version != 0; }
   // The expiry time in Unix microseconds; 0 if the key has no TTL or does not exist.
@@ -75,25 +76,30 @@ struct Change {
     kTouch = 3,   // the expiry time changed
     kSettle = 4,  // keyspace settings changed; `version` is their revision
     kDrop = 5,
-    kIndex = 6,  // `key` is the name of an index, `value` its path, `version` 1 if it is unique
+    // An index was created. `key` is its name, `value` its path, and `version` is 1 if it is
+    // unique.
+    kIndex = 6,
     kUnindex = 7,
-    kRow = 8,  // `key` is the table key of a row (redis/store.h)
+    // An element of a collection or other Redis data (a row, see redis/store.h) was written. `key`
+    // is its key in the table. kUnrow is its removal.
+    kRow = 8,
     kUnrow = 9,
-    kMessage = 10,  // `key` is its channel
+    kMessage = 10,  // a Pub/Sub message; `key` is its channel
     kShardMessage = 11,
-    kForgotten = 12,  // subscriptions of the listener `version` were removed
+    // The subscriptions of a node process that has gone silent were removed. `version` is its id.
+    kForgotten = 12,
   };
   Kind kind = Kind::kPut;
   Revision revision = {};
   std::string_view key = {};
   std::string_view value = {};
-  uint64_t version = 0;  // of a put or a touch
+  uint64_t version = 0;  // the key's version after a put or a touch
   std::string_view previous = {};
   bool had_previous = false;  // true only if the previous value was a string
-  // The type that a put has written. A collection has no value, except in a Trail, where that is
-  // its head.
+  // The type that a put has written. A collection has no `value`. The exception is a Trail, where
+  // `value` holds the collection's head: the record that refers to its elements (redis/store.h).
   redis::Type type = redis::Type::kString;
-  uint64_t count = 0;  // elements of a collection
+  uint64_t count = 0;  // the number of elements of a collection
   static void fields(auto& self, auto& io) {
     io("kind", self.kind);
     io("revision", self.revision);
@@ -113,7 +119,7 @@ struct Change {
 struct ChangeList {
   std::vector<Change> changes = {};
   Revision through = {};    // last revision examined; continue after it
-  Revision revision = {};   // of the group
+  Revision revision = {};   // the group's current revision
   bool is_dropped = false;  // the keyspace is gone, and nothing will follow
   static void fields(auto& self, auto& io) {
     io("changes", self.changes);
@@ -124,17 +130,17 @@ struct ChangeList {
   bool operator==(const ChangeList&) const = default;
 };
 
-struct Usage {  // stats
+struct Usage {  // the answer to stats
   static constexpr Rule kKeys = {.view = "keys"};
   static constexpr Rule kBytes = {.view = "bytes"};
   uint64_t keys = 0;
-  uint64_t bytes = 0;     // of keys and values
+  uint64_t bytes = 0;     // the total size of keys and values
   uint64_t expiring = 0;  // keys with a TTL
   Revision revision = {};
   Revision history_begin = {};  // changes after this revision are available
-  uint64_t keys_max = 0;        // of the quota; 0: none
+  uint64_t keys_max = 0;        // the quota on keys; 0: none
   uint64_t bytes_max = 0;
-  uint64_t saved_bytes = 0;  // by compression; `bytes` counts uncompressed sizes
+  uint64_t saved_bytes = 0;  // bytes saved by compression; `bytes` is uncompressed
   static void fields(auto& self, auto& io) {
     io("keys", self.keys, kKeys);
     io("bytes", self.bytes, kBytes);
@@ -154,7 +160,7 @@ struct Expired {
   bool operator==(const Expired&) const = default;
 };
 
-struct Settled {       // administrative and background commands
+struct Settled {       // the answer to administrative and background commands
   uint64_t steps = 0;  // steps performed; 0 if nothing changed
   static void fields(auto& self, auto& io) { io("steps", self.steps); }
   bool operator==(const Settled&) const = default;
@@ -168,14 +174,16 @@ enum class IndexStage : uint8_t {
   kDropping = 4,
 };
 
-struct IndexList {  // indexes
+struct IndexList {  // the answer to indexes
   struct Index {
     std::string_view name = {};
     std::string_view path = {};
     bool unique = false;
     IndexStage stage = IndexStage::kBuilding;
     uint64_t entries = 0;
-    std::string_view cursor = {};  // see IndexRecord
+    // During the build, the last key that was indexed. After a failure, a key with a duplicate
+    // value.
+    std::string_view cursor = {};
     static void fields(auto& self, auto& io) {
       io("name", self.name);
       io("path", self.path);
@@ -203,9 +211,9 @@ struct Hit {
   bool operator==(const Hit&) const = default;
 };
 
-struct Hits {  // find
+struct Hits {  // the answer to find
   std::vector<Hit> hits = {};
-  std::string_view resume = {};  // a Hit::place; see Page::resume
+  std::string_view resume = {};  // the `place` to continue after; empty on the last page
   Revision revision = {};
   static void fields(auto& self, auto& io) {
     io("hits", self.hits);
@@ -215,12 +223,14 @@ struct Hits {  // find
   bool operator==(const Hits&) const = default;
 };
 
-struct Dumped {  // dump
+struct Dumped {  // the answer to dump: one page of a backup
   struct Entry {
     KeyspaceId keyspace = {};
     std::string_view key = {};
-    Item item = {};       // found() is false if the key was deleted
-    bool is_row = false;  // then `key` is its table key (redis/store.h), and the item has its value
+    Item item = {};  // found() is false if the key was deleted
+    // True if this is no key, but an element of a collection or other Redis data (a row, see
+    // redis/store.h). `key` is then its key in the table, and `item` only has its value.
+    bool is_row = false;
     static void fields(auto& self, auto& io) {
       io("keyspace", self.keyspace);
       io("key", self.key);
@@ -246,7 +256,7 @@ struct Dumped {  // dump
   bool operator==(const Dumped&) const = default;
 };
 
-struct Trailed {  // trail
+struct Trailed {  // the answer to trail: one page of a group's changes
   struct Entry {
     KeyspaceId keyspace = {};
     Change change = {};  // without the previous value
@@ -264,7 +274,7 @@ struct Trailed {  // trail
   };
   std::vector<Entry> entries = {};
   Revision through = {};   // revision to continue after
-  Revision revision = {};  // of the group
+  Revision revision = {};  // the group's current revision
   Stamp at = {};           // time of the query
   static void fields(auto& self, auto& io) {
     io("entries", self.entries);
@@ -284,7 +294,8 @@ inline constexpr std::array<std::string_view, 13> kNamesOf<kv::Change::Kind> = {
     "unindex", "row",    "unrow",  "message", "shard_message", "forgotten"};
 template <>
 inline constexpr std::array<std::string_view, 6> kNamesOf<redis::Type> = redis::kTypeNames;
-// Clients see no difference between the stages of a failure.
+// kClearing and kFailed are both shown as "failed". They only differ in whether the entries of the
+// failed index have been removed yet.
 template <>
 inline constexpr std::array<std::string_view, 5> kNamesOf<kv::IndexStage> = {
     "building", "ready", "failed", "failed", "dropping"};

@@ -33,10 +33,12 @@ inline constexpr Rule kKeyNames = {.min = 1,
                                    .resource = Resource::kName,
                                    .each = &kKeyName};
 inline constexpr Rule kKeyPrefix = {.max = limits::kKeyBytesMax};
-inline constexpr Rule kRangeBound = {.max = limits::kKeyBytesMax + 1};  // allows a key's successor
+// One byte longer than a key, so that a range can begin right after a key: at the key plus "\0".
+inline constexpr Rule kRangeBound = {.max = limits::kKeyBytesMax + 1};
 inline constexpr Rule kIndexName = {.min = 1, .max = limits::kNameBytesMax, .example = R"("ages")"};
 inline constexpr Rule kTablePlace = {.max = limits::kRedisMemberBytesMax + 128};
-// Clients give the opposite of such a field, "keys_only" (form.h).
+// The rule for a `with_values` field. Clients do not set that field directly, but give its
+// opposite, "keys_only" (form.h).
 inline constexpr Rule kUnlessKeysOnly = {.text = "No values."};
 inline constexpr Rule kReverse = {.text = "In descending order."};
 inline constexpr Rule kPageLimit = {
@@ -102,14 +104,15 @@ struct Scan {
       .rights = rights::kRead,
       .http = "POST /v1/kv:scan",
       .details = "A response is one page; its field resume leads to the next one."};
-  // Encoding a larger page as JSON would block the event loop. A page has at least one item.
+  // Limits a page for HTTP clients to 1 MiB, because encoding a larger one as JSON would block the
+  // event loop. A page always has at least one item.
   static constexpr Rule kPageBytes = {.preset = 1 << 20, .internal = true};
   KeyspaceId keyspace = {};
   Range range = {};
   bool backwards = false;
   bool with_values = true;
-  uint64_t limit = 0;      // keys; 0 means the maximum
-  uint64_t bytes_max = 0;  // of the answer; 0 means the maximum
+  uint64_t limit = 0;      // the maximum number of keys; 0 means the largest page
+  uint64_t bytes_max = 0;  // the maximum size of the page; 0 means the largest page
   // If nonzero, this is a random seed: the answer has one key of the range, chosen uniformly, and
   // cannot be resumed.
   uint64_t random = 0;
@@ -170,10 +173,10 @@ struct Stats {
 struct Dump {
   using Answer = Dumped;
   std::string_view after = {};
-  bool is_behind = false;  // not the first page: keys up to `after` were returned
+  bool is_behind = false;  // true for every page but the first
   bool is_done = false;    // all keys were returned; only changes are needed
   Revision since = {};     // used only if is_behind
-  uint64_t bytes_max = 0;  // see Changes
+  uint64_t bytes_max = 0;  // the maximum size of the page; 0 means the maximum
   static void fields(auto& self, auto& io) {
     io("after", self.after, kTablePlace);
     io("is_behind", self.is_behind);
@@ -184,16 +187,19 @@ struct Dump {
   bool operator==(const Dump&) const = default;
 };
 
-// All changes after a revision, in every keyspace and in order, with the data that an archive
-// needs.
+// Reads all changes of a group after a revision, in every keyspace and in order. Unlike Changes, it
+// has everything that a backup archive needs, such as timestamps, TTL changes and collection
+// elements.
 struct Trail {
   using Answer = Trailed;
   Revision after = {};
   uint64_t limit = 0;      // changes; 0 means the maximum
-  uint64_t bytes_max = 0;  // see Changes
-  // Returns the feed for a node's Redis clients instead: messages, and key changes without values.
+  uint64_t bytes_max = 0;  // the maximum size of the page; 0 means the maximum
+  // If true, the query returns what a node needs to serve its Redis clients instead: Pub/Sub
+  // messages, and changes of keys without their values.
   bool is_feed = false;
-  // Together with is_feed: reads only ChangeLog::messages().
+  // If true, only the separate history of Pub/Sub messages is read (ChangeLog::messages()). Set it
+  // together with is_feed.
   bool only_messages = false;
   static void fields(auto& self, auto& io) {
     io("after", self.after);
@@ -205,8 +211,9 @@ struct Trail {
   bool operator==(const Trail&) const = default;
 };
 
-// Returns the keys whose position p in an index (encoded value, key) has begin <= p < end, in index
-// order. Bounds are encoded by kv/ordered.h, and may be incremented by prefix_end().
+// Looks keys up in an index. The position of a key in an index is its indexed value, encoded as in
+// kv/ordered.h, followed by the key. The query returns the keys with begin <= position < end, in
+// that order. bounds_of() computes the bounds from the values that a client gives.
 struct Find {
   using Answer = Hits;
   using Response = PageResponse;
@@ -220,7 +227,8 @@ struct Find {
           "nothing for the whole index. A range only covers values of its type: numbers, text, or "
           "true and false."};
   static constexpr Rule kPlace = {.max = limits::kKvIndexedBytesMax + limits::kKeyBytesMax + 1};
-  static constexpr Rule kBound = {.max = kPlace.max, .internal = true};  // clients give ValueRange
+  // Clients do not give `begin` and `end` directly; they are computed from a ValueRange.
+  static constexpr Rule kBound = {.max = kPlace.max, .internal = true};
   KeyspaceId keyspace = {};
   std::string_view index = {};
   std::string_view begin = {};
@@ -228,7 +236,7 @@ struct Find {
   std::string_view after = {};  // end of the previous page; empty for the first page
   bool backwards = false;
   bool with_values = true;
-  uint64_t limit = 0;  // see Scan
+  uint64_t limit = 0;  // the maximum number of keys; 0 means the largest page
   uint64_t bytes_max = 0;
   void need(auto& needs) const { needs.range(rights::kRead, keyspace, "", ""); }
   static void fields(auto& self, auto& io) {
@@ -271,7 +279,8 @@ struct FindBounds {
 };
 [[nodiscard]] Result<FindBounds> bounds_of(const ValueRange& range);
 
-// The rest of the range after the last key of a page; `kept` holds the bytes of its views.
+// Returns the part of `range` that remains to be scanned after a page that ended with the key
+// `last`. The result points into `kept`.
 [[nodiscard]] Range range_behind(const Range& range, std::string_view last, bool backwards,
                                  std::string& kept);
 

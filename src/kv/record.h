@@ -49,7 +49,8 @@ enum class RecordKind : uint8_t {
 inline constexpr unsigned kKindBits = 3;
 static_assert(static_cast<char>(RecordKind::kRow) == redis::kRowMark);
 
-// A table key, built in place, because the hot path must not allocate one.
+// The key of a record in the table: a prefix for the keyspace and the kind of record, and then the
+// name. The bytes are stored inside the object, so that a lookup needs no heap allocation.
 class TableKey {
  public:
   TableKey(KeyspaceId keyspace, RecordKind kind, std::string_view name) {
@@ -70,7 +71,8 @@ class TableKey {
   [[nodiscard]] std::string_view prefix() const { return {bytes_, prefix_bytes_}; }
 
  private:
-  // The size of a name, or of the end of a range, which is one byte longer.
+  // The longest name. It is one byte more than the longest key, because the bound of a range may be
+  // a key plus "\0".
   static constexpr size_t kNameBytesMax = limits::kKeyBytesMax + 1;
   static constexpr size_t kPrefixBytesMax = 5;
   size_t size_ = 0;
@@ -78,7 +80,8 @@ class TableKey {
   char bytes_[kNameBytesMax + kPrefixBytesMax];
 };
 
-// The size of an index entry's name besides the key.
+// The maximum number of bytes that precede the key in the name of an index entry: a marker byte,
+// the index number and the indexed value.
 inline constexpr size_t kEntryOverheadBytesMax = 1 + sizeof(uint16_t) + limits::kKvIndexedBytesMax;
 
 struct TableKeyParts {
@@ -130,7 +133,7 @@ class KeyHeader {
     }
   }
 
-  // The following value is compressed; `value_bytes` is its original size.
+  // Marks the value that follows this header as compressed. `value_bytes` is its original size.
   void set_packed(uint64_t value_bytes) {
     bytes_[0] = static_cast<char>(bytes_[0] | kIsPacked);
     append(value_bytes);
@@ -161,8 +164,10 @@ class KeyHeader {
 
 // The decoded record of a key.
 struct KeyRecord {
-  Item item = {};                // no key; no value if compressed or a collection
-  std::string_view stored = {};  // the value as stored: compressed, or a head
+  // The metadata. `item.key` is not set, and `item.value` is only set for an uncompressed string.
+  Item item = {};
+  // The value exactly as stored: a plain or compressed string, or the head of a collection.
+  std::string_view stored = {};
   bool is_packed = false;
   // The bytes that compression has saved.
   [[nodiscard]] int64_t saved() const {
@@ -238,7 +243,8 @@ struct KeyRecord {
   return item;
 }
 
-// The head of a collection, without its fields. A string yields an empty head with id 0.
+// Parses the value of a collection's key (its head), which has the id and size of the collection.
+// The type-specific fields are left out. For a string, it returns an empty head with id 0.
 [[nodiscard]] inline redis::Head head_of(const KeyRecord& record) {
   redis::Head head;
   const bool is_valid = !record.item.is_collection() || redis::parse_head(record.stored, head);
@@ -251,7 +257,9 @@ struct Bucket {
   Stamp end;  // the bucket is full by then, so its record can expire
   Stamp filled_at;
   uint64_t micro_tokens = 0;
-  uint64_t remainder = 0;  // of the refill, in parts of (1 / period) micro-tokens
+  // The remainder of the last refill's division by the period, which is carried into the next
+  // refill.
+  uint64_t remainder = 0;
 };
 
 [[nodiscard]] inline std::string encode_bucket(const Bucket& bucket) {
@@ -292,7 +300,8 @@ struct SpaceRecord {
   uint64_t compress_above = limits::kKvCompressAboveDefault;  // 0: never
 };
 inline constexpr std::string_view kSpaceName = "quota";
-inline constexpr char kMark = 0;  // first byte of the name of a fence mark
+// The first byte in the name of a record that stores the largest fencing token of a lock.
+inline constexpr char kMark = 0;
 inline constexpr uint8_t kSaysCompression = 4;
 
 [[nodiscard]] inline std::string encode_space(const SpaceRecord& space) {
@@ -330,8 +339,8 @@ inline constexpr uint8_t kSaysCompression = 4;
   return reader.done() && fate <= static_cast<uint8_t>(SpaceRecord::Fate::kRemoved);
 }
 
-// A secondary index. While it is built, `cursor` is the last key that was processed; if it has
-// failed, it is the key whose value another key has, too.
+// The definition of a secondary index. While the index is built, `cursor` is the last key that was
+// processed. If a unique index has failed, `cursor` is the key whose value was a duplicate.
 struct IndexRecord {
   uint16_t number = 0;
   IndexStage stage = IndexStage::kBuilding;

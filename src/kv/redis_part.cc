@@ -20,22 +20,26 @@
 namespace quorate::kv {
 namespace {
 
-// A pipeline ends after the command that takes its replies beyond this size.
+// A Run of pipelined commands stops once its replies exceed this size. The client's node sends the
+// remaining commands in a new Run.
 constexpr size_t kPipelineReplyBytes = 1024 * 1024;
-// The effects and replies of a speculative Run must fit into one command of the log.
+// The limit on the recorded writes (effects) plus the replies of a script or other speculative Run.
+// Both go into one command of the log, and must fit there.
 constexpr size_t kSpeculationBytesMax = limits::kRequestBytesMax - 256 * 1024;
 // A buffer that has grown beyond this is not kept for the next command.
 constexpr size_t kKeptBufferBytes = 2 * kPipelineReplyBytes;
-// After this much work, the rest of a pipeline needs a new Run, which the node may reject.
+// A Run of pipelined commands also stops after this much work, in copied bytes. The remaining
+// commands need a new Run, which an overloaded node can reject.
 constexpr uint64_t kPipelineWorkBytes = limits::kValueBytesMax;
-// Fractions of the budget's steps. A pipeline ends at the first; at the second, the remaining Runs
-// of the log entry are rejected.
+// Two limits, as divisors of Budget::steps. A Run of pipelined commands stops after 1/64 of the
+// budget. Once a log entry has used 1/16, its remaining Runs are rejected as overloaded.
 constexpr uint64_t kPipelineStepsDivisor = 64;
 constexpr uint64_t kEntryStepsDivisor = 16;
-// The cost of one change of the table, including its undo. In a large table, both miss the cache at
-// several levels of the tree.
+// The budget steps for one change of the table, including a possible undo. In a large table, both
+// miss the CPU cache at several levels of the tree.
 constexpr uint64_t kStepsPerChange = 14;
-// Nominal memory overhead of a record. The real overhead differs between replicas.
+// The memory that the budget is charged per record, in addition to its key and value. It is a
+// constant, because the real overhead differs between replicas.
 constexpr uint64_t kRecordOverheadBytes = 32;
 
 void reuse(std::string& buffer) {
@@ -45,8 +49,10 @@ void reuse(std::string& buffer) {
   }
 }
 
-// Speculative execution skips the commands whose derived data Undo cannot restore. Effects that
-// follow such a command in the log then find a different digest, and are rejected and retried.
+// False for the commands that change keyspace settings or index definitions, which Undo cannot roll
+// back. Speculative execution skips them. If a script follows such a command in the log, its
+// recorded writes then belong to a different state. replay() detects that by the digest, and the
+// script is retried.
 bool can_be_undone(const Command& command) {
   return !std::holds_alternative<SetKeyspace>(command) &&
          !std::holds_alternative<SetCompression>(command) &&
@@ -58,7 +64,8 @@ bool can_be_undone(const Command& command) {
 
 Answer answer_of(Result<Ran> ran) { return ran.ok() ? Answer(std::move(*ran)) : ran.status(); }
 
-// Wraps the node's Yielder, and also stops a script whose effects no longer fit into the log.
+// Wraps the node's Yielder during speculative execution. It also stops a script as soon as the
+// writes recorded for it (`effects`) no longer fit into one command of the log.
 class SpeculationYielder final : public Yielder {
  public:
   SpeculationYielder(Yielder* outer, const std::string& effects)
@@ -72,9 +79,10 @@ class SpeculationYielder final : public Yielder {
   const std::string& effects_;
 };
 
-// True if a WATCHed key that was absent may have been created and deleted since. The table has no
-// trace of such a key, but the history has. If the history does not reach back far enough, the
-// transaction fails and the client retries.
+// True if a key that was missing at the time of WATCH may have been created and deleted again
+// since. EXEC must fail in that case. The table has no trace of such a key, so this searches the
+// history. If the history does not reach back far enough, it returns true, and the client retries
+// its transaction.
 bool may_have_come_and_gone(const Run& run, const History& history) {
   std::map<std::pair<KeyspaceId, std::string_view>, Revision> absent;
   Revision first = history.end();
@@ -205,7 +213,8 @@ Answer RedisPart::run(const Run& command, const ApplyContext& context) {
       undo_.end();
     }
     if (refusal.ok()) {
-      ran->destructive = std::move(session.destructive);  // scripts always take this path
+      // Enough here, as every script takes this path.
+      ran->destructive = std::move(session.destructive);
       return std::move(*ran);
     }
   }
@@ -263,7 +272,8 @@ Result<Ran> RedisPart::perform(const Run& run, redis::Session& session) {
     return Status(Code::kTooLarge, "the conditions compare more than 64 MiB of compressed values");
   }
   session.steps += decompressed_bytes / kWorkPerStep;
-  // Histories differ between replicas, so only reads and speculative execution may consult them.
+  // The history is not replicated, so a decision that depends on it could differ between replicas.
+  // Only use it if this replica alone runs the commands: in a read, or in speculative execution.
   const bool is_only_here = session.store == nullptr || session.effects != nullptr;
   Ran ran{.held = conditions_hold(run, session.now) &&
                   !(is_only_here && may_have_come_and_gone(run, keys_.log().history()))};
@@ -282,7 +292,8 @@ Result<Ran> RedisPart::perform(const Run& run, redis::Session& session) {
           keys_.table().bytes() > bytes_max) {
         break;
       }
-      // Each command has the whole budget, so that its result does not depend on its neighbours.
+      // Give each pipelined command a full budget, so that its result does not depend on which
+      // commands happen to share its Run.
       session.steps_max = session.steps + budget_.steps;
       session.changed_bytes = 0;
     }
@@ -322,8 +333,9 @@ Result<Ran> RedisPart::perform(const Run& run, redis::Session& session) {
   return ran;
 }
 
-// Runs the command in words_. The size of a speculative command's effects and reply is only known
-// afterwards, so the command is undone if they turn out too large for the log.
+// Runs the Redis command in words_. During speculative execution, the command's writes and its
+// reply must fit into the log. Their size is only known afterwards, so the command is undone if
+// they turn out too large.
 redis::Outcome RedisPart::step(redis::Session& session, redis::Reply& reply) {
   if (session.effects == nullptr) {
     return redis::execute(session, words_, reply);
@@ -345,8 +357,9 @@ redis::Outcome RedisPart::step(redis::Session& session, redis::Reply& reply) {
   return redis::Outcome::kStopped;
 }
 
-// Applies the effects of a speculative execution. They are only valid for the state and the
-// timestamp with which the leader computed them.
+// Applies the writes that the leader recorded when it executed a script speculatively, and returns
+// the answer that it recorded. The writes are only valid for the state and the timestamp that the
+// leader used, so they are refused if either differs.
 Answer RedisPart::replay(const Run& effects, const ApplyContext& context) {
   const bool is_same = effects.digest == keys_.digest() && effects.at == context.at;
   if (!is_same) {
@@ -518,7 +531,8 @@ RedisStore::Cost RedisStore::collect_cost() {
           .memory_bytes = part_.undo_.journal().bytes() - journal_bytes_before_ + growth};
 }
 
-// The journal sees every change of the table, whichever part of the machine makes it.
+// The changes of the table are counted from the undo journal, because it sees all of them,
+// including index entries and the removal of expired keys.
 uint64_t RedisStore::work() const {
   const Journal& journal = part_.undo_.journal();
   return journal.size() * kStepsPerChange * kWorkPerStep + journal.bytes() + keys_.work() +
@@ -529,8 +543,9 @@ uint64_t RedisStore::table_memory_bytes() const {
   return keys_.table().bytes() + keys_.table().size() * kRecordOverheadBytes;
 }
 
-// The quota applies to the net growth of a whole script or transaction. If a single command were
-// rejected, a job could be popped from one list and never pushed to the other.
+// Only the outermost commit checks the quota, so it applies to the net growth of a whole script or
+// transaction. If single commands were rejected, a script could pop a job from one list and then
+// fail to push it to another.
 Status RedisStore::commit() {
   if (depth_ == 1 && run_ != nullptr) {
     RETURN_IF_ERROR(check_growth());
@@ -550,7 +565,8 @@ Status RedisStore::check_growth() const {
   if (const bool has_more_keys = used.keys > used_before_.keys; has_more_keys || bytes > 0) {
     RETURN_IF_ERROR(keys_.spaces().check_room(parent_, has_more_keys ? 1 : 0, bytes, true));
   }
-  // A pop adds the record of an unacknowledged pop, but must still succeed in a full group.
+  // A blocking pop can make the table grow, because it stores the command that would put its
+  // element back. It must succeed even in a full group, so it is exempt from this check.
   if (!part_.has_unacked_pop_ &&
       keys_.table().bytes() > std::max(table_bytes_before_, limits::kKvBytesMax)) {
     return group_is_full();
@@ -587,7 +603,7 @@ Answer RedisPart::run(const Release& command, const ApplyContext& context) {
   std::string record;
   for (const std::string_view pop_id : command.pop_ids) {
     if (command.gives_back && is_entry_full()) {
-      break;  // the leader returns the remaining pops when they time out
+      break;  // The remaining pops time out later, and the leader then puts their elements back.
     }
     Rows::UnackedPop unacked;
     if (rows_.remove_unacked_pop(pop_id, record, unacked) && command.gives_back &&
@@ -598,8 +614,9 @@ Answer RedisPart::run(const Release& command, const ApplyContext& context) {
   return Settled{command.pop_ids.size()};
 }
 
-// Pushes an unacknowledged element back, ignoring the quota. If its key has been overwritten with
-// another type, the element is lost, just as if it had stayed in the list.
+// Puts back the element of a blocking pop that was never acknowledged, ignoring the quota. If its
+// key has been overwritten with another type, the element is lost, just as if it had stayed in the
+// list.
 void RedisPart::give_back(const Rows::UnackedPop& unacked, const ApplyContext& context) {
   if (keys_.spaces().check_room(unacked.keyspace, 0, 0).code() == Code::kNotFound) {
     return;  // the keyspace was dropped
@@ -660,9 +677,10 @@ bool RedisPart::must_evict(KeyspaceId parent) const {
          keys_.spaces().is_over_quota(parent, used);
 }
 
-// Returns an encoded Evict command, or an empty string. Picks a database with a probability
-// proportional to its keys, then repeatedly takes the best victim of a random sample. The choice
-// goes through the log, because access times are local to this replica.
+// Chooses keys to evict, and returns an encoded Evict command, or an empty string. It picks a
+// database with a probability proportional to its keys, and then repeatedly takes the best victim
+// of a random sample. Only the leader chooses, and replicates its choice, because each replica has
+// different access times.
 std::string RedisPart::choose_victims(KeyspaceId parent, Stamp now) const {
   const std::string& policy = rows_.eviction().policies().at(parent);
   const bool is_volatile = policy.starts_with("volatile");
@@ -711,8 +729,9 @@ std::string RedisPart::choose_victims(KeyspaceId parent, Stamp now) const {
 
 // ---- scheduling of background work --------------------------------------------------------------
 
-// A listener's deadline depends on heartbeats, which only the leader sees. So work counts as due,
-// and due_step() is called, as long as any listener exists.
+// Returns when due_step() should be called next. A subscribed node (a listener) is removed when its
+// heartbeats stop, but the state machine does not see heartbeats and so cannot know that time. So
+// while any listener exists, this says "now", and due_step() computes how long to wait.
 Stamp RedisPart::next_due() const {
   const bool has_work = rows_.has_garbage() || !rows_.listeners().empty() ||
                         std::ranges::any_of(rows_.eviction().policies(), [this](const auto& it) {

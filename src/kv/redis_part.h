@@ -49,7 +49,8 @@ class RedisPart final : private Keys::Publisher {
   [[nodiscard]] Answer run(const Run& command, const ApplyContext& context);
   [[nodiscard]] Answer run_query(const Run& query, Stamp now);
   void begin_speculation();
-  // `apply` applies any command to the machine.
+  // Executes one encoded command speculatively on the leader. `apply` must apply a decoded command
+  // of any type to the state machine.
   void speculate(std::string_view bytes, const ApplyContext& context, SpeculationResult& result,
                  const std::function<Answer(const Command&)>& apply);
   void end_speculation(Yielder* yielder);
@@ -60,7 +61,8 @@ class RedisPart final : private Keys::Publisher {
   [[nodiscard]] Answer run(const Forget& command, const ApplyContext& context);
   [[nodiscard]] Answer run(const Evict& command, const ApplyContext& context);
   [[nodiscard]] Stamp next_due() const;
-  // `sweep_items` limits the rows that one Sweep command erases.
+  // Chooses the next background command that the leader should propose, if any. `sweep_items`
+  // limits how many elements of deleted collections one Sweep command erases.
   [[nodiscard]] DueStep due_step(Stamp now, const Heard& heard, uint64_t sweep_items) const;
 
   [[nodiscard]] size_t memory_bytes() const {
@@ -70,7 +72,8 @@ class RedisPart final : private Keys::Publisher {
  private:
   friend class RedisStore;
 
-  // Runs the commands of a Run. Fails if an atomic Run exceeds a limit; the caller must undo it.
+  // Executes the Redis commands in `run`. Fails if a transaction (an atomic Run) exceeds a limit;
+  // the caller must then undo its changes.
   [[nodiscard]] Result<Ran> perform(const Run& run, redis::Session& session);
   [[nodiscard]] bool is_entry_full() const;
   [[nodiscard]] uint64_t decompressed_by_compares(const Run& run, Stamp now) const;
@@ -93,20 +96,24 @@ class RedisPart final : private Keys::Publisher {
   const redis::Budget budget_;
   std::unique_ptr<redis::Interpreter> interpreter_;
 
-  Yielder* yielder_ = nullptr;    // of the current command
-  bool has_unacked_pop_ = false;  // the current Run has recorded an unacknowledged pop
+  Yielder* yielder_ = nullptr;  // lets the current command pause; may be null
+  // True if the current Run has popped an element that is put back unless the pop is acknowledged.
+  bool has_unacked_pop_ = false;
   std::vector<std::string_view> words_;
   std::string replies_;
   std::string again_;
-  std::string effects_;  // effects of the current speculative Run
-  uint64_t digest_ = 0;  // digest of the state before that Run
+  // The write commands that the current speculative Run has executed. The log stores them in its
+  // place.
+  std::string effects_;
+  uint64_t digest_ = 0;  // the digest of the state before that Run
   std::string copied_;   // copy of a value that may have pointed into the table
   std::string unpacked_;
 };
 
 class RedisStore final : public redis::Store {
  public:
-  // Without `run`, the store records no unacknowledged pops and enforces no quota.
+  // `run` is the batch of commands that is being executed. If it is null, the store enforces no
+  // quota, and keeps no record for putting back the elements of a blocking pop.
   RedisStore(RedisPart& part, KeyspaceId parent, Stamp now, const Run* run = nullptr)
       : part_(part), keys_(part.keys_), parent_(parent), now_(now), run_(run) {}
 
@@ -139,7 +146,8 @@ class RedisStore final : public redis::Store {
     return run_ != nullptr && (keys_.spaces().has_any_quota() || run_->must_not_grow);
   }
   [[nodiscard]] Status check_growth() const;
-  // Running totals; only the difference between two calls is meaningful.
+  // The running totals of work and of table memory. Only the difference between two calls is
+  // meaningful.
   [[nodiscard]] uint64_t work() const;
   [[nodiscard]] uint64_t table_memory_bytes() const;
 
@@ -153,7 +161,7 @@ class RedisStore final : public redis::Store {
   uint64_t table_bytes_before_ = 0;
   uint64_t table_memory_bytes_before_ = 0;
   uint64_t journal_bytes_before_ = 0;
-  uint64_t written_bytes_ = 0;   // of rows and messages, which Keys does not count
+  uint64_t written_bytes_ = 0;   // the size of written rows and messages, which Keys does not count
   uint64_t collected_work_ = 0;  // work() at the last collect_cost()
 };
 

@@ -13,8 +13,9 @@
 
 namespace quorate::kv {
 
-// Redis databases 1 to 15 use the highest keyspace numbers. They live in the groups of the default
-// keyspace, and share its rights, quota, scripts and channels.
+// Redis databases 1 to 15 are stored as keyspaces with the 15 highest numbers, and this is the last
+// number below those. The databases live in the groups of the default keyspace (their parent), and
+// share its rights, quota, scripts and channels.
 inline constexpr uint32_t kBeforeDatabases = limits::kKeyspacesMax + 1 - redis::kDatabases;
 [[nodiscard]] constexpr KeyspaceId keyspace_of(KeyspaceId parent, redis::Db db) {
   return db == 0 ? parent : KeyspaceId(kBeforeDatabases + db);
@@ -31,21 +32,24 @@ inline constexpr Rule kDbNumber = {.max = redis::kDatabases - 1};
 inline constexpr Rule kPopId = {.max = 32};
 inline constexpr Rule kPopIds = {.max = limits::kExpireItemsMax, .each = &kPopId};
 
-// One Redis command, a transaction or a pipeline. No other command runs between its commands.
+// A batch of Redis commands, sent to a group as one command or query: a single command, a MULTI
+// transaction, or part of a client's pipeline. No other client's command runs in between.
 struct Run {
   using Answer = Ran;
   enum class Kind : uint8_t {
-    kPipeline = 0,  // may end after any command but the first, if the replies have become large
+    // Independent commands. The group may stop after any of them if the replies or the work have
+    // become large, but always runs the first.
+    kPipeline = 0,
     kAtomic = 1,
     kBlocking = 2,  // one command, which may block its client
-    kEffects = 3,   // the changes that a speculative execution produced
+    kEffects = 3,   // the writes that the leader recorded while it ran a script
   };
   struct Watched {
     redis::Db db = 0;
     std::string_view key = {};
-    Revision modified = {};  // zero if the key was absent
-    uint64_t ends = 0;       // Item::ends()
-    Revision since = {};     // revision of the group when an absent key was watched
+    Revision modified = {};  // the revision of the key's last change; 0 if it was missing
+    uint64_t ends = 0;       // the key's expiry time, as in Item::ends()
+    Revision since = {};     // for a missing key: the group's revision at the WATCH
     static void fields(auto& self, auto& io) {
       io("db", self.db, kDbNumber);
       io("key", self.key, kKeyName);
@@ -55,7 +59,9 @@ struct Run {
     }
     bool operator==(const Watched&) const = default;
   };
-  // Set if a command has the flag kSpeculative, or if a read exceeded the step limit of queries.
+  // If true, only the leader executes the commands, and the log gets the resulting writes instead
+  // (a Run of kind kEffects). Set for commands with the flag kSpeculative, such as EVAL, and for
+  // reads that were too long to run as a query.
   bool is_speculative = false;
   Kind kind = Kind::kPipeline;
   KeyspaceId keyspace = {};
@@ -64,14 +70,17 @@ struct Run {
   uint64_t seed = 0;               // for reads with random results
   std::string_view commands = {};  // see redis::append_command()
   redis::Access access = {};
-  // The client's node is short of memory, so a speculative command is undone if it adds data.
+  // Set if the client's node is short of memory. A speculative command is then undone if it makes
+  // the data larger.
   bool must_not_grow = false;
-  // An atomic Run executes `otherwise` in place of `commands` unless all these conditions hold.
+  // The conditions of an atomic Run. If a watched key has changed or a compare is false, the group
+  // executes `otherwise` instead of `commands`.
   std::vector<Watched> watched = {};
   std::vector<Compare> compares = {};
   std::string_view otherwise = {};
-  // Identifies the connection and the pop of a blocking Run. The popped element is kept as an
-  // unacknowledged pop until a Release or the connection's next pop.
+  // For a blocking pop: identifies the connection and this pop. The group remembers how to put the
+  // popped element back, in case the reply is lost. A Release with this id, or the connection's
+  // next pop, ends that.
   std::string_view pop_id = {};
   // For kEffects: the digest and timestamp of the speculative execution, which must match when the
   // effects are applied, and the encoded answer for the client.
@@ -110,8 +119,9 @@ struct Run {
   bool operator==(const Run&) const = default;
 };
 
-// Ends unacknowledged pops. With `gives_back` the elements are pushed back, because the clients
-// will never receive them; otherwise the pops are acknowledged.
+// Tells the group the fate of blocking pops (see Run::pop_id). With `gives_back`, the replies will
+// never reach the clients, so the elements are pushed back. Otherwise the pops are acknowledged,
+// and the group forgets them.
 struct Release {
   using Answer = Settled;
   std::vector<std::string_view> pop_ids = {};
@@ -123,7 +133,8 @@ struct Release {
   bool operator==(const Release&) const = default;
 };
 
-// Erases rows of collections that were removed; proposed by the leader.
+// Erases the elements (rows) of deleted collections, for at most `limit` steps. Deleting a large
+// collection only removes its key; the leader then proposes this command until the rows are gone.
 struct Sweep {
   using Answer = Settled;
   uint64_t limit = 0;
@@ -131,8 +142,8 @@ struct Sweep {
   bool operator==(const Sweep&) const = default;
 };
 
-// Removes the subscriptions of a listener (redis/messages.h). The leader proposes it after
-// kListenerSilenceMax without a Listen heartbeat.
+// Removes the Pub/Sub subscriptions of a node process (a listener, see redis/messages.h). The
+// leader proposes it when that process has sent no Listen heartbeat for kListenerSilenceMax.
 struct Forget {
   using Answer = Settled;
   uint64_t listener = 0;
@@ -141,7 +152,8 @@ struct Forget {
 };
 inline constexpr Duration kListenerSilenceMax = Duration::seconds(10);
 
-// The heartbeat of a listener. Settled::steps returns its number of subscriptions in the group.
+// The heartbeat by which a node process keeps its Pub/Sub subscriptions alive. The answer's `steps`
+// is the number of subscriptions that the group has for that process.
 struct Listen {
   using Answer = Settled;
   uint64_t listener = 0;
@@ -161,7 +173,8 @@ struct Evict {
   bool operator==(const Evict&) const = default;
 };
 
-// A Run that is sent as a query stops before its first write; see Ran::End.
+// A Run that is sent as a query only reads. It stops before the first command that needs to write,
+// and says so in Ran::end.
 using Query =
     std::variant<Get, GetMany, Scan, Changes, Stats, Dump, Find, Indexes, Run, Trail, Listen>;
 

@@ -94,7 +94,8 @@ struct DeleteResponse {
   }
 };
 
-// The keys of a batch may live in several groups, so it has no revision.
+// The response of a batch. It has no revision, because the keys may live in several groups, and
+// each group has revisions of its own.
 struct CountResponse {
   uint64_t count = 0;
   [[nodiscard]] static CountResponse of(const auto& answer, const Wanted&) {
@@ -166,7 +167,8 @@ struct IndexesResponse {
   static void fields(auto& self, auto& io) { io("indexes", self.indexes); }
 };
 
-// A verb that names no Response shows its answer.
+// ResponseOf<V> is the type that clients receive for the command or query V: V::Response if V
+// declares one, and otherwise V::Answer.
 template <class V>
 struct ResponseType : std::type_identity<typename V::Answer> {};
 template <class V>

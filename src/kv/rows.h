@@ -29,7 +29,8 @@
 
 namespace quorate::kv {
 
-// True for the table key of a subscription. These belong to running nodes, so backups omit them.
+// True if the table key belongs to a Pub/Sub subscription. Subscriptions only make sense for the
+// nodes that are running now, so backups omit them.
 [[nodiscard]] bool is_subscription(std::string_view table_key);
 
 class Eviction {
@@ -59,13 +60,16 @@ class Eviction {
     return static_cast<uint32_t>(now.millis() / 4);
   }
 
-  std::map<KeyspaceId, std::string> policies_;  // of the keyspaces that evict
-  mutable std::vector<uint32_t> used_at_;       // indexed by key hash; empty until a policy is set
+  std::map<KeyspaceId, std::string> policies_;  // only has the keyspaces that evict keys
+  // The time of the last use, indexed by the hash of the key. Keys with the same index share a
+  // time. It is empty until a policy is set.
+  mutable std::vector<uint32_t> used_at_;
 };
 
 class Rows {
  public:
-  // An element that was popped for a client, which may not have received it yet.
+  // Records that a blocking pop has taken an element which the client may not have received yet. If
+  // the pop is not acknowledged by `end`, the group runs `command` to put the element back.
   struct UnackedPop {
     Stamp end;
     KeyspaceId keyspace;
@@ -82,7 +86,8 @@ class Rows {
 
   void put(const Table::Place& place, std::string_view record);
   void erase(const Table::Place& place);
-  // Erases the rows of a deleted collection. Beyond the first few, they are left to sweep().
+  // Erases the rows (elements) of a deleted collection. It only erases a few at once, and marks the
+  // rest as garbage for sweep().
   void drop(const redis::Head& head);
   void drop_meta_rows(KeyspaceId keyspace);
   // Erases garbage in at most `max` steps. Returns the number of steps taken.
@@ -92,9 +97,10 @@ class Rows {
   // Erases the pop with this id, or returns false if there is none. `unacked` points into `record`.
   [[nodiscard]] bool remove_unacked_pop(std::string_view pop_id, std::string& record,
                                         UnackedPop& unacked);
-  // Erases up to kExpireItemsMax subscriptions, and returns their number.
+  // Erases up to kExpireItemsMax subscriptions of one node process, and returns their number.
   [[nodiscard]] uint64_t unsubscribe(uint64_t listener);
-  // See Keys::derive().
+  // Updates the in-memory members for a record that is added (`sign` is 1) or removed (-1). Returns
+  // false if the record is malformed.
   [[nodiscard]] bool derive(std::string_view key, std::string_view record, int64_t sign);
   void clear();
 

@@ -10,7 +10,8 @@
 namespace quorate::kv {
 namespace {
 
-// Eviction lags behind writes, so a keyspace that evicts may reach twice its quota plus this slack.
+// Eviction runs in the background and lags behind writes. So a keyspace with an eviction policy
+// only rejects writes when it reaches twice its quota plus this slack.
 constexpr int64_t kEvictionLagKeys = 100'000;
 constexpr int64_t kEvictionLagBytes = 2 * limits::kRequestBytesMax;
 
@@ -58,8 +59,8 @@ bool Spaces::restore(KeyspaceId keyspace, std::string_view record) {
   return is_valid;
 }
 
-// The other keyspaces are searched only if this one has lost its quota, so that a restore of many
-// keyspaces takes linear time.
+// Also keeps has_any_quota_ up to date. It only searches all keyspaces if this one has lost its
+// quota; otherwise restoring many keyspaces would take quadratic time.
 void Spaces::set_record(KeyspaceId keyspace, const SpaceRecord& record) {
   Space& space = spaces_[keyspace];
   const bool was_limited = is_limited(space.record);
@@ -119,8 +120,9 @@ Status Spaces::check_room(KeyspaceId keyspace, uint64_t keys, int64_t bytes, boo
     used.keys += static_cast<int64_t>(keys);
     used.bytes += static_cast<int64_t>(grown);
   }
-  // Eviction cannot make room for a value larger than the quota. If there is no byte quota,
-  // bytes_max - 1 wraps around to the largest number.
+  // If keys can be evicted, apply the looser limit of twice the quota plus some slack. That does
+  // not hold for a value that alone exceeds the quota, since eviction cannot make room for it.
+  // Without a byte quota, bytes_max - 1 wraps around to the largest number, so any value passes.
   if (eviction_.may_evict(found->first, used.expiring) && grown <= quota.bytes_max - 1) {
     used.keys = std::max<int64_t>(used.keys - kEvictionLagKeys, 0) / 2;
     used.bytes = std::max<int64_t>(used.bytes - kEvictionLagBytes, 0) / 2;

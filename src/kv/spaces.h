@@ -19,13 +19,13 @@
 
 namespace quorate::kv {
 
-// Counts keys and values. A compressed value counts with its original size; `saved` is the
-// difference.
+// The usage of a keyspace, or a change of it. `bytes` counts a compressed value with its original
+// size, and `saved` is the number of bytes that compression has saved.
 struct Amount {
   int64_t keys = 0;
   int64_t bytes = 0;
   int64_t saved = 0;
-  int64_t expiring = 0;  // keys
+  int64_t expiring = 0;  // the number of keys with a TTL
   void add(const Amount& other) {
     keys += other.keys;
     bytes += other.bytes;
@@ -48,7 +48,7 @@ class Spaces {
   [[nodiscard]] bool restore(KeyspaceId keyspace, std::string_view record);
   void clear();
 
-  // A keyspace without a record has the default one.
+  // Returns the settings of a keyspace, or the defaults (live, no quota) if none are stored.
   [[nodiscard]] const SpaceRecord& record(KeyspaceId keyspace) const;
   [[nodiscard]] bool lives(KeyspaceId keyspace) const {
     return record(keyspace).fate == SpaceRecord::Fate::kLives;
@@ -70,7 +70,8 @@ class Spaces {
   // The sum of all keyspaces.
   [[nodiscard]] Usage usage() const;
   void prefetch() const;
-  // `counted` has the keyspaces with keys or a record in the table.
+  // `counted` is the usage that the caller has recounted from the table, for every keyspace that
+  // has keys or stored settings.
   void check_invariants(const std::map<KeyspaceId, Amount>& counted) const;
 
  private:

@@ -40,8 +40,8 @@ bool State::begin(const ApplyContext& context) {
 template <class V>
 Answer State::run(const V& command, const ApplyContext& context) {
   if constexpr (std::is_same_v<V, Fenced>) {
-    // The token is recorded before the command runs: its holder is the newest, whatever the result
-    // of the command.
+    // Record the fencing token before the command runs. The token proves that this client is the
+    // newest holder of the lock, so older tokens must be rejected even if the command fails.
     const KeyspaceId keyspace = std::visit([](const auto& op) { return op.keyspace; }, command.op);
     RETURN_IF_ERROR(pass_fence(keys_, keyspace, command.fence, context.at));
     return std::visit([&](const auto& op) { return run(op, context); }, command.op);

@@ -18,7 +18,7 @@
 //      little more than kKvEntryWorkBytesMax together: further ones are refused and change nothing.
 //      For the commands of Redis, see redis_part.h.
 //
-//   image = version u8 (3), revision u64, image of the table (table.h)
+//   image = version u8 (4), revision u64, image of the table (table.h)
 #pragma once
 
 #include <cstdint>
@@ -47,11 +47,12 @@ class RedisPart;
 class State : public MachineVerbs<Command, Query, Answer>, private Table::RestoreObserver {
  public:
   struct Options {
-    uint64_t hash_seed = 0;  // of the table; see Table
+    uint64_t hash_seed = 0;  // seeds the hash function of the Table
     size_t history_bytes_max = limits::kKvHistoryBytesMax;
     // Items per background command that builds or clears an index, or erases dropped data.
     uint64_t cleanup_items = limits::kExpireItemsMax;
-    // Called when this replica first executes speculatively. If null, scripts are rejected.
+    // Creates the Lua interpreter, when this replica first runs a script as the leader. If null,
+    // scripts are rejected.
     std::unique_ptr<redis::Interpreter> (*make_interpreter)() = nullptr;
     redis::Budget budget = {};  // must be the same on all replicas
   };
@@ -61,11 +62,12 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
 
   // REQUIRES: the command passed check(). The answer's views are valid until the next apply().
   [[nodiscard]] Answer apply(const Command& command, const ApplyContext& context);
-  // Decodes, applies and encodes a Put, which is the most frequent command. See Quick in
-  // registry.h.
+  // A fast path for Put, the most frequent command: decodes it, applies it and encodes the answer.
+  // Returns false, and does nothing, for any other command. See Quick in registry.h.
   [[nodiscard]] bool apply_quickly(std::string_view bytes, const ApplyContext& context,
                                    std::string* answer);
-  // See Hosted.
+  // The hooks for speculative execution and prefetching. Hosted documents the functions of these
+  // names.
   [[nodiscard]] static Effort effort_of(std::string_view command);
   void begin_speculation();
   void speculate(std::string_view command, const ApplyContext& context, SpeculationResult& result);
@@ -76,13 +78,15 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   void prefetch_more(uint64_t hint) const { table_.prefetch_entry(hint); }
   // REQUIRES: the query passed check().
   [[nodiscard]] Answer query(const Query& query, Stamp now) const;
-  // The hot path of reads, without a variant. found() is false if the key does not exist. A
-  // compressed value is decompressed, and then stays valid for at least one more call.
+  // Reads a key without the overhead of query(). The item's found() is false if the key does not
+  // exist. A compressed value is decompressed, and its view survives at least one more call of
+  // get().
   [[nodiscard]] Item get(KeyspaceId keyspace, std::string_view key, Stamp now) const {
     return queries_.get(keyspace, key, now);
   }
-  // For a query that reads several keys: values that were decompressed before stay valid until the
-  // next get() or query(). Leaves out the value if the query does not ask for it.
+  // Like get(), for reading several keys: it does not invalidate the values that earlier calls
+  // returned. They stay valid until the next get() or query(). The value is left out unless the
+  // query asks for it.
   [[nodiscard]] Item get_more(const Get& query, Stamp now) const {
     return queries_.get_more(query, now);
   }
@@ -105,10 +109,12 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   [[nodiscard]] Stamp next_due() const;
   [[nodiscard]] DueStep due_step(Stamp now, const Heard& heard) const;
   [[nodiscard]] std::string due_command(Stamp now) const;
-  // The subjects of heartbeats are listeners.
+  // The leader tracks heartbeats by "subject". Here a subject is the id of a node process with
+  // Pub/Sub subscriptions. subjects() lists those that a heartbeat query keeps alive.
   void subjects(const Query& query, std::vector<std::string>& out) const;
   [[nodiscard]] bool has_subject(std::string_view subject) const;
-  // Grows with each message, and each change that a blocked client may wait for.
+  // A counter that grows with each Pub/Sub message, and with each change that may unblock a client
+  // such as one in BLPOP.
   [[nodiscard]] uint64_t wake_count() const { return log_.wake_count(); }
 
   [[nodiscard]] std::unique_ptr<SnapshotSource> freeze();
@@ -144,8 +150,10 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   KeyspaceCommands keyspace_commands_{keys_, log_, rows_, spaces_, indexes_};
   KeyQueries queries_{keys_};
   std::unique_ptr<RedisPart> redis_;
-  uint64_t paused_work_ = 0;  // table work done by commands that may yield
-  uint64_t cleanup_items_;    // not replicated: each command carries its own limit
+  // The table's work for commands that may yield. work() excludes it, as it does not block the
+  // loop.
+  uint64_t paused_work_ = 0;
+  uint64_t cleanup_items_;  // not replicated: each command carries its own limit
 };
 
 static_assert(Machine<State>);

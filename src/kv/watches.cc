@@ -18,8 +18,8 @@ namespace {
 constexpr uint64_t kPageItems = 256;
 constexpr uint64_t kPageBytes = limits::kHttpStreamBytesMax / 8;
 constexpr size_t kChangeBytes = 100;  // overhead of a change, besides its strings
-// A watch on more groups gets fewer changes per page, since each has a cursor that lists all
-// groups.
+// A watch on more groups than this gets proportionally smaller pages. Each change is sent with a
+// cursor, whose length grows with the number of groups.
 constexpr uint64_t kPlacesOfFullPage = 64;
 // The minimum interval between two queries to a group's leader.
 constexpr Duration kLeaderAskPause = Duration::millis(100);
@@ -116,7 +116,7 @@ class Watches::PrefixWatch final : public Watch {
   Sink& sink_;  // the base class owns it
   std::vector<Source> sources_;
   size_t starting_;  // groups that have not reported their revision yet
-  Status failure_;   // of the start
+  Status failure_;   // the error that prevents the watch from starting
 };
 
 std::string Watches::Sink::cursor() const {
@@ -171,7 +171,8 @@ void Watches::PrefixWatch::ask_where(size_t place) {
                   if (held == nullptr) {
                     return;
                   }
-                  // An invalid cursor takes precedence over a transient error.
+                  // If several groups fail, report an invalid cursor rather than a transient error,
+                  // because a retry would not help.
                   const Status taken =
                       usage.ok() ? take_where(sink_.positions_[place], *usage) : usage.status();
                   if (!taken.ok() && (usage.ok() || failure_.ok())) {
@@ -210,7 +211,8 @@ Status Watches::PrefixWatch::take_where(Position& at, const Usage& usage) const 
                                                     : Status::success();
 }
 
-// The replica may lag behind the position, if the watch has come from another node.
+// The local replica may be behind the watch's position, if the client resumed here with a cursor
+// from another node. Then there is nothing to deliver until the replica has caught up.
 bool Watches::PrefixWatch::has_changes(size_t place, const LocalRead& here) const {
   const State* const state = typed<State>(here.machine);
   const Revision after = sink_.positions_[place].after;
@@ -296,7 +298,8 @@ void Watches::PrefixWatch::hand_over(size_t place, const ChangeList& list) {
   }
 }
 
-// The watch ends only when all groups have removed their keys, so that it delivers every deletion.
+// Notes that one group has finished deleting the dropped keyspace. The watch only ends when all
+// groups have, so that it delivers every deletion.
 void Watches::PrefixWatch::note_dropped(size_t place) {
   sources_[place].is_dropped = true;
   if (std::all_of(sources_.begin(), sources_.end(),

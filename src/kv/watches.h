@@ -43,20 +43,24 @@ class Watches {
     Positions after = {};  // of every group that it covers; empty: from now on
   };
 
-  // on_end() gets precondition_failed if the history no longer reaches back ("compacted"),
-  // not_found if the keyspace was dropped, invalid_argument if the positions do not belong to this
-  // watch, a permission error, or an environment error at the start.
+  // Receives the events of one watch. If the watch ends with an error, on_end() gets
+  // precondition_failed if the history no longer reaches back far enough ("compacted"), not_found
+  // if the keyspace was dropped, invalid_argument if the cursor belongs to another watch, a
+  // permission error, or a network or I/O error from the start of the watch.
   class Sink : public WatchClient {
    public:
     // The watch is established: every change after the cursor will be delivered.
     virtual void on_start() = 0;
-    // The cursor is at this change. Views are valid during the call.
+    // Delivers one change. cursor() already points to it, so resuming there skips it. The views in
+    // `change` are only valid during the call.
     virtual void on_change(GroupId group, const Change& change) = 0;
-    // The cursor has moved to the end of a page, which had this many matching changes.
+    // Called after each page of changes, with the number that matched the watch. The cursor has
+    // advanced to the end of the page, even if that number is 0.
     virtual void on_page(size_t /*changes*/) {}
 
     [[nodiscard]] const Positions& positions() const { return positions_; }
-    // The positions as text: "1:204,2:77"; in another keyspace than the default one "7/1:204,2:77".
+    // Returns the positions as text, as pairs of group and revision: "1:204,2:77". Outside the
+    // default keyspace, the keyspace's number comes first: "7/1:204,2:77".
     [[nodiscard]] std::string cursor() const;
 
    private:
@@ -68,12 +72,12 @@ class Watches {
   explicit Watches(Api& api, Duration heartbeat_interval = Duration::seconds(1))
       : api_(api), loop_(api.proposer(), ServiceId::kKv, heartbeat_interval) {}
 
-  // Checks a client's request: the prefix, the rights, the number of watches and the cursor. A
-  // revision without a group is a cursor, too, if the prefix lies in one group.
+  // Checks a client's request: the prefix, the rights, the number of watches and the cursor. If all
+  // keys with the prefix live in one group, the cursor may also be a plain revision number.
   [[nodiscard]] Result<Spec> admit(const Caller* caller, KeyspaceId keyspace,
                                    std::string_view prefix,
                                    std::optional<std::string_view> cursor) const;
-  // The sink may be called before this returns.
+  // Starts the watch and returns its id. The sink may be called before this returns.
   uint64_t start(Spec spec, std::shared_ptr<Sink> sink);
   [[nodiscard]] WatchLoop& loop() { return loop_; }
 

@@ -62,7 +62,8 @@ constexpr Flag kImportFlags[] = {
 
 // Every optional field with documentation becomes a flag, except for these.
 constexpr std::string_view kNoFlags[] = {"by", "return_previous"};
-// The names of values in the help, for flags whose type says too little.
+// The placeholders that the help shows after a flag, as in "--start KEY", where the default for the
+// field's type would say too little.
 constexpr std::pair<std::string_view, std::string_view> kValueNames[] = {
     {"if_modified", "REVISION"},
     {"prefix", "PREFIX"},
@@ -72,8 +73,9 @@ constexpr std::pair<std::string_view, std::string_view> kValueNames[] = {
 
 constexpr size_t kMany = limits::kBatchItemsMax;
 
-// Completes a command from its verb: the summary unless it has one, the details, and the flags of
-// the fields. The command refers to memory that is never freed.
+// Completes a CLI command from the declaration of the request that it sends: it adds the summary if
+// there is none, the detailed help, and a flag for each optional field. The result points into
+// static storage that is never freed.
 Command with_verb(const VerbInfo& verb, Command command) {
   static std::deque<std::string> texts;
   static std::deque<std::vector<Flag>> flag_lists;
@@ -115,8 +117,8 @@ struct VerbRow {
   std::string_view name;
   std::string_view usage;  // "KEY [N]": one or two words; "KEY...": one or more
   std::string_view help;
-  std::string_view summary = {};     // instead of that of the verb
-  std::span<const Flag> flags = {};  // besides those of the verb
+  std::string_view summary = {};     // if set, replaces the declared summary
+  std::span<const Flag> flags = {};  // in addition to the flags of the declared fields
 };
 
 template <class V>
@@ -266,7 +268,8 @@ json::value scalar_of(const std::string& word) {
   return is_word || value.is_object() || value.is_array() ? json::value(word) : value;
 }
 
-// `shown` names the field in an error.
+// Converts the command-line text of a field to JSON, and stores it in `fields`. `shown` is the name
+// by which an error message refers to the field.
 Status put_field(const VerbInfo& verb, const FieldInfo& field, const std::string& shown,
                  const std::string& text, json::object& fields) {
   const std::string name(field.name);
@@ -342,7 +345,7 @@ Exit run_declared(Session& session, const VerbInfo& verb) {
   if (!fields.ok()) {
     return session.usage_error(fields.status().message());
   }
-  // The value is the word after the other required fields.
+  // The value is the positional argument that follows those of the other required fields.
   const std::vector<FieldInfo> all = verb::fields_of(verb);
   const auto at = std::ranges::find(all, "value", &FieldInfo::name);
   const auto word = std::count_if(all.begin(), at, std::mem_fn(&FieldInfo::is_required));

@@ -22,17 +22,20 @@ namespace quorate::cli {
 
 // ---- declared verbs; cli.cc ---------------------------------------------------------------------
 
-// Reads the required fields of a verb from the words, except its value, and the others from flags.
+// Builds the fields of a request from the command line. Required fields come from the positional
+// arguments, and optional fields from flags. The field "value" is not read here.
 [[nodiscard]] Result<boost::json::object> fields_given(const Session& session,
                                                        const verb::VerbInfo& verb);
-// Sends a verb with these fields, and with the keyspace, fence and consistency of the flags.
+// Sends the HTTP request for the command or query `verb`, with these fields. It adds the keyspace,
+// fence and consistency from the command line's flags.
 [[nodiscard]] Result<client::Answer> send_verb(Session& session, const verb::VerbInfo& verb,
                                                const boost::json::object& fields,
                                                std::string value = {});
-// Does both, and prints the response as Verb::said has it.
+// Runs a whole CLI command: reads the fields and the value, sends the request, and prints the
+// response with the template Verb::said.
 [[nodiscard]] Exit run_declared(Session& session, const verb::VerbInfo& verb);
 
-// ---- commands that do more than that ------------------------------------------------------------
+// ---- commands that need more than run_declared() ------------------------------------------------
 
 // One key (cli_keys.cc).
 [[nodiscard]] Exit kv_put(Session& session);
@@ -58,7 +61,8 @@ namespace quorate::cli {
 // Whole keyspaces; cli_transfer.cc.
 [[nodiscard]] Exit kv_export(Session& session);
 [[nodiscard]] Exit kv_import(Session& session);
-// Visits the items that --prefix names, page by page. An empty name is the default keyspace.
+// Scans the keys that begin with the --prefix flag, and calls `take` for each page. An empty
+// `keyspace` is the default keyspace.
 [[nodiscard]] Status each_page_of(Session& session, const std::string& keyspace, bool keys_only,
                                   const std::function<Status(const boost::json::array&)>& take);
 

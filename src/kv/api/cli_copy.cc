@@ -19,7 +19,8 @@ using redis::Type;
 
 constexpr uint64_t kElementsAtOnce = 500;
 constexpr size_t kCommandsAtOnce = 1'000;
-// A command or a request is ended when it has this size.
+// Once a command or a batch of commands has this size, no more elements or commands are added to
+// it.
 constexpr size_t kEnoughBytes = 1024 * 1024;
 
 size_t size_of(const Strings& words) {
@@ -38,7 +39,7 @@ class CollectionReader {
   CollectionReader(Peer& source, Paging paging, KeySink& sink)
       : source_(source), paging_(std::move(paging)), key_(paging_.key), sink_(sink) {}
 
-  // `reply` is that to the first page's command.
+  // `reply` is the reply to the command for the first page, which the caller has already sent.
   Status read(ReplyTree reply) {
     RETURN_IF_ERROR(emit({"DEL", key_}));
     const bool is_stream = paging_.type == Type::kStream;
@@ -138,15 +139,17 @@ class CollectionReader {
     return Status::success();
   }
 
-  // A stream entry may be pending although it was deleted or trimmed. XCLAIM needs an existing
-  // entry, so an empty placeholder is added for it. This adds the placeholders up to `end`, or all
-  // of them.
+  // A consumer group may have a pending entry that was deleted from the stream. XCLAIM can only
+  // recreate a pending entry that exists, so an empty placeholder is added to the stream and
+  // removed afterwards. This adds the placeholders with ids below `end`, or all that are left.
   Status add_stand_ins(std::optional<EntryId> end) {
     while (!pending_.empty() && (!end.has_value() || pending_.begin()->first <= *end)) {
       const auto next = pending_.extract(pending_.begin());
       if (next.key() != end) {
         RETURN_IF_ERROR(emit({"XADD", key_, next.mapped(), "", ""}));
-        if (length_ > 0) {  // those at the front are trimmed, which leaves no greatest deleted id
+        // A placeholder before the first real entry is removed by the final XTRIM instead, because
+        // XDEL would change the stream's max-deleted-entry-id.
+        if (length_ > 0) {
           groups_.push_back({"XDEL", key_, next.mapped()});
         }
       }
@@ -174,10 +177,11 @@ class CollectionReader {
       RETURN_IF_ERROR(emit(std::move(command)));
     }
     RETURN_IF_ERROR(emit({"XTRIM", key_, "MAXLEN", std::to_string(length_)}));
-    // Before version 7, Redis has no such counts.
+    // Redis before version 7 does not report these two fields, so they may be null.
     const ReplyTree& added = stream_.field("entries-added");
     const ReplyTree& deleted = stream_.field("max-deleted-entry-id");
-    // The last id may have been set below the greatest deleted one, but not by one command.
+    // The source's last id may be below its max-deleted-entry-id. A single XSETID refuses that
+    // combination, so the last id is then lowered by a second one.
     const std::string& last = stream_.field("last-generated-id").text;
     const bool is_below =
         !deleted.is_null() && kv::parse_entry_id(last) < kv::parse_entry_id(deleted.text);
@@ -191,16 +195,18 @@ class CollectionReader {
   Paging paging_;
   const std::string& key_;
   KeySink& sink_;
-  // These are for a stream.
+  // The remaining members are only used for a stream. stream_ is the reply of XINFO STREAM FULL.
   ReplyTree stream_;
-  std::vector<Strings> groups_;             // the commands that follow its entries
-  std::map<EntryId, std::string> pending_;  // ids behind the entries so far
-  uint64_t length_ = 0;                     // without the placeholders
+  // The commands that rebuild the consumer groups. They are sent after the entries.
+  std::vector<Strings> groups_;
+  // The ids of the pending entries that the copy has not reached yet.
+  std::map<EntryId, std::string> pending_;
+  uint64_t length_ = 0;  // the entries copied so far, without placeholders
 };
 
 Status read_some_keys(Peer& source, std::span<const std::string> keys, KeySink& sink) {
   std::vector<Strings> commands;
-  for (const std::string& key : keys) {  // Redis has PEXPIRETIME since version 7
+  for (const std::string& key : keys) {  // PTTL is the fallback for Redis before version 7
     commands.insert(commands.end(), {{"TYPE", key}, {"PEXPIRETIME", key}, {"PTTL", key}});
   }
   const Result<std::vector<ReplyTree>> facts = source.run(std::exchange(commands, {}));
@@ -244,7 +250,8 @@ Status read_some_keys(Peer& source, std::span<const std::string> keys, KeySink& 
 
 // ---- comparing ---------------------------------------------------------------------------------
 
-// Hashes keys, whatever the order of their members and the size of their pages.
+// Computes hashes of each key's content, so that two copies can be compared. The result does not
+// depend on the page size, or on the order in which a set or hash returns its members.
 class Fingerprints final : public KeySink {
  public:
   struct Print {
@@ -259,7 +266,7 @@ class Fingerprints final : public KeySink {
       print.end = std::atoll(command.back().c_str());
       command.resize(name == "SET" ? 3 : 0);
     } else if (name == "XCLAIM") {
-      command.pop_back();  // the time, which is known only to a millisecond or so
+      command.pop_back();  // ignore the delivery time, which is only approximate
     }
     const size_t width = name == "RPUSH" || name == "SADD"  ? 1
                          : name == "HSET" || name == "ZADD" ? 2
@@ -267,7 +274,8 @@ class Fingerprints final : public KeySink {
     for (size_t at = 2; at < command.size(); at += width) {
       uint64_t hash = hash64(name, name == "RPUSH" ? print.parts.size() : 0);
       for (size_t word = at; word < at + width; ++word) {
-        // Versions of Redis print the same score with other digits.
+        // Hash a score by its numeric value, because versions of Redis print it with different
+        // digits.
         hash = name == "ZADD" && word == at
                    ? mix64(hash ^ std::bit_cast<uint64_t>(std::atof(command[at].c_str()) + 0.0))
                    : hash64(command[word], hash);
@@ -277,7 +285,8 @@ class Fingerprints final : public KeySink {
     return Status::success();
   }
 
-  // A scan may return a member twice.
+  // Returns the sorted hashes of a key. Duplicates are removed, because SSCAN and HSCAN may return
+  // a member twice.
   Print of(const std::string& key) {
     Print print = std::move(prints_[key]);
     std::sort(print.parts.begin(), print.parts.end());
@@ -351,7 +360,7 @@ Result<std::map<std::string, std::string>> libraries_of(Peer& peer) {
   const Result<ReplyTree> list = peer.ask({"FUNCTION", "LIST", "WITHCODE"});
   std::map<std::string, std::string> libraries;
   if (!list.ok() && list.status().message().starts_with("FUNCTION: ERR unknown command")) {
-    return libraries;  // before version 7
+    return libraries;  // Redis before version 7 has no functions
   }
   RETURN_IF_ERROR(list);
   for (const ReplyTree& library : list->items) {

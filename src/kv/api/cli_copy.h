@@ -16,7 +16,8 @@ namespace quorate::cli {
 class KeySink {
  public:
   virtual ~KeySink() = default;
-  // The commands for one key are consecutive, and replace its old content.
+  // Receives one command that rebuilds `key`. All commands for a key arrive consecutively, and
+  // together they replace its old content.
   [[nodiscard]] virtual Status add_command(const std::string& key, Strings command) = 0;
 
   std::map<std::string, std::string> failures;  // the reason, for each key that cannot be copied
@@ -24,8 +25,8 @@ class KeySink {
 
 // The number of keys that one pipeline reads.
 inline constexpr size_t kKeysAtOnce = 200;
-// Skips keys that do not exist. A key that is modified meanwhile may be read in an inconsistent
-// state.
+// Reads the keys from `source`, and passes the commands that rebuild them to `sink`. Keys that do
+// not exist are skipped. A key that is modified meanwhile may be read in an inconsistent state.
 [[nodiscard]] Status read_keys(Peer& source, std::span<const std::string> keys, KeySink& sink);
 
 class KeyWriter final : public KeySink {
@@ -40,17 +41,19 @@ class KeyWriter final : public KeySink {
 
   Peer& target_;
   std::vector<Strings> commands_;
-  Strings keys_;  // of those commands
+  Strings keys_;  // the key of each command in commands_
   size_t bytes_ = 0;
-  Strings collections_;  // that were begun
+  // The collections that were started. finish() deletes those whose copy has failed.
+  Strings collections_;
 };
 
-// Returns the reason for each key that is not the same on both sides.
+// Compares the keys on both sides. Returns a description of the difference for each key that
+// differs.
 [[nodiscard]] Result<std::map<std::string, std::string>> compare_keys(
     Peer& source, Peer& target, std::span<const std::string> keys);
 // Returns those of the keys that exist.
 [[nodiscard]] Result<Strings> existing_keys(Peer& peer, std::span<const std::string> keys);
-// Returns the sources of the libraries of functions, by their names.
+// Returns the source code of each Redis function library, by the library's name.
 [[nodiscard]] Result<std::map<std::string, std::string>> libraries_of(Peer& peer);
 
 }  // namespace quorate::cli

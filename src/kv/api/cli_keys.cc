@@ -20,7 +20,8 @@
 
 namespace quorate::cli {
 
-// The declared responses of verbs on keys (kv/responses.h), for the command line.
+// Sends the request V with these fields, and parses the response into its declared type
+// (kv/responses.h).
 
 template <class V>
 [[nodiscard]] auto ask_about_keys(Session& session, const boost::json::object& fields) {
@@ -28,7 +29,7 @@ template <class V>
       client::body_of(send_verb(session, kv::kInfoOf<V>, fields)));
 }
 
-// For a collection, this is its type and count: "(list of 3)".
+// Returns the value of a string. For a collection, it returns the type and count: "(list of 3)".
 [[nodiscard]] inline std::string value_or_type(const kv::ShownItem& item) {
   return item.type.empty()
              ? std::string(item.value)
@@ -46,7 +47,8 @@ auto count_conditions(const Session& session) {
                                [](const auto& flag) { return flag.first.starts_with("--if-"); });
 }
 
-// The node says how long it is until then, because the clock of this machine may be wrong.
+// Uses the remaining time that the server reports (ttl_ms) instead of the expiry time, because the
+// clock of this machine may be wrong.
 template <class T>
 std::string describe_expiry(const Received<T>& answer) {
   if (answer.expires == Stamp::never()) {
@@ -65,7 +67,8 @@ std::string describe_item(const Received<kv::ShownItem>& item, const Answer& ans
          std::string(answer.header("Quorate-Staleness-Ms").value_or("?")) + " ms\n";
 }
 
-// The parts of an element, each with a tab after it.
+// Formats the id, field, value and score of a collection's element, as far as it has them. Each is
+// followed by a tab.
 std::string parts_of(Session& session, const json::object& element) {
   std::string line;
   for (const std::string name : {"id", "field", "value", "score"}) {
@@ -110,7 +113,8 @@ Exit increment(Session& session, bool down) {
   if (!read_whole(text, by) || (down && by == INT64_MIN)) {
     return session.usage_error("'" + text + "' is not a whole number");
   }
-  json::object fields = fields_given(session, verb).value();  // only the server checks --ttl
+  // Reading the fields cannot fail: --ttl is passed on as text, and the server checks it.
+  json::object fields = fields_given(session, verb).value();
   fields["by"] = down ? -by : by;
   return show(session, send_verb(session, verb, fields),
               [&verb](const json::object& answer) { return said_of(verb.verb, answer); });
@@ -263,7 +267,8 @@ void set_ttl(const std::string& ttl, json::array& items) {
   }
 }
 
-// Prints the exact bytes, except on a terminal, which would interpret some of them.
+// Formats a key and its value as a line. The bytes are exact, unless the output is a terminal.
+// There they are escaped, because a terminal would interpret control characters.
 std::string line_of(Session& session, const kv::ShownItem& item, bool keys_only) {
   const auto text = [&session](const std::string& bytes) {
     return session.io().out_is_terminal ? shown(bytes) : bytes;
@@ -276,7 +281,8 @@ auto ask_for(Session& session, bool keys_only) {
       session, {{"keys", key_list(session.arguments().words)}, {"keys_only", keys_only}});
 }
 
-// Reads the fields of a verb on a range, whose prefix may also be a word.
+// Reads the fields of a scan or delete-range from the command line. The prefix may be given with
+// --prefix, or as a positional argument.
 Result<json::object> range_given(const Session& session, const verb::VerbInfo& verb) {
   const Arguments& arguments = session.arguments();
   const bool has_ends = arguments.has("--start") || arguments.has("--end");
@@ -323,7 +329,7 @@ Exit print_pages(Session& session, const verb::VerbInfo& verb, Result<json::obje
   return Exit::kDone;
 }
 
-// Prints the sum over all requests of a command.
+// Prints the total count of a command that has sent several requests.
 Exit print_count(Session& session, const verb::Verb& verb, uint64_t count) {
   const json::object sum = {{"count", count}};
   session.print(session.json() ? json::serialize(sum) + "\n" : said_of(verb, sum));
@@ -359,8 +365,8 @@ Exit kv_put_many(Session& session) {
       body += (end == begin ? "" : ",") + json::serialize((*items)[end]);
       ++end;
     }
-    // The condition holds for one request. An earlier one could store its part before a later one
-    // is refused.
+    // --if-all-absent only works within one request. With several, an earlier request could store
+    // its keys before a later one is refused.
     if (is_conditional && end < items->size()) {
       return session.usage_error("--if-all-absent: only the first " + std::to_string(end) + " of " +
                                  std::to_string(items->size()) + " items fit into one request");
@@ -414,7 +420,8 @@ Exit kv_find(Session& session) {
   return print_pages(session, kv::kInfoOf<kv::Find>, fields_given(session, kv::kInfoOf<kv::Find>));
 }
 
-// Deletes in steps until nothing is left, so that no step blocks other requests.
+// Repeats the request until the range is empty. The server deletes a limited number of keys per
+// request, so that other clients are not blocked.
 Exit kv_delete_range(Session& session) {
   const verb::VerbInfo& verb = kv::kInfoOf<kv::DeleteRange>;
   const Result<json::object> fields = range_given(session, verb);
@@ -466,7 +473,8 @@ std::string describe_answers(const json::object& body, bool held) {
   return text;
 }
 
-// Splits, prints and counts the lines of one watch, and keeps the cursor for resuming.
+// Follows the response stream of a watch: splits it into lines, prints and counts the changes, and
+// remembers the last cursor so that the watch can resume.
 class Follower {
  public:
   Follower(Session& session, uint64_t max) : session_(session), left_(max) {}

@@ -62,7 +62,8 @@ std::string describe(const json::object& keyspace) {
   return text + "\n";
 }
 
-// "none" removes a quota or turns compression off.
+// Copies the quota and compression flags into the request body. The value "none" becomes null,
+// which removes a quota or turns compression off.
 Status put_wishes(const Arguments& arguments, json::object& body) {
   for (const auto& [flag, name] :
        {std::pair("--keys-max", "keys_max"), std::pair("--bytes-max", "bytes_max"),

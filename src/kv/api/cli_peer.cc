@@ -74,7 +74,7 @@ Result<std::vector<ReplyTree>> KeyspacePeer::run(const std::vector<Strings>& com
   return replies;
 }
 
-// The error does not repeat the text, which may have a password.
+// The error message does not quote the URL, because the URL may contain a password.
 Result<RedisUrl> RedisUrl::parse(std::string_view text) {
   constexpr size_t kNone = std::string_view::npos;
   const Status wrong(Code::kInvalidArgument, "give redis://[[USER]:PASSWORD@]HOST[:PORT][/DB]");
@@ -168,7 +168,8 @@ bool RedisPeer::next_part(redis::Part& part) {
   }
 }
 
-// Redis keeps reading while its replies wait, so all commands may be sent first.
+// Sends all commands before it reads any reply. That cannot deadlock, because Redis keeps reading
+// commands while their replies wait in its output buffer.
 Result<std::vector<ReplyTree>> RedisPeer::run(const std::vector<Strings>& commands) {
   std::string bytes;
   for (const Strings& command : commands) {

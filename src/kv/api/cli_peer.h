@@ -23,13 +23,13 @@ class Peer {
   // Returns a reply for each command, which may be an error. Commands on one key run in order.
   [[nodiscard]] virtual Result<std::vector<ReplyTree>> run(
       const std::vector<Strings>& commands) = 0;
-  // An error reply is a failure.
+  // Runs one command. Unlike run(), it turns an error reply into a failed Result.
   [[nodiscard]] Result<ReplyTree> ask(const Strings& command);
 };
 
 void append_resp(const Strings& command, std::string& out);
 
-// A keyspace of the cluster, by POST /v1/kv:commands.
+// Runs the commands in a keyspace of a Quorate cluster, through POST /v1/kv:commands.
 class KeyspacePeer final : public Peer {
  public:
   KeyspacePeer(Session& session, std::string keyspace)
@@ -55,7 +55,8 @@ struct RedisUrl {
 
 class RedisPeer final : public Peer {
  public:
-  // `authority` is a PEM file; empty: those that the system trusts. Ignores the URL's database.
+  // Connects and authenticates, but does not select the URL's database. `authority` is a PEM file
+  // with the CA certificates to trust; if it is empty, the system's certificates are used.
   [[nodiscard]] Status connect(const RedisUrl& url, const std::string& authority);
   [[nodiscard]] Result<std::vector<ReplyTree>> run(const std::vector<Strings>& commands) override;
 
@@ -69,7 +70,7 @@ class RedisPeer final : public Peer {
   std::unique_ptr<bio_st, Close> socket_;
   std::string name_;
   std::string received_;
-  size_t taken_ = 0;  // of what was received
+  size_t taken_ = 0;  // the bytes of received_ that have been parsed
 };
 
 }  // namespace quorate::cli

@@ -55,7 +55,7 @@ class RedisImport {
   struct Database {
     uint32_t number = 0;
     std::string keyspace;
-    Strings keys = {};  // in order, without the failures
+    Strings keys = {};  // sorted, and without the keys that have failed
     Failures failures = {};
   };
 
@@ -72,7 +72,7 @@ class RedisImport {
     }
     for (uint32_t number = 1; !url.db && number < redis::kDatabases; ++number) {
       if (!keyspace.has_value() && source_.ask({"SELECT", std::to_string(number)}).ok()) {
-        numbers.insert(number);  // it may get its first key during the copy
+        numbers.insert(number);  // even if empty now: it may get a key during the copy
       }
     }
     if (keyspace.has_value() ? numbers.size() > 1 : *numbers.rbegin() >= redis::kDatabases) {
@@ -87,7 +87,8 @@ class RedisImport {
     return Status::success();
   }
 
-  // Adds the keys that Redis has now.
+  // Adds the keys that the Redis database has now to database.keys. The import calls this again
+  // before comparing, to detect keys that were created during the copy.
   Status list_keys(Database& database) {
     RETURN_IF_ERROR(source_.ask({"SELECT", std::to_string(database.number)}));
     Strings& keys = database.keys;
@@ -181,7 +182,7 @@ class RedisImport {
     return Status::success();
   }
 
-  // Without a total, it clears the line.
+  // Draws a progress bar on the terminal. A `total` of 0 erases it.
   void show_progress(std::string_view verb, size_t done, size_t total) {
     constexpr size_t kWidth = 30;
     std::string line = "\r\x1b[K";
@@ -250,7 +251,7 @@ Exit kv_import_redis(Session& session) {
   return import.failed == 0 ? Exit::kDone : Exit::kRefused;
 }
 
-// Without --keyspace, it writes all databases.
+// Exports the keyspace that --keyspace names, or all 16 Redis databases if the flag is missing.
 Status export_resp(Session& session, const ExportOutput& output, uint64_t& exported) {
   const std::optional<std::string> only = session.arguments().value("--keyspace");
   RespExport sink(output);

@@ -36,7 +36,8 @@ std::string exported_line(const json::object& item) {
   return json::serialize(line) + "\n";
 }
 
-// A line does not name its database, so the user has to choose one if others have such keys too.
+// Fails if one of the Redis databases 1 to 15 has keys to export. A JSON line does not name its
+// database, so an export covers only one, and would silently miss those keys.
 Status check_other_databases(Session& session) {
   for (uint32_t db = 1; db < redis::kDatabases; ++db) {
     const std::string name = kv::name_of_database(db);
@@ -103,7 +104,8 @@ Status check_line(const json::object& entry) {
              : Status(Code::kInvalidArgument, "the entry has no value");
 }
 
-// The node would refuse these too, but as part of a batch, and so without the number of the line.
+// Checks the key, the base64 fields and the TTL of one line. The server would refuse invalid ones
+// too, but its error is for a whole batch and has no line number.
 Status check_values(const json::object& entry) {
   for (const std::string name : {"key", "value"}) {
     const json::value* const coded = entry.if_contains(name + "_base64");
@@ -219,7 +221,8 @@ Exit kv_import(Session& session) {
     return session.fail(lines.status());
   }
   Upload upload(session, arguments.value("--keyspace").value_or(""));
-  upload.leave_ended();  // the key may have been created again
+  // Skip expired entries instead of deleting their keys, which may have been created again since.
+  upload.leave_ended();
   const Status status = import_lines(*lines, upload);
   if (!status.ok()) {
     session.tell_done("stored", upload.stored());

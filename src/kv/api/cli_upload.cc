@@ -62,7 +62,8 @@ Status Upload::add(const json::object& entry) {
     return gone_.size() < limits::kBatchItemsMax ? Status::success() : finish();
   }
   if (gone_keys_.contains(get_bytes(item, "key"))) {
-    RETURN_IF_ERROR(finish());  // else it would be deleted after it was stored
+    // Send the pending deletion first, or it would remove the value that is stored now.
+    RETURN_IF_ERROR(finish());
   }
   copy_bytes(entry, "value", item);
   if (const json::value* ttl = entry.if_contains("ttl"); ttl != nullptr && end == 0) {
@@ -70,7 +71,8 @@ Status Upload::add(const json::object& entry) {
   } else if (end != 0 && !then_.has_value()) {
     item["expires_at_ms"] = end;
   } else if (end != 0) {
-    // A key may expire later than the largest TTL; after a century that makes no difference.
+    // An expiry time can be further away than the largest allowed TTL, which is a hundred years.
+    // Cap the TTL, so that the server accepts it.
     const uint64_t left = std::min<uint64_t>(end - now, limits::kTtlMillisMax);
     item["ttl"] = std::to_string(left) + "ms";
   }

@@ -12,7 +12,7 @@
 
 namespace quorate::cli {
 
-// The time of this machine, since 1970.
+// The wall-clock time of this machine, in milliseconds since 1970.
 [[nodiscard]] uint64_t now_millis();
 
 class Upload {
@@ -27,7 +27,8 @@ class Upload {
   [[nodiscard]] Status add(const boost::json::object& entry);
   [[nodiscard]] Status finish();
   void leave_ended() { leaves_ended_ = true; }
-  // Keys that exist stay as they are. Each key is then a request of its own.
+  // Makes the upload skip keys that exist instead of replacing them. That is slow, because each key
+  // is then sent in a request of its own.
   void keep_existing() { keeps_existing_ = true; }
   [[nodiscard]] uint64_t stored() const { return stored_; }
   [[nodiscard]] uint64_t ended() const { return ended_; }

@@ -13,10 +13,10 @@
 namespace quorate::kv {
 namespace {
 
-// Each keyspace adds three series to every node's metrics.
+// The maximum number of keyspaces that get metrics. Each adds three time series on every node.
 constexpr uint32_t kKeyspacesShownMax = 1'000;
 
-// Keyspaces by their names in the catalogue, as far as this node's copy has it.
+// Returns the ids of the keyspaces by name, from this node's copy of the catalogue, which may lag.
 std::map<std::string, kv::KeyspaceId> keyspaces_in(const LocalRead& catalogue) {
   std::map<std::string, kv::KeyspaceId> ids = {{std::string(kv::kDefaultKeyspace), {}}};
   const auto* const state = typed<meta::State>(catalogue.machine);

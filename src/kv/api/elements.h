@@ -20,7 +20,7 @@ using Strings = std::vector<std::string>;
 
 // A whole reply in RESP2.
 struct ReplyTree {
-  char kind = '_';  // as of redis::Part
+  char kind = '_';  // the RESP type byte, as in redis::Part
   std::string text = {};
   int64_t number = 0;
   std::vector<ReplyTree> items = {};
@@ -28,7 +28,8 @@ struct ReplyTree {
   [[nodiscard]] bool is_error() const { return kind == '-'; }
   [[nodiscard]] bool is_null() const { return kind == '_'; }
   [[nodiscard]] bool is_too_large() const { return is_error() && text.starts_with("TOOLARGE"); }
-  // These return a null for what is missing. A map is an array of names and values.
+  // at() returns an element of an array. field() returns the value for a name, in an array of
+  // alternating names and values. Both return a null reply if there is no such element.
   [[nodiscard]] const ReplyTree& at(size_t index) const;
   [[nodiscard]] const ReplyTree& field(std::string_view name) const;
 };
@@ -40,20 +41,20 @@ struct ReplyTree {
 
 using EntryId = std::pair<uint64_t, uint64_t>;
 [[nodiscard]] std::optional<EntryId> parse_entry_id(std::string_view text);
-// The least id behind this one; empty if there is none.
+// Returns the smallest stream entry id after the id `text`, or an empty string if there is none.
 [[nodiscard]] std::string entry_id_behind(std::string_view text);
 
 struct Paging {
   redis::Type type;
   std::string key;
   std::string cursor = {};  // empty: at the beginning
-  uint64_t limit = 0;       // sets and hashes take it as a hint
+  uint64_t limit = 0;       // elements per page; only a hint for sets and hashes
 
   [[nodiscard]] bool has_valid_cursor() const;
   [[nodiscard]] Strings command() const;
-  // Reads the command's reply, and moves the cursor, which is empty behind the last page. An
-  // element is a value; a field and its value; a member and its score; or an id, fields and their
-  // values.
+  // Parses the reply to command(), and advances the cursor; it becomes empty after the last page.
+  // Each returned element is a list of strings: [value] for a list or set, [field, value] for a
+  // hash, [member, score] for a sorted set, and [id, field, value, ...] for a stream.
   [[nodiscard]] std::vector<Strings> parse_page(const ReplyTree& reply);
 };
 

@@ -22,7 +22,8 @@
 
 namespace quorate::http {
 
-// A request whose query parameters are known ones of its row.
+// A request whose query parameters have been checked against its route, with the keyspace that it
+// names.
 struct Asked {
   const Request& request;
   kv::KeyspaceId keyspace;
@@ -31,7 +32,8 @@ struct Asked {
 // Adds ETag, and the headers with the type, version and expiry.
 void add_item_headers(const kv::Item& item, Response& response);
 
-// A response with a JSON object. Its functions are not inlined, because every verb uses them.
+// Builds a response whose body is a JSON object. The functions are not inlined, because each
+// route's template would get its own copy of their code.
 class JsonResponse {
  public:
   [[gnu::noinline]] JsonResponse() {
@@ -59,15 +61,16 @@ class KvRows {
   KvRows(kv::Api& api, const env::Clock& clock, env::Timer& timer)
       : api_(api), clock_(clock), watches_(std::make_shared<KeyWatches>(api, clock, timer)) {}
 
-  // Runs a declared verb. `kCall` is the function of the Api for it; by default, write().
+  // The generic handler: reads the command or query V from the request, and runs it. `kCall` is the
+  // member function of kv::Api that runs it; the default is write().
   template <class V, auto kCall = nullptr>
   [[nodiscard]] Status declared(const Asked& asked, const Responder& responder);
-  // The same for a Put, with a fast path for the most common request.
+  // Like declared<kv::Put>(), with a fast path for a request that has only a key and a value.
   [[nodiscard]] Status put(const Asked& asked, const Responder& responder);
 
   [[nodiscard]] Status get(const Asked& asked, const Responder& responder);
 
-  // Whole groups.
+  // These two serve backups: they read all data, and all recent changes, of one group.
   [[nodiscard]] Status dump(const Asked& asked, const Responder& responder);
   [[nodiscard]] Status trail(const Asked& asked, const Responder& responder);
 
@@ -78,7 +81,8 @@ class KvRows {
   }
 
  private:
-  // The key of `get` is a view of the responder's request.
+  // Reads a key of any type, and responds. `get.key` must point into the request that `responder`
+  // keeps alive.
   void get_any(const kv::Get& get, const kv::ReadOptions& options, const Responder& responder);
   void send_item(const kv::Get& get, const Responder& responder, Status status,
                  const kv::Item& item, const state::Origin& origin);
@@ -109,7 +113,8 @@ auto KvRows::answer(const Responder& responder, Write write) const {
 
 namespace {
 
-// Returns the function that writes the fields of the response.
+// Returns a function that writes the answer to this command or query as the fields of a JSON
+// response.
 template <class V>
 auto writer_of(const V& verb) {
   return [wanted = kv::wanted_by(verb)](const typename V::Answer& answer, JsonWriter& json,
@@ -120,8 +125,9 @@ auto writer_of(const V& verb) {
 
 // ---- requests -----------------------------------------------------------------------------------
 
-// Only the reads of keys and values may be served by a minority. Those that backups and exports
-// need are linearizable by default.
+// Reads the options of a request that returns keys and values. Unlike read_read_options(), it
+// leaves the consistency unspecified if the client gave none, which allows a node that is cut off
+// from the majority to serve the read. The reads for backups stay linearizable by default.
 Result<kv::ReadOptions> read_key_options(const Request& request) {
   Result<kv::ReadOptions> options = read_read_options(request);
   if (options.ok() && !request.query_value("consistency").has_value()) {
@@ -141,8 +147,9 @@ auto read_options_of(const Request& request) {
   }
 }
 
-// Reads a verb from the query string or the JSON body, and owns the memory that the verb refers to.
-// Its functions are not inlined, because every verb uses them.
+// Parses a command or query from the query string or the JSON body, and owns the memory that the
+// result points into. The functions are not inlined, because each route's template would get its
+// own copy of their code.
 class VerbReader {
  public:
   [[gnu::noinline]] VerbReader(const Asked& asked, bool has_json_body)
@@ -177,8 +184,9 @@ class VerbReader {
   verb::FieldSource* source_ = &query_;
 };
 
-// True if the request has nothing but a key and a value. The names of all headers that a write
-// reads begin with "If-", "Idempotency-" or "Quorate-".
+// True if the request has no options, only a key and a value. The test of the headers is
+// deliberately rough: all headers that affect a write begin with "If-", "Idempotency-" or
+// "Quorate-", so it only looks at the first letter.
 bool is_plain(const Request& request) {
   return request.query.empty() &&
          std::none_of(request.headers.begin(), request.headers.end(), [](const auto& header) {
@@ -226,11 +234,11 @@ namespace {
 
 // ---- the table ----------------------------------------------------------------------------------
 
-// Responds now or later, or returns the error in the request.
+// A handler. It returns an error if the request is invalid; otherwise it responds, now or later.
 using KvRun = Status (KvRows::*)(const Asked&, const Responder&);
 
 struct KvRoute {
-  RouteText text;  // empty for a declared verb
+  RouteText text;  // empty if it is generated from the declaration in `verb`
   KvRun run;
   const verb::VerbInfo* verb = nullptr;
 };
@@ -395,7 +403,8 @@ constexpr KvRoute kKvRoutes[] = {
 
 // ---- from a row to a route ----------------------------------------------------------------------
 
-// The RouteText refers to the members below it, so the handler keeps this struct alive.
+// A route with its documentation. `text` points into `parameters` and `texts`, so the route's
+// handler keeps this struct alive.
 struct BoundRoute {
   std::shared_ptr<KvRows> rows;
   kv::Keyspaces& keyspaces;
@@ -418,7 +427,7 @@ void describe_query(const std::vector<verb::FieldInfo>& fields, BoundRoute& rout
                                   : field.type == verb::FieldType::kFlag ? "boolean"
                                                                          : "string";
     route.parameters.push_back({field.name, in, type, field.rule->text});
-    if (field.name == "if_present") {  // the verb has a condition
+    if (field.name == "if_present") {  // a conditional write also takes the ETag headers
       route.parameters.insert(route.parameters.end(), {kIfMatch, kIfNoneMatch});
     }
     if (in == In::kQuery && kv::takes_bytes(field.name)) {
@@ -428,7 +437,8 @@ void describe_query(const std::vector<verb::FieldInfo>& fields, BoundRoute& rout
   }
 }
 
-// The example of the body has the fields whose rules have an example.
+// Generates the documentation of a JSON request body: a short example with the fields that declare
+// an example value, and a second object that has all fields.
 void describe_body(const std::vector<verb::FieldInfo>& fields, BoundRoute& route) {
   std::string& example_text = route.texts.emplace_back();
   std::string& more_text = route.texts.emplace_back();
@@ -483,8 +493,8 @@ void describe_route(const verb::VerbInfo& info, BoundRoute& route) {
   route.text.parameters = parameters;
 }
 
-// A body that the route does not read would be ignored silently: {"by":5} in an increment would
-// count 1. Some clients always send an object; those send an empty one.
+// Rejects a body on a route that reads none. It would be ignored silently: an increment with the
+// body {"by":5} would add 1. An empty JSON object is allowed, because some clients always send one.
 Status check_no_body(const Request& request, const RouteText& text) {
   if (text.body != Body::kNone || request.method == Method::kGet || request.body.empty()) {
     return Status::success();
@@ -545,12 +555,14 @@ void bind_kv(const KvParts& parts, Router& router) {
 
 namespace {
 
-// The header has one tag, a list, or *; weak tags are accepted.
+// True if an If-None-Match header matches this ETag. The header may have one tag, a list of tags,
+// or *. Weak tags (W/"...") match too.
 bool names_tag(std::string_view header, std::string_view tag) {
   return header == "*" || header.find(tag) != std::string_view::npos;
 }
 
-// A cached response shows the expiry as well, so a new one changes the tag.
+// Returns the ETag of a key: the revision of its last change, and its expiry time if it has one. A
+// new TTL does not change that revision, but it changes the response, and so must change the tag.
 std::string tag_of(const kv::Item& item) {
   const std::string modified = std::to_string(item.modified.value());
   return item.expires == Stamp::never()
@@ -558,7 +570,8 @@ std::string tag_of(const kv::Item& item) {
              : "\"" + modified + "-" + std::to_string(item.expires.millis()) + "\"";
 }
 
-// Checks the local replica, which may lag.
+// True if the key's value is large, judging by the local replica. The replica may lag, so this is
+// only a hint.
 bool is_large_here(kv::Api& api, const kv::Get& get) {
   constexpr size_t kLargeBytes = 256 * 1024;  // copying this takes a tenth of a millisecond
   const state::LocalRead here =
@@ -574,7 +587,8 @@ Response value_response(const Request& request, const kv::Item& item, bool meta,
   Response response;
   const bool is_json =
       meta || request.header("Accept").value_or("").starts_with("application/json");
-  const bool counts_down = is_json && item.expires != Stamp::never();  // ttl_ms
+  // A JSON response with a TTL has the field ttl_ms, which keeps changing, so it is never a 304.
+  const bool counts_down = is_json && item.expires != Stamp::never();
   if (!counts_down && names_tag(request.header("If-None-Match").value_or(""), tag_of(item))) {
     response.status = 304;
   } else if (is_json) {
@@ -622,7 +636,8 @@ Status KvRows::get(const Asked& asked, const Responder& responder) {
   get.key = request.parameter("key");
   get.with_value = !meta;
   if (get.with_value && is_large_here(api_, get)) {
-    // the node paces such queries, even if it could answer at once
+    // get() could answer directly from the local replica. get_any() sends a regular query instead,
+    // so that the node's throttle on expensive queries applies to the large value.
     get_any(get, options, responder);
     return Status::success();
   }
@@ -638,7 +653,7 @@ Status KvRows::get(const Asked& asked, const Responder& responder) {
   return Status::success();
 }
 
-// Unlike a Get, this also finds a collection.
+// Uses GetMany with one key, because a Get fails with wrong_type if the key is a collection.
 void KvRows::get_any(const kv::Get& get, const kv::ReadOptions& options,
                      const Responder& responder) {
   api_.get_many(
@@ -670,10 +685,11 @@ void KvRows::send_item(const kv::Get& get, const Responder& responder, Status st
 
 namespace {
 
-// JSON and base64 make a page a third larger, and it must stay below the limit of clients.
+// The size of a page of a dump or trail. Base64 makes it a third larger, and the response must stay
+// below the size limit of clients.
 constexpr uint64_t kDumpPageBytes = 4 * 1024 * 1024;
 
-// A cursor holds the bytes of the next request.
+// Returns the cursor for the next page, which is the next Dump query, encoded and in base64.
 std::string cursor_of(const kv::Dumped& dumped) {
   std::string bytes;
   kv::encode(kv::Query(kv::Dump{.after = dumped.after,
@@ -685,7 +701,8 @@ std::string cursor_of(const kv::Dumped& dumped) {
   return base64_encode(bytes);
 }
 
-// The views of the request live in `bytes`.
+// Decodes the cursor that cursor_of() made, or returns the query for the first page if there is
+// none. The result points into `bytes`.
 Result<kv::Dump> read_cursor(const std::optional<std::string>& text, std::string& bytes) {
   if (!text.has_value()) {
     return kv::Dump{.bytes_max = kDumpPageBytes};
@@ -698,8 +715,8 @@ Result<kv::Dump> read_cursor(const std::optional<std::string>& text, std::string
   return std::get<kv::Dump>(*query);
 }
 
-// The head of a collection gets another field name than a value, so that no client mistakes it for
-// a string.
+// Writes the stored value of a key. For a collection, that is an internal record (its head). It
+// goes into the field "head" instead of "value", so that no client mistakes it for a string.
 void write_stored(redis::Type type, std::string_view value, JsonWriter& json) {
   write_bytes(type == redis::Type::kString ? "value" : "head", value, json);
   if (type != redis::Type::kString) {
@@ -772,7 +789,8 @@ void write_entry(const kv::Trailed::Entry& entry, JsonWriter& json) {
 
 }  // namespace
 
-// Returns all changes of whole groups. The route has already checked the caller's rights.
+// Returns the changes of one group in all keyspaces. The router has already checked that the caller
+// is an administrator.
 Status KvRows::trail(const Asked& asked, const Responder& responder) {
   Reading read;
   const kv::ReadOptions options = read(read_read_options(asked.request));
@@ -832,7 +850,8 @@ namespace {
 kv::Compare read_compare(verb::FieldSource& source) {
   using Relation = kv::Compare::Relation;
   using What = kv::Compare::What;
-  constexpr std::array<std::string_view, 4> kRelations = {"=", "!=", "<", ">"};  // as Relation
+  // In the order of Relation.
+  constexpr std::array<std::string_view, 4> kRelations = {"=", "!=", "<", ">"};
   kv::Compare compare{.key = source.text({.name = "key", .is_required = true}).value_or("")};
   size_t given = 0;
   for (const What what : {What::kVersion, What::kCreated, What::kModified}) {
@@ -849,7 +868,7 @@ kv::Compare read_compare(verb::FieldSource& source) {
   }
   const auto exists = source.flag({"exists"});
   const auto is = source.text({"is"});
-  // The version of an absent key is 0.
+  // "exists" is a comparison of the version with 0, which is the version of a missing key.
   const std::string_view name = exists.value_or(false) ? "!=" : is.value_or("=");
   const auto* const relation = std::find(kRelations.begin(), kRelations.end(), name);
   if (relation == kRelations.end()) {
@@ -864,8 +883,9 @@ kv::Compare read_compare(verb::FieldSource& source) {
   return compare;
 }
 
-// The field "op" is the name of a verb, and the other fields are those of that verb. Returns false
-// if it names none of these.
+// Reads one operation of a transaction. `name` is its field "op", such as "put", and selects the
+// alternative of `op` into which the other fields are read. Returns false if no alternative has
+// that name.
 template <class... V>
 bool read_op(std::string_view name, kv::Form& form, std::variant<V...>& op) {
   return ((name == V::kVerb.name && (op = form.read<V>(), true)) || ...);
@@ -876,7 +896,8 @@ void read_ops(KvBody& body, std::string_view list, kv::Texts& texts, kv::Txn& tx
   body.list({list}, [&](verb::FieldSource& item) {
     kv::Form form(item, txn.keyspace, texts);
     if (!read_op(item.text({"op"}).value_or(""), form, ops.emplace_back())) {
-      // The item itself would report its other fields as unknown.
+      // Report the error on the body. The item would report its other fields as unknown instead,
+      // which hides the real cause.
       body.note(wrong("'op' must be get, put, delete, touch, increment, append or set_range"));
     }
   });
@@ -914,7 +935,8 @@ struct OpAnswerWriter {
   }
   void operator()(const kv::Written& written) {
     write_fields(kv::PutResponse::of(written, {}), now, out);
-    out.field("bytes", written.value_bytes);  // it may be that of an append
+    // The operation may have been an append or set_range, whose client needs the new size.
+    out.field("bytes", written.value_bytes);
   }
   void operator()(const kv::Removed& removed) {
     write_fields(kv::DeleteResponse::of(removed, {}), now, out);
@@ -958,7 +980,8 @@ Status KvRows::txn(const Asked& asked, const Responder& responder) {
 
 namespace {
 
-// A page aims at this size, and no further group is asked once the replies have it.
+// The target size of a page of a collection. /v1/kv:commands also asks no further group once the
+// replies have reached this size.
 constexpr uint64_t kRepliesBytes = 1 << 20;
 
 kv::Run run_in(kv::KeyspaceId keyspace, std::string_view commands) {
@@ -966,8 +989,9 @@ kv::Run run_in(kv::KeyspaceId keyspace, std::string_view commands) {
       .keyspace = kv::parent_keyspace(keyspace), .db = kv::db_of(keyspace), .commands = commands};
 }
 
-// Answers at least the first command. If that is too long for a query, it runs speculatively as a
-// write.
+// Runs Redis commands that only read, and guarantees a reply to at least the first. It tries a
+// cheap query first. If the first command needs more time than a query may take, the leader runs
+// the commands again speculatively, where they can pause.
 void read_by_commands(kv::Api& api, GroupId group, const kv::Run& run,
                       const kv::ReadOptions& options, verb::DoneOf<kv::Run> done) {
   api.run_query(group, run, options,
@@ -1036,7 +1060,7 @@ struct Browsing {
       paging.limit /= 2;
       return ask();
     }
-    if (!is_whole || reply.is_error()) {  // the key has just got another type, for example
+    if (!is_whole || reply.is_error()) {  // for example, the key's type has just changed
       return fail_from(responder, Status(Code::kUnavailable, reply.text), origin);
     }
     const bool is_first = paging.cursor.empty();
@@ -1064,7 +1088,8 @@ struct Browsing {
 
 // ---- commands ----------------------------------------------------------------------------------
 
-// Each of them has one key or none, does not block, and runs no code of the client.
+// The commands that /v1/kv:commands accepts. Each has at most one key, so it is easy to route. None
+// of them blocks or runs a script.
 constexpr std::string_view kCopyingCommands[] = {
     "del",    "exists",   "get",       "hscan",       "hset",          "lrange",
     "rpush",  "sadd",     "set",       "sscan",       "time",          "type",
@@ -1094,7 +1119,8 @@ bool take_words(std::string_view& body, std::vector<std::string_view>& words) {
   return true;
 }
 
-// Runs the commands of a request, in one group after the other.
+// Serves one request to /v1/kv:commands. It sorts the commands by group, runs them in one group
+// after the other, and returns the replies in the order of the request.
 class Commanding : public std::enable_shared_from_this<Commanding> {
  public:
   Commanding(kv::Api& api, Responder responder, kv::KeyspaceId keyspace)
@@ -1119,7 +1145,7 @@ class Commanding : public std::enable_shared_from_this<Commanding> {
  private:
   struct Share {
     std::string commands;
-    std::vector<size_t> places;  // of their replies
+    std::vector<size_t> places;  // for each command, its index in replies_
     bool is_speculative = false;
   };
   struct Replied {
@@ -1221,10 +1247,10 @@ class Commanding : public std::enable_shared_from_this<Commanding> {
   const kv::KeyspaceId keyspace_;
   kv::ReadOptions reading_;
   kv::WriteOptions writing_;
-  std::map<GroupId, Share> shares_;  // that have yet to run
+  std::map<GroupId, Share> shares_;  // the commands of the groups that have not run yet
   std::vector<Replied> replies_;
   bool changes_ = false;
-  size_t bytes_ = 0;  // of the replies
+  size_t bytes_ = 0;  // the total size of the replies so far
 };
 
 }  // namespace

@@ -15,7 +15,7 @@
 
 namespace quorate::http {
 
-// All must outlive the router.
+// The objects that the routes use. They must outlive the router.
 struct KvParts {
   kv::Api& api;
   kv::Keyspaces& keyspaces;

@@ -21,7 +21,7 @@ Status must_be(std::string_view name, std::string_view expected) {
   return wrong("'" + std::string(name) + "' must be " + std::string(expected));
 }
 
-// Returns the value, or notes the failure at the source.
+// Returns the result's value. On failure, it records the error in `source` and returns nullopt.
 template <class T>
 std::optional<T> value_for(verb::FieldSource& source, const Result<T>& result) {
   if (!result.ok()) {
@@ -45,8 +45,9 @@ Result<std::string_view> decode_field(std::string_view name, bool has_text, std:
   return std::string_view(texts.emplace_front(std::move(*bytes)));
 }
 
-// An entity tag begins with the revision of the last change, because a version number repeats when
-// a key is deleted and created again. The expiry may follow, but is ignored for a write.
+// Converts the ETag of an If-Match header to a condition. An ETag begins with the revision of the
+// key's last change; the version would not do, because it repeats when a key is deleted and created
+// again. The expiry time that may follow in the tag is ignored.
 Result<kv::Condition> tag_condition(std::string_view text) {
   if (text.size() >= 2 && text.front() == '"' && text.back() == '"') {
     text = text.substr(1, text.size() - 2);
@@ -120,7 +121,7 @@ std::optional<std::string_view> KvBody::string_of(const json::value* value, std:
 }
 
 std::optional<std::string_view> KvBody::text(const Field& field) {
-  if (field.name.empty()) {  // a key of a list
+  if (field.name.empty()) {  // an item of a list of keys has no field name
     if (item_->is_object()) {
       return text({.name = "key", .is_required = true});
     }

@@ -37,9 +37,10 @@ class KvQuery final : public verb::FieldSource {
   kv::Texts& texts_;
 };
 
-// KvBody: the fields of a verb on keys in a JSON object, which must outlive the verb. Unlike
-// JsonSource, it knows the types of kv/form.h, takes a key of a list also as an object, and
-// allocates nothing for an item, of which a batch may have thousands.
+// KvBody: reads the fields of a key-value request from a JSON object, which must outlive the parsed
+// request. It differs from JsonSource in three ways. It knows the special field types of kv/form.h.
+// It accepts an object such as {"key_base64":...} in a list of keys. And it allocates no memory per
+// list item, since a batch may have thousands.
 class KvBody final : public verb::FieldSource {
  public:
   KvBody(const boost::json::object& object, kv::Texts& texts) : object_(object), texts_(texts) {}
@@ -50,9 +51,11 @@ class KvBody final : public verb::FieldSource {
   std::optional<bool> flag(const verb::Field& field) override;
   void list(const verb::Field& field, UniqueFunction<void(FieldSource&)> each) override;
   void pairs(const verb::Field&, Pairs) override {}
-  // Unknown fields are reported first, because a typing error explains a missing field.
+  // Returns the first error. Unknown fields are reported first, because a misspelled name also
+  // explains why a required field is missing.
   [[nodiscard]] Status finish() override;
-  // Marks the field as known. Returns null if it is missing.
+  // Returns the field's value, or null if it is missing. It also records the name as known, so that
+  // finish() does not report it.
   const boost::json::value* find(std::string_view name);
 
  private:
@@ -61,7 +64,8 @@ class KvBody final : public verb::FieldSource {
 
   const boost::json::object& object_;
   kv::Texts& texts_;
-  const boost::json::value* item_ = nullptr;  // of a list, if this is the source of one
+  // Set if this object reads one item of a list. list_ is then the name of that list.
+  const boost::json::value* item_ = nullptr;
   std::string_view list_;
   std::array<std::string_view, 12> known_;  // enough for the verb with the most fields
   size_t known_count_ = 0;
@@ -71,7 +75,8 @@ class KvBody final : public verb::FieldSource {
 [[nodiscard]] Result<kv::WriteOptions> read_write_options(const Request& request);
 // Reads consistency, bound and timeout.
 [[nodiscard]] Result<kv::ReadOptions> read_read_options(const Request& request);
-// Reads If-None-Match and If-Match into the condition that the query string gave.
+// Converts the headers If-None-Match and If-Match to a condition, and stores it in `condition`.
+// Fails if the query string has already set a different condition there.
 [[nodiscard]] Status read_tags(const Request& request, kv::Condition& condition);
 
 // Writes the fields of a response, without braces.

@@ -37,7 +37,7 @@ void write_quota(std::string_view name, uint64_t quota, JsonWriter& json) {
   }
 }
 
-// Without braces.
+// Writes the fields of a keyspace into a JSON object that the caller has opened.
 void write_keyspace(const kv::Keyspace& keyspace, JsonWriter& json) {
   json.field("name", std::string_view(keyspace.name)).field("id", keyspace.id.value());
   if (kv::db_of(keyspace.id) != 0) {
@@ -46,7 +46,7 @@ void write_keyspace(const kv::Keyspace& keyspace, JsonWriter& json) {
   json.field("state", stage_name(keyspace.settings.stage));
   json.field("revision", keyspace.settings.revision);
   if (keyspace.partitions.empty()) {
-    json.key("partitions").null();  // the default one: as many as groups
+    json.key("partitions").null();  // the default keyspace is spread over all groups
   } else {
     json.field("partitions", keyspace.partitions.size());
   }
@@ -67,7 +67,8 @@ kv::Keyspaces::Done<kv::Keyspace> answer_changed(const Responder& responder) {
 
 // ---- rows --------------------------------------------------------------------------------------
 
-// A null removes a quota or turns compression off.
+// Reads an optional setting from the body. A missing field leaves `wish` unset, which keeps the
+// setting. A null becomes 0, which removes a quota or turns compression off.
 Status read_wish(const boost::json::object& body, std::string_view name,
                  std::optional<uint64_t>& wish) {
   const Result<std::optional<uint64_t>> number = number_field(body, name);
@@ -152,11 +153,12 @@ Status describe(const Rows& rows, const Request& request, const Responder& respo
   return Status::success();
 }
 
-// A page of keyspaces, which is sent when each database in its range has been counted.
+// A page of keyspaces that is being assembled. The Redis databases are only listed if they have
+// keys, so the response is sent when the last of their key counts has arrived.
 struct Listing {
   Responder responder;
   kv::Keyspaces::List page;
-  std::string last;  // of the catalogue's part
+  std::string last;  // the last name that came from the catalogue
   size_t counting = 1;
 
   void end_count() {
@@ -180,8 +182,8 @@ struct Listing {
   }
 };
 
-// Adds the Redis databases that have keys. The counts are read without a leader, so listing needs
-// only the leader of the meta group.
+// Adds the Redis databases that have keys and whose names fall into this page. Their keys are
+// counted with eventual consistency, so that listing works even if data groups have no leader.
 void add_databases(kv::Api& api, const std::string& after,
                    const std::shared_ptr<Listing>& listing) {
   const kv::ReadOptions options{.mode = {state::Consistency::kEventual, {}},

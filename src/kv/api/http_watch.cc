@@ -15,12 +15,14 @@ namespace quorate::http {
 namespace {
 
 constexpr std::string_view kCompacted = R"({"compacted":true})";
-// Smaller values are not cached, because a lookup would take as long as encoding them.
+// A change whose values have at least this size is encoded once, and shared through LargeChanges.
+// For a smaller one, the lookup would take as long as the encoding.
 constexpr size_t kLargeBytes = 4 * 1024;
 // A large change is written in pieces of this size.
 constexpr size_t kPieceBytes = 64 * 1024;
 
-// Writes the object without its cursor and its end.
+// Writes a change as a JSON object, but without the cursor and the closing brace. The cursor
+// differs between watches, so the caller appends it.
 void write_change(GroupId group, const kv::Change& change, std::string& out) {
   constexpr size_t kBesides = 256;
   out.reserve(change.key.size() + change.value.size() + change.previous.size() + kBesides);
@@ -88,9 +90,10 @@ class WatchStream final : public EventStream<kv::Watches::Sink> {
     send(name_of(change.kind), body + end);
   }
   void on_page(size_t changes) override { has_moved_ = changes == 0; }
-  // Server-sent events have pings of their own.
+  // Sends a "progress" event if the cursor has moved without a change. A stream of JSON lines gets
+  // one in any case, to show that it is alive; server-sent events have their own pings for that.
   void on_heartbeat() override {
-    large_.clear();  // a stream that is still behind makes the JSON again
+    large_.clear();  // frees the cache; a lagging stream encodes its change again
     if (has_room() && (std::exchange(has_moved_, false) || !events_)) {
       send_cursor("progress");
     }
@@ -114,8 +117,8 @@ class WatchStream final : public EventStream<kv::Watches::Sink> {
       }
     }
     sent_at_ = bytes > 0 || sent_at_ == Instant::never() ? now : sent_at_;
-    // A client that does not read is cut off if others need the memory. Its stream ends in the
-    // middle of a change, so it resumes at the cursor before that.
+    // If the memory for large changes is used up, disconnect a client that has stopped reading. Its
+    // stream ends in the middle of a change, so it will resume from the cursor before that change.
     const bool is_stuck = !large_.has_room() && now - sent_at_ >= listener::kStuckTime;
     if (is_stuck || !stream_->open() || (pieces_.empty() && is_over_)) {
       pieces_.clear();
@@ -139,7 +142,8 @@ class WatchStream final : public EventStream<kv::Watches::Sink> {
     json.begin_object().field("type", type).field("cursor", cursor()).end_object();
     send(type, body);
   }
-  // JSON contains no line feeds, so an event consists of the lines around it and the JSON itself.
+  // Queues a large change without copying its shared JSON. JSON has no line feeds, so it needs no
+  // escaping in a server-sent event: the event is just a prefix, the JSON and a suffix.
   void send_large(std::string_view type, const LargeChanges::Text& json, const std::string& end) {
     constexpr std::string_view kEventEnds = "\n\n";
     sent_at_ = pieces_.empty() ? Instant::never() : sent_at_;

@@ -27,7 +27,8 @@ class LargeChanges {
 
   // Returns the JSON object without its closing brace.
   [[nodiscard]] Text json_of(GroupId group, const kv::Change& change);
-  // While this is false, no watch reads another large change.
+  // False if the encoded changes that are still in use have reached their memory limit. Watches
+  // then pause until slow clients have caught up or have been disconnected.
   [[nodiscard]] bool has_room() const { return *held_bytes_ < kHeldBytesMax; }
   void clear() { newest_.clear(); }
 
@@ -42,7 +43,8 @@ class LargeChanges {
     Revision revision;
     Text json;
   };
-  // A few entries are enough, because all watches are at about the same change.
+  // The number of cached changes. A few are enough, because the watches that keep up all send the
+  // same change at about the same time.
   static constexpr size_t kNewest = 4;
   static constexpr size_t kHeldBytesMax = 256 * 1024 * 1024;
   const std::shared_ptr<size_t> held_bytes_ = std::make_shared<size_t>(0);
@@ -51,15 +53,16 @@ class LargeChanges {
 
 class KeyWatches {
  public:
-  // All must outlive it.
+  // The arguments must outlive this object.
   KeyWatches(kv::Api& api, const env::Clock& clock, env::Timer& timer);
 
-  // Responds now or later, or returns the error in the request.
+  // Starts a watch, which responds later. Returns an error, without responding, if the request is
+  // invalid.
   [[nodiscard]] Status watch(kv::KeyspaceId keyspace, const Request& request,
                              const Responder& responder);
 
  private:
-  LargeChanges large_;  // outlives the streams
+  LargeChanges large_;  // declared first, so that it outlives the streams that use it
   kv::Watches watches_;
   listener::WaitTimer timer_;
 };
