@@ -29,8 +29,9 @@ void run_debug(Client&, Arguments, Reply& reply) {
   reply.error("ERR DEBUG is not supported, because it could stop a node of the cluster");
 }
 
-// Every acknowledged write is on the disks of a majority. So WAIT returns at once, with the number
-// of followers in the smallest majority of any group.
+// Every acknowledged write is already on the disks of a majority, so WAIT returns at once. It
+// reports how many followers are sure to have each write: a majority without the leader, in the
+// group with the fewest replicas.
 void run_wait(Client& client, Arguments arguments, Reply& reply) {
   int64_t wanted = 0;
   int64_t timeout = 0;
@@ -56,9 +57,12 @@ void run_wait(Client& client, Arguments arguments, Reply& reply) {
 // ---- CONFIG -------------------------------------------------------------------------------------
 
 enum class SettingKind : uint8_t {
-  kFixed,     // CONFIG SET accepts only the current value
-  kIgnored,   // tunes an encoding of Redis; the node stores the number but does not use it
-  kTracking,  // a limit of this node's Tracking
+  kFixed,  // CONFIG SET accepts only the current value
+  // A tuning option for an encoding of Redis. The node remembers the number for CONFIG GET, but
+  // does not use it.
+  kIgnored,
+  kTracking,  // a limit of client-side caching on this node
+  // Stored in the groups of the keyspace, and so the same on all nodes.
   kKeyspace,
 };
 
@@ -139,7 +143,8 @@ bool admit_to_settings(const Place& place) {
   return may;
 }
 
-// A setting that a command names. Those of the keyspace are read or written one after the other.
+// A setting that a CONFIG GET or CONFIG SET names, with its value. Settings that the keyspace
+// stores need a request to the cluster, and are read or written one after the other.
 struct Listed {
   const Setting* setting;
   std::string_view name;
@@ -199,7 +204,7 @@ void set_settings(const Place& place, const Listing& all, size_t from) {
   place.finish([](Reply& reply) { reply.ok(); });
 }
 
-// Returns the reason why the setting cannot have this value, or nothing.
+// Returns the reason why the setting cannot have this value, or an empty string if it can.
 std::string_view value_error(Client& client, const Setting& setting, std::string_view value) {
   int64_t number = 0;
   if (setting.kind == SettingKind::kFixed) {

@@ -20,7 +20,8 @@
 
 namespace quorate::resp {
 
-// A member whose guarded callbacks do nothing after its owner has been destroyed.
+// Protects asynchronous callbacks from a destroyed object. Make it a member of that object, and
+// wrap each callback with guard(). The wrapped callback does nothing once the object is gone.
 class Alive {
  public:
   Alive() = default;
@@ -57,7 +58,8 @@ struct Backend {
   env::Timer& timer;
   listener::Gate* gate = nullptr;  // null if access control is off
   Duration idle_timeout = {};      // for connections; zero means no timeout
-  // Reports subscribers that were disconnected. May be empty.
+  // Called when subscribers were disconnected because they would have missed messages. May be
+  // empty.
   std::function<void(size_t count, std::string_view why)> on_subscribers_dropped = {};
   uint64_t random_state = 0;
   redis::Lookups lookups = {};  // keyspace_hits and keyspace_misses of INFO

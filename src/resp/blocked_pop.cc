@@ -10,12 +10,13 @@
 namespace quorate::resp {
 namespace {
 
-// A pop is acknowledged this long after its reply. A client that fails together with its node has
-// this much time to store the element safely.
+// A pop is acknowledged to its group this long after its reply; until then the group can put the
+// element back. So a client that crashes together with its node has this much time to store the
+// element safely.
 constexpr Duration kAckDelay = Duration::seconds(1);
 constexpr Duration kAckInterval = Duration::millis(250);
-// A node that is this late with an acknowledgement has been paused. Its client may have seen a
-// timeout on its next command, and may have dropped the element.
+// If an acknowledgement is this much overdue, the node's process must have been paused. Its client
+// may have timed out meanwhile and dropped the element, so the element is put back instead.
 constexpr Duration kPauseThreshold = Duration::seconds(1);
 
 redis::Type type_awaited_by(const redis::Command& command) {
@@ -42,8 +43,9 @@ void BlockedPop::start(Arguments arguments, const redis::KeyUses& uses, uint16_t
   redis::append_command(arguments, words_);
   slot_ = slot;
   positions_ = parts_.queues.join(*this, parts_.scope.database(), uses);
-  // A pipelined pop does not prove that the client has received the previous reply. It starts a new
-  // series, so that it does not acknowledge the previous pop.
+  // A new pop normally acknowledges the connection's previous pop. But a pipelining client may have
+  // sent this one before it received the previous reply. If that reply has not been delivered yet,
+  // start a new series of pop ids, which acknowledges nothing.
   if (!parts_.connection.has_delivered(parts_.history.last_reply_end) &&
       !MUTANT(pipelined_pops_share_a_hold)) {
     ++parts_.history.series;
@@ -99,8 +101,9 @@ void BlockedPop::on_answer(const Status& status, const kv::Ran& ran) {
     state_ = State::kWaiting;
     return unblock("NOGROUP the consumer group this client was blocked on no longer exists");
   }
-  // As in Redis, the client keeps waiting for a key that has another type now. That is impossible
-  // if the error may concern the destination of a move, or would hide the client's other keys.
+  // As in Redis, the client keeps waiting if its key has been replaced by another type. Report the
+  // error instead if the command has several keys, since that key would make every retry fail. Do
+  // so too for BLMOVE and its relatives (kDenyOom), where the error may be about the destination.
   if (key_was_replaced && positions_.size() == 1 && (command_.flags & redis::kDenyOom) == 0) {
     return wait(ran);
   }
@@ -122,13 +125,13 @@ void BlockedPop::wait(const kv::Ran& ran) {
     on_blocked_();
   }
   if (!ran.again.empty()) {
-    words_ = ran.again;  // XREAD has resolved the id "$"
+    words_ = ran.again;  // XREAD replaces "$" by the id that it stood for
   }
   if (stop_ != Stop::kNone) {
     return end_if_waiting();
   }
-  // The attempt has missed a change if a key was changed while it was in flight, or if the Feed
-  // only reports the changes after a later revision.
+  // Retry at once if a change may have been missed: a key has changed after the revision that this
+  // attempt saw, or the Feed only reports changes from a later revision on.
   const Revision followed_after = parts_.queues.follow(group(), ran.revision);
   if (std::max(std::exchange(changed_at_, {}), followed_after) > ran.revision) {
     retry(false);
@@ -167,7 +170,8 @@ void BlockedPop::end_if_waiting() {
 }
 
 void BlockedPop::end(const Status& status, std::string_view reply) {
-  const std::shared_ptr<BlockedPop> self = shared_from_this();  // done_ drops the last reference
+  // Done_ may drop the last other reference.
+  const std::shared_ptr<BlockedPop> self = shared_from_this();
   const std::shared_ptr<Connection> owner = std::move(owner_);
   state_ = State::kDone;
   if (timer_ != env::TimerId::kNone) {
@@ -175,8 +179,9 @@ void BlockedPop::end(const Status& status, std::string_view reply) {
   }
   const WaitQueues::Pops successors = parts_.queues.leave(group(), positions_);
   done_(status, reply);
-  // This command may have been woken for an element that it has not taken, so the next command of
-  // each queue must try. That is unnecessary after a plain timeout.
+  // This command may have been woken for an element that it did not take, for example because it
+  // popped from another of its keys. So the next command in each queue must try. After a timeout
+  // without any change of the keys, there is no such element.
   if (stop_ == Stop::kNone || !changed_at_.none()) {
     for (const std::shared_ptr<BlockedPop>& successor : successors) {
       successor->retry(false);
@@ -197,7 +202,7 @@ WaitQueues::Positions WaitQueues::join(BlockedPop& pop, kv::KeyspaceId keyspace,
   Positions positions;
   for (const redis::KeyUse& use : uses) {
     if ((use.rights & rights::kRead) == 0) {
-      continue;  // the destination of a move
+      continue;  // a write-only key, such as the destination of BLMOVE
     }
     const auto entry = queues_.try_emplace({keyspace, std::string(use.key)}).first;
     Queue& queue = entry->second;
@@ -266,7 +271,9 @@ void WaitQueues::on_change(GroupId, kv::KeyspaceId keyspace, const kv::Change& c
   }
 }
 
-// Any key of the group may have changed, at an unknown revision.
+// The Feed has lost some changes of the group, so any key may have changed. Waiting commands retry
+// now. A command with an attempt in flight gets the highest revision, so that it retries
+// afterwards.
 void WaitQueues::on_gap(GroupId group) {
   Pops woken;
   for (const auto& [key, queue] : queues_) {
@@ -307,7 +314,8 @@ bool UnackedPops::Pop::must_go_back(Instant now) const {
   return now > due + kPauseThreshold || !has_arrived();
 }
 
-// The group has acknowledged the previous pop of this series, so its entry is replaced.
+// This overwrites the entry of the connection's previous pop in the same series. That pop needs no
+// Release, because the group acknowledged it when it applied this one.
 void UnackedPops::add(Connection& connection, PopHistory& history, GroupId group,
                       std::string pop_id) {
   history.last_reply_end = connection.output_end();

@@ -43,36 +43,43 @@ namespace quorate::resp {
 
 class BlockedPop;
 
-// The state that connects the blocking commands of one connection.
+// The state that a connection keeps from one blocking pop to the next.
 struct PopHistory {
-  // Returns a new kv::Run::pop_id. The group acknowledges the previous pop of the same series when
-  // it applies the next one.
+  // Returns a new kv::Run::pop_id. Pops with the same `client` and `series` belong together: when
+  // the group applies one, it treats the previous one as acknowledged. That saves a separate
+  // acknowledgement for a worker that pops in a loop.
   [[nodiscard]] std::string next_id();
 
-  uint64_t client = 0;   // random
-  uint64_t process = 0;  // distinguishes nodes whose random numbers overlap
+  uint64_t client = 0;   // a random id of the connection
+  uint64_t process = 0;  // keeps ids unique if two nodes draw the same random id
   uint64_t series = 0;
   uint64_t attempts = 0;
-  uint64_t last_reply_end = 0;      // position in the output of the connection
-  bool last_was_immediate = false;  // the next command will probably find an element, too
+  // The offset in the connection's output at which the last pop's reply ends.
+  uint64_t last_reply_end = 0;
+  // True if the last pop found an element without waiting. The next one will probably find one too,
+  // so it is sent as a write at once, instead of as a query first.
+  bool last_was_immediate = false;
 };
 
 class UnackedPops {
  public:
   explicit UnackedPops(Backend& backend) : backend_(backend) {}
 
-  // REQUIRES: the reply of the pop is the last one in the output of the connection.
+  // Starts to track a pop whose reply has just been written. Later the pop is acknowledged if the
+  // reply has reached the client, and otherwise its elements are put back. REQUIRES: that reply is
+  // the last one in the connection's output.
   void add(Connection& connection, PopHistory& history, GroupId group, std::string pop_id);
-  // Puts the elements back, because their client has disconnected.
+  // Tells the group to put the elements of this pop back, because the client has disconnected.
   void put_back(GroupId group, const std::string& pop_id) { send_release(group, {pop_id}, true); }
-  // Acknowledges or puts back all pops of a closed connection.
+  // Settles the pops of a closed connection: acknowledges those whose replies are known to have
+  // arrived, and has the elements of the others put back.
   void on_closed(const PopHistory& history);
 
  private:
   struct Pop {
     std::string id;
     std::weak_ptr<Connection> connection;
-    uint64_t reply_end = 0;  // position in the output of the connection
+    uint64_t reply_end = 0;  // the offset in the connection's output at which the reply ends
     Instant due;
 
     [[nodiscard]] bool has_arrived() const;
@@ -101,10 +108,12 @@ class WaitQueues final : private Feed::Listener {
   // Appends the command to the queue of each key that it reads.
   [[nodiscard]] Positions join(BlockedPop& pop, kv::KeyspaceId keyspace,
                                const redis::KeyUses& uses);
-  // Removes a command. Returns the first waiting command of each of its queues.
+  // Removes a command from its queues. Returns the first waiting command that remains in each of
+  // them, so that the caller can wake those.
   [[nodiscard]] Pops leave(GroupId group, const Positions& positions);
-  // Follows the changes of the group after this revision, unless it is followed already. Returns
-  // the revision after which all changes are reported.
+  // Subscribes to the group's changes after the revision `after`, unless this node is subscribed
+  // already. Returns the revision from which the subscription reports changes. If that is later
+  // than `after`, the caller may have missed a change, and must retry.
   [[nodiscard]] Revision follow(GroupId group, Revision after);
 
  private:
@@ -124,7 +133,8 @@ class WaitQueues final : private Feed::Listener {
 class BlockedPop : public std::enable_shared_from_this<BlockedPop> {
  public:
   enum class State : uint8_t { kFirstAttempt, kWaiting, kRetrying, kDone };
-  // The connection must own its Scope, Pipeline and PopHistory.
+  // The objects that the command uses. `connection` must own `scope`, `pipeline` and `history`,
+  // because the command keeps them alive by holding the connection.
   struct Parts {
     Backend& backend;
     WaitQueues& queues;
@@ -134,7 +144,8 @@ class BlockedPop : public std::enable_shared_from_this<BlockedPop> {
     Pipeline& pipeline;
     PopHistory& history;
   };
-  // Must write the reply, or report the failure, before it returns.
+  // Called when the command ends. It must write the reply, or report the failure, before it
+  // returns, because the reply's position in the output is recorded right afterwards.
   using Done = UniqueFunction<void(const Status&, std::string_view reply)>;
 
   // `on_blocked` is called when the first attempt has found nothing.
@@ -143,7 +154,8 @@ class BlockedPop : public std::enable_shared_from_this<BlockedPop> {
 
   // The object must be owned by a shared_ptr.
   void start(Arguments arguments, const redis::KeyUses& uses, uint16_t slot);
-  // Ends the wait with the reply for a timeout, or with the error if there is one.
+  // Ends the wait. The client gets `error` if that is not empty, and otherwise the reply for a
+  // timeout.
   void unblock(std::string_view error = {});
   // Ends the wait because the client has disconnected.
   void abandon();
@@ -155,14 +167,16 @@ class BlockedPop : public std::enable_shared_from_this<BlockedPop> {
 
   // ---- for WaitQueues ---------------------------------------------------------------------------
   void note_change(Revision revision) { changed_at_ = std::max(changed_at_, revision); }
-  // Starts another attempt if the state is kWaiting. An attempt that will probably succeed goes
-  // through the log at once.
+  // Runs the command again if the state is kWaiting. With `expects_element`, it is sent as a write
+  // at once. Otherwise it is sent as a query first, which writes nothing to the log if there is no
+  // data.
   void retry(bool expects_element);
   [[nodiscard]] GroupId group() const { return parts_.pipeline.group(); }
   [[nodiscard]] redis::Type awaited_type() const { return awaited_type_; }
 
  private:
-  // A request to end the wait, which takes effect when no attempt is in flight.
+  // Whether the wait was told to end. An attempt that is in flight cannot be cancelled, so the
+  // request is remembered until that attempt has been answered.
   enum class Stop : uint8_t { kNone, kUnblocked, kAbandoned };
 
   void send(bool as_write);
@@ -177,7 +191,7 @@ class BlockedPop : public std::enable_shared_from_this<BlockedPop> {
   const redis::Type awaited_type_;
   UniqueFunction<void()> on_blocked_;
   Done done_;
-  std::shared_ptr<Connection> owner_;  // keeps the parts alive until kDone
+  std::shared_ptr<Connection> owner_;  // keeps the connection alive until the command ends
 
   State state_ = State::kFirstAttempt;
   Stop stop_ = Stop::kNone;
@@ -186,9 +200,11 @@ class BlockedPop : public std::enable_shared_from_this<BlockedPop> {
   std::string pop_id_;  // of the last attempt
   WaitQueues::Positions positions_;
   std::string timeout_reply_;
-  std::string error_reply_;  // replaces timeout_reply_
+  std::string error_reply_;  // if not empty, it is sent instead of timeout_reply_
   env::TimerId timer_ = env::TimerId::kNone;
-  Revision changed_at_;  // the last change of a key that no attempt has seen yet
+  // The revision of the last reported change of one of the keys. If it is later than the revision
+  // that an attempt has seen, the command must retry.
+  Revision changed_at_;
 };
 
 }  // namespace quorate::resp

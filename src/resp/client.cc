@@ -12,9 +12,9 @@
 namespace quorate::resp {
 namespace {
 
-// A node may delay a larger write in favour of other clients (node/pacer.h).
+// A node may throttle a write that is larger than this, in favour of other clients (node/pacer.h).
 constexpr size_t kPacedBytes = 1'000'000;
-// A reply of this size is sent without asking the output budget.
+// A reply up to this size is sent without checking the node's memory limit for unsent replies.
 constexpr size_t kSmallReplyBytes = 16 * 1024;
 
 constexpr char kScriptDenial[] = "ERR The user executing the script can't";
@@ -46,10 +46,11 @@ Session::Taken Client::take_command(Arguments arguments) {
     return refuse_unknown(arguments, error);
   }
   const Row& row = *entry->row;
-  // This condition only keeps admission_error() off the common path.
+  // In the common case, none of the checks in admission_error() can fail, so skip the call.
   if (context_.gate != nullptr || is_in_push_mode() || (row.flags & kNoInline) != 0 ||
       arguments.size() > kHandlerArgumentsMax) {
-    // An earlier UNSUBSCRIBE may be about to end the push mode.
+    // A RESP2 subscriber may only send a few commands. An UNSUBSCRIBE in flight may be about to
+    // lift that restriction, so wait for it before checking this command.
     if (subscriber_.state() == Subscriber::State::kUnsubscribing) {
       return Taken::kLater;
     }
@@ -63,7 +64,7 @@ Session::Taken Client::take_command(Arguments arguments) {
     queue(*entry, arguments);
     return Taken::kYes;
   }
-  // A prefix is not counted, because the command that follows it is.
+  // A prefix such as ONCE is not counted in the statistics, because the command that follows it is.
   if (row.action.routing == Routing::kPrefix) {
     return dispatch(*entry, arguments);
   }
@@ -84,7 +85,8 @@ Session::Taken Client::take_command(Arguments arguments) {
   return Taken::kYes;
 }
 
-// The line is written before the outcome is known, because it may never be.
+// Writes destructive and administrative commands to the audit log. The line says "asked" and is
+// written before the outcome is known, because the outcome may never become known.
 void Client::audit_call(const Table::Entry& entry) const {
   if (redis::is_destructive(entry.row->flags)) {
     audit(entry.name + " " + scope_.database_name(), "asked");
@@ -93,7 +95,8 @@ void Client::audit_call(const Table::Entry& entry) const {
   }
 }
 
-// Every reply passes through here, so no handler has to log its own denials.
+// Writes denied requests to the audit log. Every error reply passes through here, so the handlers
+// need not do that themselves.
 void Client::on_error(std::string_view command, std::string_view text) {
   if (text.starts_with("NOPERM ") || text.starts_with(kScriptDenial)) {
     audit(command.empty() ? last_command() : command, "403");
@@ -103,7 +106,7 @@ void Client::on_error(std::string_view command, std::string_view text) {
 Session::Taken Client::dispatch(Table::Entry& entry, Arguments arguments) {
   const Action& action = entry.row->action;
   const Routing routing = action.routing;
-  // These handlers choose their Order themselves.
+  // These handlers decide for themselves whether they may overlap with the commands in flight.
   if (routing == Routing::kPrefix || routing == Routing::kConcurrent) {
     return action.pipelined(*this, arguments);
   }
@@ -152,8 +155,8 @@ Session::Taken Client::take_command_with(const CommandOptions& options, Argument
   return taken;
 }
 
-// A client usually repeats one command with the same spelling. Commands with subcommands are not
-// cached, because their first word does not identify them.
+// Clients usually repeat the same command with the same spelling, so the last lookup is cached.
+// Commands with subcommands are not cached, because their first word does not identify them.
 Table::Entry* Client::find(Arguments arguments, std::string& error) {
   if (cached_ != nullptr && arguments[0] == cached_name_ &&
       redis::has_arity(cached_->row->arity, arguments)) {
@@ -167,8 +170,9 @@ Table::Entry* Client::find(Arguments arguments, std::string& error) {
   return entry;
 }
 
-// The connection only offers a command again when a ticket is finished. So the check of the
-// credentials gets a ticket with an empty reply.
+// Returns true while the client's credentials are being checked again; the command must wait for
+// that. The connection only retries a waiting command when some reply is finished. So if nothing is
+// in flight, this reserves a dummy reply, and finishes it with no bytes when the check ends.
 bool Client::must_wait_for_rights() {
   scope_.recheck(connection_.used_at());
   if (scope_.is_checking() && connection_.in_flight() == 0) {
@@ -178,7 +182,7 @@ bool Client::must_wait_for_rights() {
   return scope_.is_checking();
 }
 
-// Returns the text of an error if this client may not send the command, or nothing.
+// Returns the error text if this client may not send the command, otherwise an empty string.
 std::string Client::admission_error(const Table::Entry& entry, Arguments arguments) {
   const Row& row = *entry.row;
   if (context_.gate != nullptr && (row.flags & kNoAuth) == 0) {
@@ -197,12 +201,15 @@ std::string Client::admission_error(const Table::Entry& entry, Arguments argumen
            (key_watch != 0 ? "KV.UNWATCH" : "(P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE") +
            " / PING / QUIT / RESET are allowed in this context";
   }
-  // These commands start programs on other machines. In a cross-protocol attack, it is much easier
-  // to smuggle a line of text into a connection than a RESP array.
+  // Commands with kNoInline can start programs on other machines, so they must arrive as a RESP
+  // array. An attacker who can make another service connect to this port can smuggle in a line of
+  // text much more easily than an array.
   if ((row.flags & kNoInline) != 0 && connection_.is_inline()) {
     return "ERR '" + entry.name + "' must be sent as a RESP array, not as an inline command";
   }
-  // The state machine has a budget of its own, and a prefix passes its arguments on.
+  // Limit the arguments of commands that process them here, on the event loop. Commands that run in
+  // the state machine are limited by its budget instead, and the command after a prefix such as
+  // ONCE is checked on its own.
   const Routing routing = row.action.routing;
   const bool runs_on_loop =
       routing == Routing::kBlocking || (!row.action.is_in_machine() && routing != Routing::kPrefix);
@@ -232,7 +239,9 @@ Session::Taken Client::refuse_unknown(Arguments arguments, const std::string& er
 }
 
 void Client::queue(Table::Entry& entry, Arguments arguments) {
-  // A state machine only sees its own group, so it cannot run KEYS for several partitions.
+  // A transaction runs in one group. If the keyspace has several partitions, that group cannot run
+  // a command that needs all of them, such as KEYS. The connection must then handle it, or refuse
+  // it.
   const bool has_partitions = context_.kv.only_group_of(keyspace()).none();
   const bool is_in_machine =
       entry.command != nullptr &&
@@ -258,7 +267,7 @@ std::optional<Ticket> Client::begin_read(size_t expected_bytes) {
 }
 
 std::optional<Ticket> Client::begin_write(kv::KeyspaceId keyspace, Arguments keys, size_t bytes) {
-  // Later writes could overtake a large one while the node delays it.
+  // A large write runs alone, because later writes could overtake it while the node throttles it.
   const Order order = bytes > kPacedBytes ? Order::kExclusive : Order::kWrites;
   if (!may_begin(order)) {
     return std::nullopt;
@@ -266,8 +275,8 @@ std::optional<Ticket> Client::begin_write(kv::KeyspaceId keyspace, Arguments key
   if (connection_.in_flight() == 0) {
     forwarded_slots_.clear();
   }
-  // A write that is forwarded to another node may have to be sent again, and a later write to the
-  // same slot must not overtake it.
+  // A write that is forwarded to a leader on another node may have to be sent again. So a later
+  // write to the same hash slot must wait, or it could overtake the retry.
   const auto is_forwarded = [this](std::string_view key) {
     return forwarded_slots_.contains(slot_of(key));
   };
@@ -298,7 +307,7 @@ bool Client::prepare(const redis::Command& command, Arguments arguments, Route& 
     return false;
   }
   if (!add_route(command, arguments, route)) {
-    // Redis reports a key without a value in MSET before it looks at slots.
+    // For an MSET whose last key has no value, Redis reports the wrong arity instead of CROSSSLOT.
     const bool lacks_value = command.keys.step == 2 && arguments.size() % 2 == 0;
     refuse(lacks_value ? redis::wrong_arity(command.name) : kCrossSlot);
     return false;
@@ -317,7 +326,8 @@ std::string Client::command_error(const redis::Command& command, Arguments argum
       return "NOPERM " + status.message();
     }
   }
-  // A SET or a script may also free memory, so those are judged later.
+  // Refuse commands that add data while memory is short. A SET may shrink a value and a script may
+  // delete keys, so those are checked later, when their effect is known.
   if (redis::may_grow(command) && (command.flags & (kSpeculative | kPut)) == 0 &&
       context_.is_short_of_memory()) {
     return error_text(Status(Reason::kShortOfMemory));
@@ -332,8 +342,9 @@ bool Client::add_route(const redis::Command& command, Arguments arguments, Route
     route = {.group = only, .slot = 0, .has_keys = true};
     return true;
   }
-  // PUBLISH is routed by its channel, which keeps the messages of a channel in order. But every
-  // group knows all subscribers, so the channels of PUBSUB do not restrict the route.
+  // PUBLISH goes to the group of its channel, which keeps the messages of a channel in order.
+  // PUBSUB NUMSUB and the like can run in any group, because every group knows all subscribers. So
+  // their channels need not be in the same group.
   const bool can_run_anywhere = command.group == redis::kMessageGroup && !command.may_change();
   for (const redis::KeyUse& use : uses_) {
     if (!can_run_anywhere && !add_route(use.key, route)) {
@@ -370,7 +381,8 @@ Pipeline& Client::pipeline_of(GroupId group) {
 
 // ---- data commands: one function for each Routing -----------------------------------------------
 
-// Returns false if the local replica may not serve the read, if an earlier command to the group is
+// Serves a read directly from this node's replica. Returns false if the command must be sent to the
+// group instead: if the replica may not serve the read, if an earlier command to the group is
 // unanswered, or if the command turns out to write or to take long.
 bool Client::read_locally(Table::Entry& entry, Arguments arguments, GroupId group) {
   if (options_.need_log() ||
@@ -415,7 +427,8 @@ bool Client::read_locally(Table::Entry& entry, Arguments arguments, GroupId grou
 }
 
 Session::Taken Client::send(const Table::Entry& entry, Arguments arguments, Route route) {
-  // The options of a prefix apply to a whole Run, so such a command cannot share one.
+  // The options of ONCE, FENCE and READ apply to a whole request to the group. So a command with
+  // such a prefix cannot be batched with others, and is sent alone.
   if (!options_.are_default()) {
     if (!may_begin(Order::kExclusive)) {
       return Taken::kLater;
@@ -440,13 +453,15 @@ bool Client::send_gathered() {
 }
 
 void Client::send_alone(const Table::Entry& entry, Arguments arguments, Route route) {
-  // A repetition of ONCE must have the same bytes, however it spells the name.
+  // Use the canonical command name. The group only recognizes a retry under ONCE if its bytes are
+  // the same, and the client may spell the name in another case.
   std::vector<std::string_view> words(arguments.begin(), arguments.end());
   words.front() = entry.parent == nullptr ? entry.row->name : entry.parent->name;
   Batch batch{.slot = route.slot};
   batch.add(*entry.command, words);
-  // Waiting needs several attempts, but ONCE allows only one. The reply for a timeout would be
-  // wrong, so the command fails if it would have to wait.
+  // A blocking command needs several attempts in order to wait, but with a prefix such as ONCE it
+  // gets only one. If that finds no data, the command fails below. Replying as for a timeout would
+  // be wrong, since it has not waited.
   if (entry.row->action.routing == Routing::kBlocking) {
     batch.run.kind = kv::Run::Kind::kBlocking;
   }
@@ -512,7 +527,8 @@ void Client::run_in(const std::vector<GroupId>& groups, Arguments words, Answere
   }
 }
 
-// SCRIPT KILL and FUNCTION KILL can stop the script of any user.
+// Implements SCRIPT KILL and FUNCTION KILL. They can stop the script of any user, so they need the
+// right to write all keys.
 void Client::stop_scripts(Ticket ticket) {
   if (!scope_.may(rights::kWrite, "")) {
     return connection_.finish(ticket, [](Reply& reply) {
@@ -521,7 +537,8 @@ void Client::stop_scripts(Ticket ticket) {
   }
   const std::vector<GroupId> groups = context_.kv.groups_of(keyspace(), {});
   const auto groups_left = std::make_shared<size_t>(groups.size());
-  // Only the first reply for a ticket is sent.
+  // Reply OK if any group has stopped a script. The NOTBUSY after the last answer is then ignored,
+  // because only the first finish() of a ticket counts.
   const auto on_answer = [groups_left, ticket, connection = connection_.shared_from_this()](
                              const Status& status, std::string_view answer, const state::Origin&) {
     if (status.ok() && state::code_of(answer) == Code::kOk) {
@@ -542,7 +559,8 @@ void Client::stop_scripts(Ticket ticket) {
 }
 
 void Client::start(GroupId group, Batch batch, Batch::Done done) {
-  // The fence points into the arguments, but the Pipeline may send the Run again later.
+  // Copy the lock name of the fence. It points into the command's arguments, which are gone by the
+  // time the Pipeline retries the request.
   auto lock = std::make_unique<const std::string>(options_.fence.lock);
   batch.options = {.key = options_.once, .fence = options_.fence};
   batch.options.fence.lock = *lock;
@@ -589,7 +607,7 @@ void Client::stop_pushes() {
   context_.tracking.stop(connection_.id());
 }
 
-// As in Redis, the name and version of the library stay.
+// As in Redis, RESET keeps the library name and version from CLIENT SETINFO.
 void Client::reset() {
   transaction_.extract();
   end_key_watch();
@@ -609,7 +627,8 @@ void Client::on_gone() {
   if (connection_.is_closed()) {
     context_.unacked_pops.on_closed(pops_);
     stop_pushes();
-    (void)send_gathered();  // a client may disconnect without waiting for its replies
+    // Send the batched commands even so: a client may disconnect without waiting for its replies.
+    (void)send_gathered();
   }
   if (give_up_) {
     std::exchange(give_up_, nullptr)();

@@ -28,15 +28,16 @@ namespace quorate::resp {
 // The options that ONCE, FENCE and READ have set for the current command.
 struct CommandOptions {
   state::CommandKey once = {};
-  verb::Fence fence = {};  // points into the arguments
+  verb::Fence fence = {};  // the lock's name points into the command's arguments
   state::ReadMode mode = state::kUnspecifiedRead;
 
   [[nodiscard]] bool need_log() const { return !once.none() || !fence.none(); }
   [[nodiscard]] bool are_default() const { return !need_log() && mode.allows_minority; }
 };
 
-// The reaction if the cluster has not answered a command. Ordinary Redis clients do not know our
-// error codes, but handle a closed connection; users of our own commands know them.
+// How to react if the cluster did not answer a command. Ordinary Redis clients do not know our
+// error codes, but they do handle a closed connection, so their commands use kClose. Users of our
+// own commands know the codes, and get an error reply.
 enum class OnUnanswered : uint8_t { kClose, kReplyWithError };
 
 class Client final : public Session {
@@ -74,27 +75,30 @@ class Client final : public Session {
   [[nodiscard]] kv::KeyspaceId database() const { return scope_.database(); }
   [[nodiscard]] uint64_t commands() const { return commands_; }
   [[nodiscard]] std::string_view last_command() const;
-  // True if the client waits for the group to execute a Run with exactly these encoded commands.
+  // True if this client has a request in flight to the group that consists of exactly these encoded
+  // commands.
   [[nodiscard]] bool awaits(GroupId group, std::string_view commands) const {
     return std::ranges::any_of(pipelines_, [&](const std::unique_ptr<Pipeline>& pipeline) {
       return pipeline->group() == group && pipeline->awaits(commands);
     });
   }
-  // RESET.
+  // Implements RESET: returns the connection to the state of a new one.
   void reset();
-  // Ends subscriptions and tracking.
+  // Ends the client's Pub/Sub subscriptions and its CLIENT TRACKING.
   void stop_pushes();
   void end_key_watch();
 
   Attributes attributes;
-  uint64_t key_watch = 0;  // the id of the KV.WATCH, or 0
+  uint64_t key_watch = 0;  // the id of the connection's KV.WATCH, or 0 if it has none
 
   // ---- the current command ----------------------------------------------------------------------
   // Like Table::find(), with a cache of the last command.
   [[nodiscard]] Table::Entry* find(Arguments arguments, std::string& error);
-  // Runs the command that follows a prefix.
+  // Runs the command that follows a prefix such as ONCE or FENCE, with the options that the prefix
+  // has set.
   [[nodiscard]] Taken take_command_with(const CommandOptions& options, Arguments arguments);
-  // The results of these three are only valid until the handler returns.
+  // These three return the options that a prefix has set for the current command. The results are
+  // only valid until the command's handler returns.
   [[nodiscard]] const CommandOptions& options() const { return options_; }
   [[nodiscard]] kv::WriteOptions write_options() const {
     return {.key = options_.once, .fence = options_.fence, .caller = caller()};
@@ -108,15 +112,19 @@ class Client final : public Session {
     scope_.audit(action, outcome);
   }
 
-  // ---- tickets for kConcurrent handlers: none is returned if the command must wait --------------
+  // ---- tickets for kConcurrent handlers ---------------------------------------------------------
+  // Each of these reserves the slot for the command's reply (a ticket). It returns nullopt if the
+  // command must wait for earlier ones; the handler must then return Taken::kLater.
   [[nodiscard]] std::optional<Ticket> begin_read(size_t expected_bytes = kUnknownBytes);
-  // `bytes` is the size of the values.
+  // `bytes` is the size of the command's values. A very large write does not overlap with other
+  // commands.
   [[nodiscard]] std::optional<Ticket> begin_write(kv::KeyspaceId keyspace, Arguments keys,
                                                   size_t bytes = 0);
   [[nodiscard]] std::optional<Ticket> begin_exclusive();
 
   // ---- commands that wait, possibly for long ----------------------------------------------------
-  // `give_up` must finish the command's ticket. It is called if the client disconnects.
+  // Marks the current command as waiting, such as for a lock. `give_up` is called if the client
+  // disconnects, and must finish the command's ticket.
   void begin_wait(UniqueFunction<void()> give_up) { give_up_ = std::move(give_up); }
   void end_wait() { give_up_ = nullptr; }
   [[nodiscard]] bool is_blocked() const { return blocked_ != nullptr && blocked_->is_blocked(); }
@@ -124,26 +132,30 @@ class Client final : public Session {
   void unblock(std::string_view error) { blocked_->unblock(error); }
 
   // ---- for handlers that send data commands -----------------------------------------------------
-  // Returns the text of an error if the client may not run the command now, or nothing.
+  // Returns the error text if the client may not run the command now, otherwise an empty string.
   [[nodiscard]] std::string command_error(const redis::Command& command, Arguments arguments);
-  // These add keys to a route. They return false if a key is in another group.
+  // These determine the group that must run a command, from its keys or from one key. They return
+  // false if a key belongs to another group than the keys that `route` already has.
   [[nodiscard]] bool add_route(const redis::Command& command, Arguments arguments, Route& route);
   [[nodiscard]] bool add_route(std::string_view key, Route& route) const;
   // The keys of the command that was last passed to add_route().
   [[nodiscard]] const redis::KeyUses& uses() const { return uses_; }
-  // Registers the keys for CLIENT TRACKING if the command may read them. The command must get its
-  // ticket in this turn of the loop.
+  // Registers the keys for CLIENT TRACKING if the command may read them. The caller must reserve
+  // the slot for the command's reply in the same iteration of the event loop, so that an
+  // invalidation cannot overtake that reply.
   void track_reads(const redis::Command& command, const redis::KeyUses& uses) {
     if (!context_.tracking.empty() && (command.flags & (kReadOnly | kSpeculative)) != 0) {
       context_.tracking.before_read(connection_.id(), commands_, uses);
     }
   }
-  // Sends a Run with the options of the current command. REQUIRES: the command is exclusive.
+  // Sends the batch to the group, with the ONCE, FENCE and READ options of the current command.
+  // REQUIRES: no other command of this client is in flight.
   void start(GroupId group, Batch batch, Batch::Done done);
   // Runs one data command in each of the groups, without checking rights. The reply is the first
-  // error, or else the last reply. REQUIRES: the current command is exclusive.
+  // error, or else the last reply. REQUIRES: no other command of this client is in flight.
   void run_in(const std::vector<GroupId>& groups, Arguments words, Answered done);
-  // Calls `write` if the status is ok, and otherwise reports the failure.
+  // Completes a command. If the status is ok, `write` writes the reply. Otherwise the client gets
+  // an error, or is disconnected if the cluster did not answer and `reaction` says so.
   void finish(Ticket ticket, const Status& status, OnUnanswered reaction,
               UniqueFunction<void(Reply&)> write);
 
@@ -152,7 +164,7 @@ class Client final : public Session {
     kPipelined,  // data commands; the Pipeline of each group keeps their order
     kReads,      // kConcurrent reads
     kWrites,     // kConcurrent writes
-    kExclusive,  // overlaps with nothing
+    kExclusive,  // runs alone: no other command is in flight
   };
 
   void audit_call(const Table::Entry& entry) const;
@@ -190,17 +202,18 @@ class Client final : public Session {
   std::vector<std::unique_ptr<Pipeline>> pipelines_;
   std::shared_ptr<BlockedPop> blocked_;  // null unless a blocking command is in flight
   PopHistory pops_;
-  UniqueFunction<void()> give_up_;  // see begin_wait()
+  UniqueFunction<void()> give_up_;  // ends the waiting command if the client disconnects
   bool is_gone_ = false;            // the client has disconnected, so no command may wait
 
-  Order order_ = Order::kExclusive;     // of the commands in flight
-  std::set<uint16_t> forwarded_slots_;  // with a kConcurrent write in flight to another node
+  Order order_ = Order::kExclusive;  // the kind of the commands in flight
+  // The hash slots for which a kConcurrent write is in flight to a leader on another node.
+  std::set<uint16_t> forwarded_slots_;
 
   Table::Entry* current_ = nullptr;  // the last command; null if it was unknown
   CommandOptions options_;
   redis::KeyUses uses_;  // a member, so that its capacity is reused
   uint64_t commands_ = 0;
-  Table::Entry* cached_ = nullptr;  // see find()
+  Table::Entry* cached_ = nullptr;  // the result of the last find(), for the name in cached_name_
   std::string cached_name_;
 };
 

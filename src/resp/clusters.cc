@@ -47,8 +47,9 @@ bool is_served(const ClusterView& view, NodeId id) {
   return node != nullptr && !node->host.empty();
 }
 
-// Returns the master of the slots. That is their leader, or another replica during an election, or
-// this node if those have no Redis port. So the slot map of a client is always complete.
+// Returns the node that clients are told is the master of these slots. Normally that is the group's
+// leader. During an election it is another replica, and if that node has no Redis port, it is this
+// node. Any node can serve any key, so clients always get a complete slot map.
 NodeId first_of(const ClusterView& view, const SlotsView& slots) {
   if (is_served(view, slots.leader)) {
     return slots.leader;

@@ -31,46 +31,53 @@ class Client;
 enum class Routing : uint8_t {
   kContainer,  // only its subcommands can run
 
-  // A handler runs the command.
+  // For the next four values, a handler function in this folder runs the command.
   kPrefix,      // sets an option for the command in its arguments: ONCE, FENCE, READ
   kImmediate,   // waits for all earlier commands, and replies at once
   kExclusive,   // waits for all earlier commands and replies later; later commands wait for it
-  kConcurrent,  // overlaps with other reads, or with other writes
+  kConcurrent,  // replies later; may overlap with other reads, or with other writes
 
-  // The state machine of a group runs the command.
+  // For the remaining values, the state machine of a group runs the command.
   kLocalRead,   // on the local replica if possible, otherwise like kPipeline
-  kPipeline,    // in the Pipeline to the group of its keys, together with its neighbours
-  kBlocking,    // exclusively, as a BlockedPop
-  kEveryGroup,  // exclusively, in each group of the keyspace
-  kStopScript,  // exclusively, as a query that bypasses the running script of each group
+  kPipeline,    // batched with the client's other commands for the same group
+  kBlocking,    // alone, as a BlockedPop: BLPOP, XREAD
+  kEveryGroup,  // alone, in each group of the keyspace: SCRIPT LOAD
+  kStopScript,  // alone, as a query that does not wait for a running script
 };
 
 // The handler of a kImmediate command.
 using Run = void (*)(Client& client, Arguments arguments, Reply& reply);
-// The handler of a kExclusive command. It must finish the ticket eventually.
+// The handler of a kExclusive command. `ticket` is the slot that is reserved for its reply, and the
+// handler must eventually pass it to Connection::finish().
 using Start = void (*)(Client& client, Arguments arguments, Ticket ticket);
-// The handler of a kConcurrent command. It gets its ticket from Client::begin_read() or
-// begin_write(), and returns kLater if there is none yet.
+// The handler of a kConcurrent command. It reserves the slot for its reply with
+// Client::begin_read() or begin_write(). If those return nothing, it must return kLater, and is
+// called again later.
 using Pipelined = Session::Taken (*)(Client& client, Arguments arguments);
 
 using enum redis::Flag;
 using redis::kReadFast;
 using redis::kStore;
 using redis::kStoreFast;
-// These flags exist only in the table of a connection.
+// Flags for Row::flags in addition to those of redis::Flag. The state machine does not know them.
 constexpr uint32_t kNotQueued = kFirstFrontendFlag;          // runs at once inside a MULTI
 constexpr uint32_t kCommitsMulti = kFirstFrontendFlag << 1;  // EXEC
-constexpr uint32_t kAfterCommit = kFirstFrontendFlag << 2;   // in a MULTI, reads after its commit
-constexpr uint32_t kInPushMode = kFirstFrontendFlag << 3;    // allowed for a RESP2 subscriber
-constexpr uint32_t kOnceToo = kFirstFrontendFlag << 4;       // exclusive, but may follow ONCE
-constexpr uint32_t kFencedToo = kFirstFrontendFlag << 5;  // no write of keys, but may follow FENCE
-constexpr uint32_t kNoInline = kFirstFrontendFlag << 6;   // must arrive as a RESP array
+// A read that the connection handles, such as INFO. Inside a MULTI, it runs after the data commands
+// have been committed.
+constexpr uint32_t kAfterCommit = kFirstFrontendFlag << 2;
+constexpr uint32_t kInPushMode = kFirstFrontendFlag << 3;  // allowed for a RESP2 subscriber
+// The command may follow ONCE, although it is not a data command.
+constexpr uint32_t kOnceToo = kFirstFrontendFlag << 4;
+// The command may follow FENCE, although it does not write keys.
+constexpr uint32_t kFencedToo = kFirstFrontendFlag << 5;
+constexpr uint32_t kNoInline = kFirstFrontendFlag << 6;       // must arrive as a RESP array
 constexpr uint32_t kManyArguments = kFirstFrontendFlag << 7;  // exempt from kHandlerArgumentsMax
 static_assert(kManyArguments != 0, "the flags must fit into 32 bits");
 constexpr uint32_t kAnyTime = kLoading | kStale | kNoScript;
 
-// Handlers and blocking commands process their arguments on the event loop without yielding. This
-// is enough for the largest batch with three arguments per item.
+// The maximum number of arguments for commands with a handler and for blocking commands, which
+// process their arguments on the event loop without yielding. It is enough for the largest batch
+// with three arguments per item.
 inline constexpr size_t kHandlerArgumentsMax = 32 * 1024;
 
 struct Row;
@@ -113,10 +120,10 @@ struct Row {
   std::string_view since;  // the version of Redis that introduced the command
   std::string_view summary;
   Action action = {};
-  const VerbCommand* verb = nullptr;  // of a row that verb_rows() has made
+  const VerbCommand* verb = nullptr;  // set if verb_rows() has generated this row
 };
 
-// Returns the row of a command of the state machine.
+// Builds the table row for a data command, which the state machine executes.
 [[nodiscard]] Row row_from(const redis::Command& command);
 
 // ---- errors -------------------------------------------------------------------------------------
@@ -126,8 +133,8 @@ using redis::kNotAnInteger;
 using redis::kSyntaxError;
 using redis::kWrongType;
 
-// Writes the error of one of Redis's commands. A failed condition without a Reason is reported as
-// ERR, because its message is one of Redis's.
+// Writes the error reply for a standard Redis command. A failed precondition without a Reason gets
+// the code ERR, because its message is already the text that Redis would send.
 void write_failure(const Status& status, Reply& reply);
 // Writes the error of a transaction or of one of our own commands, with the code of the status.
 void write_refusal(const Status& status, Reply& reply);

@@ -159,7 +159,7 @@ void write_info(const Table::Entry& entry, Reply& reply) {
   for (const std::string& category : categories) {
     reply.simple(category);
   }
-  reply.array(0);  // tips
+  reply.array(0);  // command tips, of which we have none
   write_key_specs(row, reply);
   reply.array(entry.subcommands.size());
   for (const Table::Entry* subcommand : entry.subcommands) {
@@ -252,7 +252,7 @@ void run_command_list(Client& client, Arguments arguments, Reply& reply) {
   const bool is_filtered = arguments.size() == 5 && is_word(arguments[2], "filterby");
   const bool by_pattern = is_filtered && is_word(arguments[3], "pattern");
   const bool by_category = is_filtered && is_word(arguments[3], "aclcat");
-  const bool by_module = is_filtered && is_word(arguments[3], "module");  // matches nothing
+  const bool by_module = is_filtered && is_word(arguments[3], "module");  // there are no modules
   if (arguments.size() > 2 && !by_pattern && !by_category && !by_module) {
     reply.error(kSyntaxError);
     return;
@@ -284,7 +284,8 @@ void run_command_list(Client& client, Arguments arguments, Reply& reply) {
 
 namespace {
 
-// Returns the keys of the command in COMMAND GETKEYS. If there are none, it writes an error.
+// Returns the keys of the command `whole` for COMMAND GETKEYS, and sets `found` to its row. If the
+// command is invalid or has no keys, it writes an error reply and returns an empty list.
 std::vector<std::string_view> keys_of(Client& client, Arguments whole, const Row*& found,
                                       Reply& reply) {
   std::string error;

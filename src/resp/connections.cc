@@ -30,7 +30,8 @@ void run_echo(Client&, Arguments arguments, Reply& reply) { reply.bulk(arguments
 
 void run_quit(Client& client, Arguments, Reply& reply) {
   reply.ok();
-  client.stop_pushes();  // the connection stays open until its last reply is written
+  // No push message may follow the OK, and the connection stays open until that is written.
+  client.stop_pushes();
   client.connection().end();
 }
 
@@ -56,7 +57,8 @@ constexpr char kNoPassword[] =
     "ERR AUTH <password> called without any password configured for the default user. Are you sure "
     "your configuration is correct?";
 
-// The password of the user "default" is interpreted as a token.
+// Converts the arguments of AUTH or HELLO. For the user "default", the password is interpreted as
+// an access token, which identifies its user by itself.
 listener::Credentials credentials_of(std::string_view user, std::string_view secret) {
   return {user == "default" ? "" : std::string(user), std::string(secret)};
 }
@@ -90,7 +92,8 @@ void start_auth(Client& client, Arguments arguments, Ticket ticket) {
   }
 }
 
-// Returns the text of an error if a name is invalid, or nothing. `what` is the subject of the text.
+// Returns the error text if a name is invalid, otherwise an empty string. The text begins with
+// `what`, such as "Client names".
 std::string check_name(const std::string& what, std::string_view name) {
   if (name.size() > limits::kRespNameBytesMax) {
     return "ERR " + what + " cannot be longer than " + std::to_string(limits::kRespNameBytesMax) +
@@ -154,7 +157,8 @@ void write_hello(Client& client, Reply& reply) {
   reply.array(0);
 }
 
-// REQUIRES: the client has logged in, or access control is off.
+// Applies the options of a HELLO, and writes its reply. REQUIRES: the client has logged in, or
+// access control is off.
 void greet(Client& client, const Hello& hello, Ticket ticket) {
   Connection& connection = client.connection();
   if (hello.name) {
@@ -250,7 +254,8 @@ void run_client_no_touch(Client& client, Arguments arguments, Reply& reply) {
   run_switch(client.attributes.no_touch, arguments, reply);
 }
 
-// Only CLIENT REPLY ON has a reply. The given `reply` may still be muted, so it needs a new one.
+// Of the three modes, only CLIENT REPLY ON sends a reply. The parameter `reply` discards its output
+// if the connection was muted, so the OK is written to a new Reply after unmuting.
 void run_client_reply(Client& client, Arguments arguments, Reply& reply) {
   Connection& connection = client.connection();
   if (is_word(arguments[2], "on")) {
@@ -483,8 +488,9 @@ void run_client_info(Client& client, Arguments, Reply& reply) {
   reply.verbatim(described(client.connection(), client.context().clock.now()));
 }
 
-// The processes of a machine share the Redis port, so they look like one server to a client. But
-// each sees only its own connections.
+// Several node processes on one machine may share the Redis port, and then look like one server to
+// a client. But each process can only close its own connections. In that case, a filter that could
+// match clients of the other processes gives an error instead of an incomplete count.
 void run_client_kill(Client& client, Arguments arguments, Reply& reply) {
   constexpr char kOtherProcesses[] =
       "ERR this port is shared by several processes, and CLIENT KILL cannot reach the clients of "
@@ -504,7 +510,8 @@ void run_client_kill(Client& client, Arguments arguments, Reply& reply) {
     reply.error(error);
     return;
   }
-  // With access control, this node cannot check that a user exists, so it only counts connections.
+  // Without access control, "default" is the only user. With it, this node cannot check that the
+  // user exists, so an unknown user just matches no connection.
   if (client.context().gate == nullptr && filter.user.value_or("default") != "default") {
     reply.error("ERR No such user '" + std::string(*filter.user) + "'");
     return;
@@ -512,7 +519,7 @@ void run_client_kill(Client& client, Arguments arguments, Reply& reply) {
   if (!shares_port || filter.id.has_value()) {
     return reply.integer(kill(client, filter));
   }
-  // An address names one client, so the reply is complete if this process has it.
+  // An address identifies a single client. If this process had it, no other process can have one.
   if (filter.address.has_value() && kill(client, filter) == 1) {
     return reply.integer(1);
   }
@@ -627,7 +634,7 @@ std::string clients_for_peer(Context& context) {
   const uint64_t offset = kIdsPerNode * context.topology.view().self.value();
   std::string text;
   for (const std::shared_ptr<Connection>& each : context.server.all()) {
-    if (text.size() < limits::kValueBytesMax) {  // the list must fit into a frame
+    if (text.size() < limits::kValueBytesMax) {  // the list must fit into one network message
       text += described(*each, context.clock.now(), each->id() < kIdsPerNode ? offset : 0);
     }
   }

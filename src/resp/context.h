@@ -65,7 +65,8 @@ struct Context : Backend {
   struct Parts {
     kv::Api& kv;
     kv::Keyspaces& keyspaces;
-    std::span<const verb::AnyApi> services;  // the services with declared verbs
+    // The APIs of the other services, such as locks and queues.
+    std::span<const verb::AnyApi> services;
     const env::Clock& clock;
     env::Timer& timer;
     Topology& topology;
@@ -83,7 +84,8 @@ struct Context : Backend {
   [[nodiscard]] bool is_cluster(kv::KeyspaceId keyspace) const {
     return kv.groups_of(keyspace, {}).size() > 1;
   }
-  // Returns the typed Api of a state machine, for the hand-written commands of its service.
+  // Returns the typed Api of the service whose state machine is M. Redis commands that are written
+  // by hand for that service, instead of being generated, use it.
   template <class M>
   [[nodiscard]] verb::ApiOf<M>& of() const {
     return verb::api_of<M>(services);
@@ -107,10 +109,11 @@ struct Context : Backend {
   kv::Watches key_watches{kv};
   listener::WaitTimer watch_timer{key_watches.loop(), clock, timer,
                                   listener::WaitTimer::Pace::kYielding};
-  // The large events of KV.WATCH that connections are still sending, by change and protocol
-  // version.
+  // The encoded KV.WATCH events of large changes, by group, revision and RESP version. All watchers
+  // share one copy, which is freed when the last of them has sent it.
   std::map<std::tuple<GroupId, Revision, int>, std::weak_ptr<const std::string>> large_changes;
-  std::map<std::string_view, int64_t> ignored_settings;  // the values from CONFIG SET
+  // The values that CONFIG SET has given to Redis settings which have no effect here.
+  std::map<std::string_view, int64_t> ignored_settings;
 
   // The remaining fields are for INFO and CLIENT LIST.
   std::string version = "0";
@@ -119,7 +122,7 @@ struct Context : Backend {
   std::function<ProcessStats()> process_stats;  // may be empty
   Instant begun = {};
   uint64_t commands = 0;
-  PerSecond rate;           // of commands
+  PerSecond rate;           // commands per second
   uint64_t errors = 0;      // commands that were rejected before they started
   uint64_t reads_here = 0;  // reads that the local replica has served
 };

@@ -20,9 +20,11 @@ class Cursors {
  public:
   explicit Cursors(size_t size_max = limits::kRespCursorsMax) : size_max_(size_max) {}
 
-  // Sets the next cursor, so that cursors of an earlier process are not mistaken for new ones.
+  // Sets the number of the next cursor. Each process starts at another number, so that it does not
+  // mistake a cursor from before its restart for one of its own.
   void begin_at(uint64_t cursor) { next_ = cursor; }
-  // Returns a new cursor, which is never 0.
+  // Stores a scan position, and returns a new cursor for it. The cursor is never 0, which ends a
+  // SCAN.
   [[nodiscard]] uint64_t remember(std::string position) {
     if (entries_.size() == size_max_) {
       by_cursor_.erase(entries_.back().cursor);

@@ -18,7 +18,8 @@ struct Context;
 // it.
 inline constexpr std::string_view kRedisVersion = "7.0.15";
 
-// Returns all of the families below. The services add theirs to these.
+// Returns the commands of all the functions below. The server adds the commands of the other
+// services, such as locks and queues, to this list.
 [[nodiscard]] std::vector<std::span<const Row>> core_families();
 
 [[nodiscard]] std::span<const Row> cluster_rows();
@@ -52,11 +53,12 @@ void run_command_getkeysandflags(Client& client, Arguments arguments, Reply& rep
 void run_help(Client& client, Arguments arguments, Reply& reply);
 
 // ---- connections.cc -----------------------------------------------------------------------------
-// Returns the lines of CLIENT LIST for another node. Their ids start with the id of this node, so
-// that CLIENT KILL on the other node cannot mistake them for its own clients.
+// Returns this node's lines for a CLIENT LIST that runs on another node. Each client id includes
+// the id of this node (see kIdsPerNode), so that CLIENT KILL on the other node cannot mistake it
+// for one of its own clients.
 [[nodiscard]] std::string clients_for_peer(Context& context);
-// Converts an id from any node's CLIENT LIST to the id of a connection of this process. Returns the
-// text of an error if the id belongs to another node or process, or nothing.
+// Converts an id from any node's CLIENT LIST to the id of a connection of this process. Returns an
+// error text if the client is connected to another node, otherwise an empty string.
 [[nodiscard]] std::string localize_client_id(Client& client, int64_t& id);
 
 // ---- info.cc ------------------------------------------------------------------------------------

@@ -29,7 +29,7 @@ Frontend::Frontend(const Parts& parts, Options options)
       [this](Connection& connection) { return std::make_unique<Client>(context_, connection); });
 }
 
-// A client uses the context when its connection is closed.
+// Close the connections while context_ still exists, because each Client uses it when it is closed.
 Frontend::~Frontend() { close_connections(); }
 
 void Frontend::close_connections() {

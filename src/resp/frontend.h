@@ -14,14 +14,15 @@ namespace quorate::resp {
 
 class Frontend {
  public:
-  // The parts that it uses; all must outlive it. `metrics` may be null.
+  // The objects that the Frontend uses. All must outlive it. `metrics` may be null.
   struct Parts {
     listener::EventLoop loop;
     const env::Clock& clock;
     env::Timer& timer;
     kv::Api& kv;
     kv::Keyspaces& keyspaces;
-    std::span<const verb::AnyApi> services;  // the services with declared verbs
+    // The APIs of the other services, such as locks and queues.
+    std::span<const verb::AnyApi> services;
     Topology& topology;
     Table::Families commands;  // core_families(), and those of the services
     Metrics* metrics;
@@ -45,7 +46,7 @@ class Frontend {
   // Closes all connections at once. Their requests to the node stay pending and refer to this
   // object, so the node must end them before this object is destroyed.
   void close_connections();
-  // The lines of CLIENT LIST for another node.
+  // Returns this node's clients, for a CLIENT LIST that runs on another node.
   [[nodiscard]] std::string list_clients();
   // Returns the position of a SCAN cursor of this process, or an empty text if it is unknown.
   [[nodiscard]] std::string find_cursor(uint64_t cursor) {

@@ -208,7 +208,8 @@ bool is_wanted(const Section& section, const std::vector<std::string>& words) {
   });
 }
 
-// An INFO that waits for the groups.
+// An INFO command in progress. It needs key counts and a setting from the groups, and replies when
+// the last of those has arrived.
 struct Info {
   Place place;
   Facts facts;
@@ -228,7 +229,7 @@ struct Info {
   }
 };
 
-// Collects the latencies of one command, or of each subcommand.
+// Adds the command and its subcommands to `all`, as far as they have recorded latencies.
 void collect_latencies(const Table::Entry& entry, std::vector<const Table::Entry*>& all) {
   if (entry.stats.seconds != nullptr && entry.stats.seconds->count() > 0) {
     all.push_back(&entry);

@@ -42,7 +42,8 @@ struct KvWords {
   std::optional<std::string_view> prefix = {};
   kv::ValueRange range = {};
 
-  // Parses the options from position `at` on. Returns the text of an error, or nothing.
+  // Parses the options from position `at` on. `known` has the Word bits of the allowed options.
+  // Returns an error text, or an empty string.
   [[nodiscard]] std::string read(Arguments arguments, size_t at, uint32_t known);
 
  private:
@@ -128,8 +129,8 @@ int64_t staleness_millis(const state::Origin& origin) {
   return origin.staleness < Duration::nanos(INT64_MAX) ? origin.staleness.millis() : -1;
 }
 
-// Writes the cursor of the next page (empty after the last one) and the items. The caller adds the
-// staleness.
+// Writes the first two of the three elements of a page: the cursor of the next page (empty after
+// the last page) and the items. The caller appends the third, which is the staleness of the read.
 template <class Items, class ItemOf>
 void write_item_page(std::string_view resume, const Items& items, bool with_values, ItemOf item_of,
                      Reply& reply) {
@@ -189,14 +190,15 @@ kv::Lifetime lifetime_from(const redis::Ttl& ttl) {
 
 // ---- one group ----------------------------------------------------------------------------------
 
-// A Run in flight. It owns the data that a repetition needs.
+// A KV.* command that was sent to its group. It owns copies of the command and the fence, so that
+// the command can be sent again with the other RESP version (see may_have_other_protocol()).
 struct KeyedRun {
   Place place;
   GroupId group;
   kv::Run run;
   kv::WriteOptions options;
   std::string commands = {};
-  std::string lock = {};  // of the fence
+  std::string lock = {};  // the lock name that options.fence points to
   bool uses_other_protocol = false;
 };
 
@@ -223,7 +225,7 @@ void propose_keyed(std::unique_ptr<KeyedRun> keyed) {
       });
 }
 
-// Sends the command unchanged, as a Run of its own.
+// Sends the command to its group in a request of its own, without batching it with others.
 Taken send_as_run(Client& client, const KeyedCommand& command) {
   Route route;
   if (!client.add_route(command.row, command.arguments, route)) {
@@ -239,7 +241,8 @@ Taken send_as_run(Client& client, const KeyedCommand& command) {
                                                   .db = client.scope().db(),
                                                   .is_resp3 = client.connection().protocol() == 3},
                                           client.write_options());
-  // A repetition of ONCE must have the same bytes, however it spells the name.
+  // Use the canonical command name. The group only recognizes a retry under ONCE if its bytes are
+  // the same, and the client may spell the name in another case.
   std::vector<std::string_view> words(command.arguments.begin(), command.arguments.end());
   words.front() = command.row.name;
   redis::append_command(words, keyed->commands);
@@ -365,7 +368,7 @@ Taken check_and_send(Client& client, Arguments arguments) {
   for (const redis::KeyUse& use : command.uses) {
     command.keys.push_back(use.key);
   }
-  // A read with a fence updates the fence, so it must go through the log.
+  // Even a read records its fencing token in the group, so after FENCE it must go through the log.
   if (!command.row.may_change() && !client.write_options().fence.none()) {
     return send_as_run(client, command);
   }
@@ -400,11 +403,12 @@ void start_use(Client& client, Arguments arguments, Ticket ticket) {
 // ---- KV.SCAN and KV.FIND ------------------------------------------------------------------------
 
 constexpr uint64_t kCountDefault = 100;
-// A page ends with the item that exceeds this size, and must still fit into a reply.
+// The size limit of a page. The last item may exceed the limit, so this is only half of the largest
+// page, and the reply still has room for that item.
 constexpr uint64_t kKvPageBytesMax = limits::kScanBytesMax / 2;
 
-// Returns the expected size of a reply. A page may have megabytes of values, so only a few may be
-// in flight on one connection.
+// Returns the reply size to reserve for a scan. A page with values may have megabytes, so this
+// reserves enough that only a few such scans can be in flight on one connection.
 size_t bytes_of(const KvWords& words) {
   return words.is_bare ? Client::kUnknownBytes : limits::kRespOutputBytesMax / 4;
 }
@@ -694,8 +698,8 @@ class WatchSink final : public kv::Watches::Sink {
       connection->push_shared(shared_change(group, change, *connection));
     }
   }
-  // Advances the cursor past changes that did not match. A client that gets no data for longer than
-  // a second assumes that the node has failed.
+  // Sends a "progress" event if no change was sent since the last heartbeat. It advances the
+  // client's cursor past changes that did not match, and shows that the node is still alive.
   void on_heartbeat() override {
     if (!std::exchange(has_sent_change_, false)) {
       push([this](Reply& reply) {
@@ -802,7 +806,7 @@ void start_kv_watch(Client& client, Arguments arguments, Ticket ticket) {
     return sink->on_end(spec.status());
   }
   const uint64_t id = watches.start(std::move(*spec), sink);
-  client.key_watch = sink->is_over() ? 0 : id;  // it may have failed already
+  client.key_watch = sink->is_over() ? 0 : id;  // start() may already have ended it
 }
 
 void run_kv_unwatch(Client& client, Arguments, Reply& reply) {

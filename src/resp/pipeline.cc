@@ -11,10 +11,11 @@
 namespace quorate::resp {
 namespace {
 
-// The limits of a Run with more than one command.
+// The size limits for batching commands into one request. A single command may be larger.
 constexpr size_t kRunCommandsMax = 1'000;
 constexpr size_t kRunBytesMax = 1024 * 1024;
-// Long enough for several elections.
+// How long a batch is retried while its group has no leader. It is long enough for several
+// elections.
 constexpr Duration kLeaderTimeout = Duration::seconds(10);
 constexpr Duration kRetryPauseStep = Duration::millis(2);
 constexpr Duration kRetryPauseMax = Duration::millis(50);
@@ -25,8 +26,8 @@ bool is_short_of_memory(const Status& status) { return status.reason() == Reason
 
 void Batch::add(const redis::Command& command, Arguments arguments) {
   redis::append_command(arguments, commands);
-  // Geo commands use libm, which differs between machines. They are speculative, too, but can run
-  // as a query unless the batch also writes.
+  // The flag kSpeculative is set for scripts and also for geo commands, whose results depend on the
+  // machine's libm. A geo read can still run as a query; only Lua and writes need the log.
   has_speculative = has_speculative || (command.flags & kSpeculative) != 0;
   writes = writes || (command.flags & (kWrite | kMayReplicate | kRunsLua)) != 0;
   is_put = (command.flags & kPut) != 0 && arguments.size() == 3;
@@ -35,7 +36,8 @@ void Batch::add(const redis::Command& command, Arguments arguments) {
 // ---- batching -----------------------------------------------------------------------------------
 
 bool Pipeline::has_room(const redis::Command& command, Arguments arguments, uint16_t slot) const {
-  // While memory is short, a SET that shrinks a value is accepted only if it is sent alone.
+  // Do not batch while memory is short. A SET that shrinks a value is then still accepted, but only
+  // if it is sent alone.
   if (!is_idle() && backend_.is_short_of_memory()) {
     return false;
   }
@@ -46,7 +48,8 @@ bool Pipeline::has_room(const redis::Command& command, Arguments arguments, uint
   for (const std::string_view argument : arguments) {
     bytes += argument.size() + 1;
   }
-  // A script may only use the keys of the partition that its Run names.
+  // A request carries the hash slots of just one partition, and a script may only use keys in
+  // those. So a batch with a script only takes commands for the same slot.
   const bool is_speculative = next_.has_speculative || (command.flags & kSpeculative) != 0;
   return next_.tickets.size() < kRunCommandsMax && bytes <= kRunBytesMax &&
          (!is_speculative || slot == next_.slot);
@@ -67,7 +70,7 @@ bool Pipeline::flush() {
   sent_.commands.swap(next_.commands);
   sent_.tickets.swap(next_.tickets);
   sent_.slot = next_.slot;
-  sent_.mode = state::kUnspecifiedRead;  // a command after READ is sent alone
+  sent_.mode = state::kUnspecifiedRead;  // commands with a READ prefix never get here
   sent_.is_put = next_.is_put;
   sent_.writes = std::exchange(next_.writes, false);
   sent_.has_speculative = std::exchange(next_.has_speculative, false);
@@ -92,7 +95,8 @@ void Pipeline::begin_batch() {
   send();
 }
 
-// The callback of the Api may run before the call returns, so nothing may follow the call.
+// The Api may call the callback before it returns, and the callback may send the next batch. So the
+// call of the Api must be the last thing that this function does.
 void Pipeline::send() {
   // Backpressure: produce no more replies until the client has read the earlier ones.
   if (!sent_.tickets.empty() && !connection_.is_closed() &&
@@ -105,7 +109,8 @@ void Pipeline::send() {
     deadline_ = backend_.clock.now() + kLeaderTimeout;
     retries_ = 0;
   }
-  // Without an id from ONCE, the session of this node makes its internal retries idempotent.
+  // The node retries a write internally, for example after a change of leader. The group recognizes
+  // those retries by the id of ONCE if there is one, and otherwise by the node's own session.
   const bool is_once = !sent_.options.key.none();
   const SessionId session = is_once ? SessionId() : state::kOwnSession;
   if (sent_.is_put && send_as_put(session)) {
@@ -120,10 +125,11 @@ void Pipeline::send() {
   run.keyspace = scope_.keyspace();
   run.db = scope_.db();
   run.is_resp3 = (connection_.protocol() == 3) != uses_other_protocol_;
-  // A repetition of ONCE must have the same bytes.
+  // Under ONCE the seed is fixed, because the group only recognizes a retry if its bytes are the
+  // same.
   run.seed = is_once ? 0 : backend_.random() >> 40;
-  // Only its execution shows whether a script adds data. A script that releases a lock or drains a
-  // queue must still run while memory is short.
+  // While memory is short, a script is run but undone if it adds data. Refusing all scripts would
+  // also stop those that release a lock or drain a queue.
   run.must_not_grow = run.is_speculative && !is_once && backend_.is_short_of_memory();
   run.commands = sent_.commands;
   run.access = backend_.kv.access_of(options.caller, run.keyspace, sent_.slot, run.is_speculative);
@@ -142,7 +148,8 @@ void Pipeline::send() {
   }
 }
 
-// A single SET is the most frequent write, and the state machine has a fast path for a Put.
+// Sends a batch that consists of one plain SET as a kv::Put, for which the state machine has a fast
+// path. Returns false if the batch does not qualify.
 bool Pipeline::send_as_put(SessionId session) {
   if (sent_.tickets.size() != 1 || sent_.commands.size() > kRunBytesMax) {
     return false;
@@ -180,7 +187,9 @@ void Pipeline::on_answer(const kv::Ran& ran) {
   }
   const bool needs_log = ran.end == kv::Ran::End::kWrites || ran.end == kv::Ran::End::kTooLong;
   if (needs_log && ran.sizes.empty()) {
-    // A long read runs speculatively, where it can yield.
+    // The query could not run even the first command, so send the batch again as a write. If it was
+    // a long read, the leader runs it speculatively, which lets it pause without adding it to the
+    // log.
     sent_.writes = true;
     sent_.has_speculative = sent_.has_speculative || ran.end == kv::Ran::End::kTooLong;
     return send();
@@ -197,8 +206,8 @@ void Pipeline::on_answer(const kv::Ran& ran) {
   if (sent_.tickets.empty()) {
     return end_batch(Status(), ran);
   }
-  // The group has run only the first commands. The rest is sent in a later turn of the loop, which
-  // is fair to other clients and avoids deep recursion.
+  // The group has run only the first commands of the batch. Send the rest from a timer instead of
+  // directly, which is fair to other clients and avoids deep recursion.
   deadline_ = Instant::never();
   send_later({});
 }
@@ -239,7 +248,8 @@ void Pipeline::on_failure(const Status& status) {
   }
   if (is_unanswered(status) && !sent_.done && !MUTANT(pipeline_reports_lost_leader)) {
     connection_.close();
-    next_ = {};  // these commands must not overtake a Run that may still be applied
+    // Drop the queued commands too: they must not overtake a batch that may still be applied.
+    next_ = {};
   }
   for (const Ticket ticket : sent_.tickets) {
     connection_.finish(ticket, [&](Reply& reply) { write_failure(status, reply); });
@@ -267,14 +277,15 @@ void Pipeline::end_batch(const Status& status, const kv::Ran& ran) {
   }
 }
 
-// An overloaded node has not executed the command. Closing the connection would hide that, and the
-// client would send the command again.
+// Overload and lack of memory count as answers, since the command was certainly not executed.
+// Closing the connection would hide that from the client, which would just send the command again.
 bool is_unanswered(const Status& status) {
   return row_of(status.code()).retry != Retry::kNo && !is_short_of_memory(status) &&
          status.reason() != Reason::kOverloaded;
 }
 
-// Aggregates only announce their size, so the replies can be converted line by line.
+// An array or map only has a header with its size, and its elements follow as ordinary values. So
+// the conversion can handle one value after the other, without recursion.
 std::string convert_replies(std::string_view replies, int protocol) {
   constexpr size_t kVerbatimPrefixBytes = 4;  // "txt:"
   std::string out;

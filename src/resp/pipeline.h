@@ -28,28 +28,28 @@
 
 namespace quorate::resp {
 
-// The group of a command, and the slot of one of its keys.
+// The destination of a command: its group, and the hash slot of one of its keys.
 struct Route {
   GroupId group = {};
   uint16_t slot = 0;
-  bool has_keys = false;  // otherwise any group can run the command
+  bool has_keys = false;  // if false, any group can run the command
 };
 
-// The commands of one Run.
+// Redis commands that are sent to a group together, as one kv::Run.
 struct Batch {
   using Done = UniqueFunction<void(const Status&, const kv::Ran&)>;
 
   void add(const redis::Command& command, Arguments arguments);
 
   std::string commands = {};
-  uint16_t slot = 0;    // of any of the keys; identifies the partition
-  bool writes = false;  // it cannot be sent as a query
+  uint16_t slot = 0;    // the hash slot of any of the keys, which identifies the partition
+  bool writes = false;  // true if it must go through the log, not as a query
   bool has_speculative = false;
   bool is_put = false;  // its last command is a SET without options
-  // A batch of Pipeline::add() has one ticket for each command.
+  // If the batch was collected by Pipeline::add(), this has the reply slot of each command.
   std::vector<Ticket> tickets = {};
-  // A batch of Pipeline::start() has a callback, which must own the data that `run` and `options`
-  // point to.
+  // If the batch was passed to Pipeline::start(), this callback receives the result instead. It
+  // must own the data that `run` and `options` point to.
   Done done = {};
   kv::Run run = {};  // the caller sets the kind, the conditions and the pop id
   kv::WriteOptions options = {};
@@ -62,18 +62,20 @@ class Pipeline {
   Pipeline(Backend& backend, Connection& connection, const Scope& scope, GroupId group)
       : backend_(backend), connection_(connection), scope_(scope), group_(group) {}
 
-  // Adds a command to the next Run. REQUIRES: has_room().
+  // Adds a command to the batch that flush() sends next. REQUIRES: has_room().
   void add(const redis::Command& command, Arguments arguments, uint16_t slot, Ticket ticket);
-  // Sends the next Run unless one is in flight. Returns true if it has sent one.
+  // Sends the commands that add() has collected, unless a batch is still in flight. Returns true if
+  // it has sent them.
   bool flush();
-  // Sends a batch as a Run of its own, after the batches that were started earlier.
+  // Sends a complete batch without merging it with other commands. If another batch is in flight,
+  // this one waits for it.
   void start(Batch batch);
 
   [[nodiscard]] bool has_room(const redis::Command& command, Arguments arguments,
                               uint16_t slot) const;
   [[nodiscard]] bool is_idle() const { return state_ == State::kIdle && next_.tickets.empty(); }
   [[nodiscard]] GroupId group() const { return group_; }
-  // True if the Run in flight has exactly these encoded commands.
+  // True if the batch in flight consists of exactly these encoded commands.
   [[nodiscard]] bool awaits(std::string_view commands) const {
     return state_ == State::kSent && sent_.commands == commands;
   }
@@ -98,24 +100,26 @@ class Pipeline {
   State state_ = State::kIdle;
   Batch sent_;
   Batch next_;
-  std::vector<Batch> started_;  // wait for sent_
+  std::vector<Batch> started_;  // batches from start() that wait until sent_ is answered
   int64_t retries_ = 0;
-  Instant deadline_;                  // for retries; never before the first attempt
-  bool uses_other_protocol_ = false;  // see may_have_other_protocol()
+  Instant deadline_;                  // when to stop retrying; never() before the first attempt
+  bool uses_other_protocol_ = false;  // sent_ is being retried with the other RESP version
 };
 
-// True if the cluster did not answer a Run, whether or not it was executed.
+// True if the status means that the cluster gave no definite answer to a request, for example
+// because there was no leader. The request may or may not have been executed.
 [[nodiscard]] bool is_unanswered(const Status& status);
 
-// The protocol version is part of a Run, and the group stores the encoded reply under the id of
-// ONCE. So the group rejects a repetition over the other version as a different request. The
-// sender must then repeat the Run with the other version, and convert the reply.
+// True if a command under ONCE may have failed only because its first attempt used the other RESP
+// version. The version is part of the request, since the group stores the encoded reply. So the
+// group rejects a retry with the other version as a different request with the same id. The sender
+// must then repeat the request with the other version, and convert the reply.
 [[nodiscard]] inline bool may_have_other_protocol(const kv::WriteOptions& options,
                                                   const Status& status) {
   return !options.key.none() && status.code() == Code::kInvalidArgument;
 }
-// Converts the types in complete replies to those of this protocol version. Arrays keep their
-// nesting, and those of RESP2 do not become maps.
+// Converts complete replies to the RESP version `protocol`. The nesting stays the same, and a RESP2
+// array does not become a RESP3 map, because nothing marks it as one.
 [[nodiscard]] std::string convert_replies(std::string_view replies, int protocol);
 
 }  // namespace quorate::resp

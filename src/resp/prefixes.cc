@@ -17,7 +17,9 @@ bool is_on_keys(const Row& row) {
   return row.action.is_in_machine() || row.action.routing == Routing::kConcurrent;
 }
 
-// With a fence, even a read is a write, because it updates the fence. Locks do not support fences.
+// True if the command may follow ONCE, which is only useful for writes. After FENCE, even a read
+// counts as a write, because it records the fencing token. Commands that are not on keys, such as
+// those of locks, may not follow both prefixes.
 bool may_follow_once(const Row& row, bool is_fenced) {
   if (is_on_keys(row)) {
     return (row.flags & (kWrite | kMayReplicate)) != 0 || is_fenced;
@@ -61,8 +63,8 @@ Session::Taken run_once(Client& client, Arguments arguments) {
   options.once =
       state::scoped_key({caller == nullptr ? std::string_view() : caller->name(), entry->name}, id);
   if (has_age) {
-    // The command may wait at this node until its timeout, and be that much older when it is
-    // applied.
+    // Add the request timeout to the age, because the command may wait at this node for that long
+    // before it is applied.
     const auto since = static_cast<int64_t>(std::min(age, kOnceAgeMillisMax));
     options.once =
         state::repeated(options.once, Duration::millis(since) + state::Command().timeout);

@@ -13,8 +13,8 @@
 namespace quorate::resp {
 namespace {
 
-// A scan yields to the event loop after this much work: about 20 ms. The unit is that of
-// Glob::cost_per_byte().
+// A scan yields to the event loop after this much work, which takes about 20 ms. One unit is the
+// cost of matching one byte of a key against a simple pattern (see Glob::cost_per_byte()).
 constexpr uint64_t kScanWorkPerTurn = 8 * 1024 * 1024;
 constexpr uint64_t kScanWorkPerKey = 512;
 
@@ -27,17 +27,18 @@ class KeyScan : public std::enable_shared_from_this<KeyScan> {
   struct Plan {
     kv::KeyspaceId keyspace = {};
     std::vector<GroupId> groups = {};  // must not be empty
-    std::string after = {};            // the first group is read after this key
-    std::string prefix = {};           // of all keys
+    std::string after = {};            // in the first group, the scan starts after this key
+    std::string prefix = {};           // only keys with this prefix are read
     uint64_t page_items = 0;           // 0 for the largest page
-    uint64_t random = 0;               // see kv::Scan
-    size_t cost_per_byte = 1;          // of processing a key
+    uint64_t random = 0;               // if nonzero, a seed for picking one random key
+    size_t cost_per_byte = 1;          // the work for each byte of a key, as for a pattern match
   };
   // Returning false ends the scan. The views in the page are only valid during the call.
   using OnPage = UniqueFunction<bool(GroupId, const kv::Page&)>;
   using WriteReply = UniqueFunction<void(Reply&)>;
 
-  // Finishes the command with `write_reply` or with an error, possibly before it returns.
+  // Runs the scan, and calls `on_page` for each page. At the end, it replies to the command with
+  // `write_reply` or with an error. That may happen before this function returns.
   static void start(const Place& place, Plan plan, OnPage on_page, WriteReply write_reply) {
     const std::string end = kv::prefix_end(plan.prefix);
     const kv::Scan all{.keyspace = plan.keyspace, .range = {plan.prefix, end}};
@@ -87,8 +88,9 @@ class KeyScan : public std::enable_shared_from_this<KeyScan> {
     if (!wants_more || group_ == plan_.groups.size() || place_.connection->is_closed()) {
       return place_.finish(write_reply_);
     }
-    // The leader answers within query(), so the pages would follow each other without a pause. Each
-    // page has a minimum cost, which also limits the depth of the recursion.
+    // If this node is the leader, query() calls back at once, so the scan would read all pages
+    // without returning to the event loop. Count the work, and yield when it is enough. The minimum
+    // cost per page also limits the depth of the recursion.
     work_ += kScanWorkPerTurn / 32;
     for (const kv::Item& item : page->items) {
       work_ += kScanWorkPerKey + item.key.size() * plan_.cost_per_byte;
@@ -105,7 +107,7 @@ class KeyScan : public std::enable_shared_from_this<KeyScan> {
   const Plan plan_;
   OnPage on_page_;
   WriteReply write_reply_;
-  size_t group_ = 0;  // index in the plan
+  size_t group_ = 0;  // the index of the current group in plan_.groups
   std::string begin_;
   const std::string end_;
   uint64_t work_ = 0;  // since the last yield
@@ -165,8 +167,9 @@ std::string parse_scan(Arguments arguments, ScanOptions& options) {
   return {};
 }
 
-// Encodes the position of a cursor: the keyspace, a group, and the last key that was scanned in it.
-// The scan continues in the first group with at least that id.
+// Encodes the position at which a SCAN continues: the keyspace, a group, and the last key that was
+// scanned in it. If the keyspace has no such group, the scan continues in the group with the next
+// higher id.
 std::string position_of(kv::KeyspaceId keyspace, GroupId group, std::string_view after) {
   std::string position;
   Writer writer(position);
@@ -176,7 +179,8 @@ std::string position_of(kv::KeyspaceId keyspace, GroupId group, std::string_view
   return position;
 }
 
-// Returns false if the position is empty, or belongs to another keyspace.
+// Changes the plan so that it continues at a position from position_of(). Returns false if the
+// position is empty, belongs to another keyspace, or lies after its last group.
 bool resume_at(std::string_view position, KeyScan::Plan& plan) {
   Reader reader(position);
   const auto keyspace = reader.id<kv::KeyspaceId>();
@@ -196,8 +200,9 @@ struct ScanCall {
   KeyList found = {};
   std::string position = {};  // for the next call; empty if the scan is complete
 
-  // A page is always scanned completely, so a reply may have a few more keys than COUNT. It has
-  // fewer if the keys are long, so that it stays below the limit of a reply.
+  // Collects the matching keys of a page, and returns true if the call should read another page. A
+  // page is always used completely, so a reply may have a few more keys than COUNT. It has fewer if
+  // the keys are long, so that it stays below the size limit of a reply.
   bool on_page(GroupId group, const kv::Page& page) {
     keys_left -= std::min<uint64_t>(keys_left, page.items.size());
     for (const kv::Item& item : page.items) {
@@ -254,7 +259,8 @@ void start_scan(Client& client, Arguments arguments, Ticket ticket) {
   if (const std::optional<std::string> known = cursor == 0 ? "" : context.cursors.find(cursor)) {
     scan_from(*known);
   } else {
-    // The connections of one pool may belong to different processes of this machine.
+    // Another process that shares this port may have issued the cursor, because the connections of
+    // a client's pool can end up at different processes. Ask those.
     context.topology.ask_for_cursor(cursor, std::move(scan_from));
   }
 }
@@ -346,7 +352,8 @@ void start_dbsize(Client& client, Arguments, Ticket ticket) {
 }
 
 // Deletes the keys of the databases from `db` up to `end`, in batches. Keys that are added
-// meanwhile may be deleted, too. Only the first batch checks the rights.
+// meanwhile may be deleted, too. Only the first batch checks the caller's rights; the later ones
+// pass a null caller, which has all rights.
 void flush(const Place& place, redis::Db db, redis::Db end, const Caller* caller) {
   place.client().context().kv.delete_range(
       {.keyspace = kv::keyspace_of(place.client().keyspace(), db), .is_flush = true},

@@ -64,7 +64,8 @@ void Scope::recheck(Instant now) {
       credentials_, connection_.peer(),
       [this, login = logins_, owner = connection_.shared_from_this()](Result<CallerRef> admitted) {
         state_ = State::kCurrent;
-        // The old rights remain only if this node cannot read the users at present.
+        // Apply the result, unless the client has logged in again meanwhile. If this node cannot
+        // read the list of users right now (kUnavailable), the client keeps its old rights.
         if (login == logins_ && admitted.status().code() != Code::kUnavailable) {
           set_caller(admitted.ok() ? *admitted : nullptr);
         }

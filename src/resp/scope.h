@@ -34,15 +34,16 @@ class Scope {
   void reset();
 
   // ---- the user ---------------------------------------------------------------------------------
-  // Changes nothing if the credentials are invalid. REQUIRES: access control is on.
+  // Checks the credentials, and makes their user the connection's user. Nothing changes if they are
+  // invalid. REQUIRES: access control is on.
   void log_in(const listener::Credentials& credentials, Done done);
-  // Starts to check the credentials again if that is due. A changed password is checked
-  // asynchronously.
+  // Checks the credentials again if the last check is more than a second old. The check may finish
+  // later, for example if the password has changed; is_checking() is true until then.
   void recheck(Instant now);
   // Calls `then` as soon as the rights are up to date, which is usually at once.
   void when_current(UniqueFunction<void()> then);
   [[nodiscard]] bool is_checking() const { return state_ == State::kChecking; }
-  // Null if access control is off.
+  // Returns the logged-in user with its rights, or null if access control is off.
   [[nodiscard]] const Caller* caller() const { return caller_.get(); }
   // True if access control is on, and the client has not logged in or its user was deleted.
   [[nodiscard]] bool is_anonymous() const;
@@ -52,9 +53,10 @@ class Scope {
   void audit(std::string_view action, std::string_view outcome) const;
 
   // ---- the keyspace -----------------------------------------------------------------------------
-  // Changes nothing if the keyspace does not exist.
+  // Switches the connection to the keyspace with this name. Nothing changes if it does not exist.
   void use(const std::string& keyspace, Done done);
-  // Resolves the name of the keyspace again if that is due.
+  // Looks the keyspace's name up again if the last lookup is more than a second old, to notice that
+  // it was dropped or recreated.
   void refresh_keyspace() {
     if (!keyspace_name_.empty()) {
       resolve_again();
@@ -82,7 +84,8 @@ class Scope {
   CallerRef caller_;
   listener::Credentials credentials_;
   Instant checked_at_;
-  uint64_t logins_ = 0;  // including resets; identifies the login that a check belongs to
+  // Counts logins and resets. The result of a check is ignored if this has changed since it began.
+  uint64_t logins_ = 0;
   std::vector<UniqueFunction<void()>> waiting_for_check_;
 
   std::string keyspace_name_;  // empty for the default keyspace

@@ -25,14 +25,16 @@ Routing routing_of(const redis::Command& command) {
   if ((command.flags & kBlocking) != 0) {
     return Routing::kBlocking;
   }
-  // This includes PUBLISH, which writes nothing unless the channel has a subscriber.
+  // PUBLISH is also tried as a local read, because it writes nothing unless the channel has a
+  // subscriber.
   return (command.flags & (kWrite | kRunsLua)) == 0 ? Routing::kLocalRead : Routing::kPipeline;
 }
 
 }  // namespace
 
 void write_failure(const Status& status, Reply& reply) {
-  // The condition of an increment has failed, and its message is already that of Redis.
+  // Such a status comes from an increment that has failed. Its message is already the text that
+  // Redis sends after "ERR".
   const bool is_of_redis =
       status.code() == Code::kPreconditionFailed && status.reason() == Reason::kNone;
   reply.error(is_of_redis ? "ERR " + status.message() : error_text(status));
@@ -121,7 +123,8 @@ Table::Entry* Table::find(std::string_view name) {
 
 Table::Entry* Table::named_by(Arguments arguments) {
   Entry* const entry = find(arguments[0]);
-  // Without a second word, the result is the command itself. COMMAND is valid in that form.
+  // Without a subcommand, return the command itself. Some commands are valid that way, such as
+  // COMMAND.
   if (entry == nullptr || entry->subcommands.empty() || arguments.size() == 1) {
     return entry;
   }

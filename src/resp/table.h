@@ -17,13 +17,14 @@ class Table {
  public:
   struct Entry {
     const Row* row = nullptr;
-    const Row* parent = nullptr;  // of a subcommand
-    // Null unless the state machine has this command. If the row has a handler, too, the state
-    // machine only runs the command inside a MULTI.
+    const Row* parent = nullptr;  // for a subcommand, the row of its command; otherwise null
+    // The state machine's implementation of the command, or null if it has none. Some commands,
+    // such as KEYS, also have a handler in this folder. The state machine's version is then only
+    // used inside a MULTI.
     const redis::Command* command = nullptr;
     std::string name;  // for a subcommand, in the form "client|id"
     uint64_t calls = 0;
-    uint64_t rejected = 0;  // because of their arity, or inside a MULTI
+    uint64_t rejected = 0;  // calls that had the wrong arity, or were not allowed in a MULTI
     Counter* calls_total = nullptr;
     CallStats stats = {};
     bool is_measured = false;  // measure() has been called
@@ -32,8 +33,8 @@ class Table {
 
   using Families = std::span<const std::span<const Row>>;
 
-  // Adds the commands of the state machine to the families. `metrics` may be null. REQUIRES: no
-  // name is in two families.
+  // Builds the table from the commands in `families`, which have handlers, and from all data
+  // commands of the state machine. `metrics` may be null. REQUIRES: no name is in two families.
   Table(Families families, Metrics* metrics);
   Table(const Table&) = delete;
   Table& operator=(const Table&) = delete;
@@ -45,8 +46,8 @@ class Table {
   // Like named_by(), but also checks the number of arguments. If it returns null, `error` is
   // Redis's error text.
   [[nodiscard]] Entry* find(Arguments arguments, std::string& error);
-  // Creates the metrics of a command before its first call. Those of unused commands would
-  // otherwise be most of a node's metrics.
+  // Creates the metrics of a command, unless they exist. They are only created when a command is
+  // first used, because those of unused commands would make up most of a node's metrics.
   void measure(Entry& entry);
   void forget_counts();
   // All commands except subcommands, sorted by name.
@@ -57,7 +58,7 @@ class Table {
   Entry& add(const redis::Command& command, const Row* parent);
 
   Metrics* const metrics_;
-  std::deque<Row> rows_;  // of the machine's commands
+  std::deque<Row> rows_;  // the rows that were built for the state machine's commands
   std::deque<Entry> entries_;
   std::vector<Entry*> commands_;
   std::unordered_map<std::string_view, Entry*> by_name_;

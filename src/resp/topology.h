@@ -17,7 +17,7 @@ struct NodeView {
   NodeId id;
   std::string host;  // the advertised Redis address; empty if the node has none
   uint16_t port = 0;
-  uint16_t peer_port = 0;  // for other nodes
+  uint16_t peer_port = 0;  // the port for connections from other nodes
   bool alive = false;
 };
 
@@ -27,7 +27,7 @@ struct SlotsView {
   uint16_t last = 0;  // inclusive
   NodeId leader;      // zero if no leader is known
   std::vector<NodeId> others;
-  GroupId group = {};  // none before the cluster is created
+  GroupId group = {};  // none if the cluster has not been initialized yet
 };
 
 struct ClusterView {
@@ -50,13 +50,15 @@ class Topology {
  public:
   virtual ~Topology() = default;
   [[nodiscard]] virtual ClusterView view() = 0;
-  // True if this node leads the group, so that its proposals are applied in their order.
+  // True if this node leads the group. Its writes to that group are then applied in the order in
+  // which it sends them, because none has to be forwarded.
   [[nodiscard]] virtual bool leads(GroupId group) = 0;
-  // Asks another node for the lines of its clients (Frontend::list_clients).
+  // Asks another node for its part of CLIENT LIST (Frontend::list_clients).
   virtual void ask_for_clients(NodeId, UniqueFunction<void(std::string_view lines)> done) {
     done("");
   }
-  // Asks the other processes of this machine for a cursor of SCAN (Frontend::find_cursor).
+  // Asks the other node processes on this machine for the position behind a SCAN cursor
+  // (Frontend::find_cursor). `done` gets an empty position if none of them knows the cursor.
   virtual void ask_for_cursor(uint64_t, UniqueFunction<void(std::string_view position)> done) {
     done("");
   }

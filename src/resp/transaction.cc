@@ -13,9 +13,11 @@ namespace {
 
 // The memory of a queued argument besides its bytes.
 constexpr size_t kArgumentBytes = sizeof(std::string) + sizeof(std::string_view);
-// The commands with kAfterCommit all run at the same time.
+// The limit on commands such as INFO in one transaction (kAfterCommit). It is small because EXEC
+// starts them all at the same time.
 constexpr size_t kClusterReadsMax = 16;
-// EXEC runs the commands of the connection without yielding, and some take a millisecond.
+// The limit on commands without kFast that the connection runs itself, such as COMMAND DOCS. EXEC
+// runs them without yielding, and some take a millisecond.
 constexpr size_t kSlowCommandsMax = 128;
 
 constexpr char kTransactionsBusy[] =
@@ -25,7 +27,8 @@ constexpr char kTransactionsBusy[] =
 
 Transaction::Contents& Transaction::contents() {
   if (contents_ == nullptr) {
-    contents_ = std::make_unique<Contents>(std::move(share_));  // a moved share keeps its budget
+    // Share_ stays usable: a move only transfers the held bytes, not the link to the limit.
+    contents_ = std::make_unique<Contents>(std::move(share_));
   }
   return *contents_;
 }
@@ -40,7 +43,8 @@ std::string_view Transaction::queue(Table::Entry& entry, Arguments arguments, bo
     ++entry.rejected;
     return "ERR Command not allowed inside a transaction";
   }
-  // A read that runs after the commit would see the writes that were queued after it.
+  // Commands such as INFO only run after the whole transaction has been committed. They would
+  // wrongly see a write that was queued after them, so such a write is refused.
   if (all.cluster_reads > 0 && (flags & (kWrite | kMayReplicate)) != 0) {
     return "ERR inside a transaction, no write may follow INFO and similar commands";
   }
@@ -92,15 +96,17 @@ namespace {
 
 // ---- EXEC ---------------------------------------------------------------------------------------
 
-// An EXEC in flight. Its reply has several parts: each command of the connection has a part of its
-// own, and so has each sequence of data commands before, between and after them.
+// An EXEC in flight. The group runs the data commands, and the connection runs the others, such as
+// INFO. So the reply is assembled from several slots (`parts`): one for each command that the
+// connection runs, and one for each stretch of data commands before, between and after those.
 struct Exec {
   Client& client;
   std::unique_ptr<Transaction::Contents> contents;
   std::vector<Ticket> parts;
 };
 
-// Checks the data commands again and builds their Run. Returns the text of an error, or nothing.
+// Checks the queued data commands again, since rights may have changed, and adds them and the
+// watched keys to `batch`. Returns an error text, or an empty string.
 std::string plan_exec(const Exec& exec, Batch& batch, Route& route) {
   Client& client = exec.client;
   for (const Transaction::Queued& queued : exec.contents->commands) {
@@ -123,8 +129,9 @@ std::string plan_exec(const Exec& exec, Batch& batch, Route& route) {
     }
     batch.run.watched.push_back(
         {watched.db, watched.key, watched.modified, watched.ends, watched.since});
-    // Only the leader's history shows that a missing key was created and deleted again, and only a
-    // speculative Run may read the history.
+    // A watched key that was missing may have been created and deleted again since. Only the
+    // leader's history of changes shows that, and the history may only be consulted in speculative
+    // execution.
     batch.has_speculative = batch.has_speculative || watched.modified.none();
   }
   batch.slot = route.slot;
@@ -256,7 +263,8 @@ void finish_watch(const Place& place, const Status& status,
   });
 }
 
-// A missing key has no revision of its own, so it is watched from the revision of its group.
+// Completes a WATCH that includes missing keys. A missing key has no revision to compare at EXEC,
+// so this reads the group's current revision, from which EXEC searches for changes of the key.
 void watch_missing_keys(const Place& place, GroupId group, std::vector<Transaction::Watched> keys) {
   place.client().context().kv.stats_of(
       group, {}, {},
@@ -269,7 +277,8 @@ void watch_missing_keys(const Place& place, GroupId group, std::vector<Transacti
       });
 }
 
-// The revisions must be read before the reply, because the client reads the values next.
+// WATCH only replies after it has read the keys' revisions. The client reads the values next, and a
+// change after that read must make EXEC fail.
 void start_watch(Client& client, Arguments arguments, Ticket ticket) {
   const Place place = place_of(client, ticket);
   const Arguments keys = arguments.subspan(1);
@@ -318,7 +327,8 @@ void run_discard(Client& client, Arguments, Reply& reply) {
   reply.ok();
 }
 
-// Inside a MULTI this command is queued, so it runs when the transaction has ended.
+// Inside a MULTI, UNWATCH is queued like any other command. So this only runs when no transaction
+// is open, as unwatch() requires.
 void run_unwatch(Client& client, Arguments, Reply& reply) {
   client.transaction().unwatch();
   reply.ok();

@@ -35,8 +35,8 @@ class Transaction {
     redis::Db db;
     std::string key;
     Revision modified;  // zero if the key did not exist
-    uint64_t ends;      // kv::Item::ends()
-    Revision since;     // of the group, if the key did not exist
+    uint64_t ends;      // the key's expiry time, as in kv::Item::ends()
+    Revision since;     // for a missing key, the group's revision at the WATCH
   };
   struct Contents {
     explicit Contents(listener::ByteShare memory) : share(std::move(memory)) {}
@@ -46,12 +46,13 @@ class Transaction {
     std::deque<std::string> bytes;
     size_t command_bytes = 0;
     size_t watched_bytes = 0;
-    size_t cluster_reads = 0;  // commands with kAfterCommit
-    size_t slow_commands = 0;  // commands of the connection without kFast
+    size_t cluster_reads = 0;  // commands such as INFO, which run after the commit
+    size_t slow_commands = 0;  // commands that the connection runs itself, without kFast
     listener::ByteShare share;
   };
 
-  // Queued commands and watched keys count against the budget of this share.
+  // The memory of queued commands and watched keys counts against the node-wide limit that `share`
+  // belongs to.
   explicit Transaction(listener::ByteShare share) : share_(std::move(share)) {}
 
   // REQUIRES: state() is kNone.
@@ -62,7 +63,7 @@ class Transaction {
       state_ = State::kAborted;
     }
   }
-  // These return the text of an error, or nothing. After an error, nothing has changed.
+  // These return an error text, or an empty string. After an error, nothing has changed.
   [[nodiscard]] std::string_view queue(Table::Entry& entry, Arguments arguments,
                                        bool is_in_machine);
   [[nodiscard]] std::string_view watch(std::span<const Watched> keys);
@@ -79,7 +80,8 @@ class Transaction {
  private:
   Contents& contents();
 
-  listener::ByteShare share_;  // stays empty; each Contents gets a share of the same budget
+  // Never holds any bytes. It only links each new Contents to the node-wide memory limit.
+  listener::ByteShare share_;
   State state_ = State::kNone;
   std::unique_ptr<Contents> contents_;  // null while nothing is queued or watched
 };

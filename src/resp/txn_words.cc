@@ -75,7 +75,8 @@ std::string TxnWords::read(Arguments given) {
   return error;
 }
 
-// THEN n command, ELSE n command: n is the number of its words.
+// Parses "THEN n command" or "ELSE n command" at position `at`, and advances `at`. n is the number
+// of words in the command.
 std::string TxnWords::read_command(Arguments words, size_t& at) {
   uint64_t count = 0;
   if (at + 1 >= words.size() || !read_whole(words[at + 1], count)) {

@@ -21,12 +21,12 @@ class TxnWords {
   TxnWords(const TxnWords&) = delete;
   TxnWords& operator=(const TxnWords&) = delete;
 
-  // [IF ...] ... THEN n command ... [ELSE n command ...]. Returns the text of an error, or nothing.
-  // It keeps a copy of the words.
+  // Parses "[IF ...] ... THEN n command ... [ELSE n command ...]", and keeps a copy of the words.
+  // Returns an error text, or an empty string.
   [[nodiscard]] std::string read(Arguments words);
 
-  // The commands of both branches, and a GET for each comparison. They determine the required
-  // rights and the group.
+  // The commands of both branches, and a GET for each comparison. The caller uses them to check the
+  // client's rights and to find the group of the keys.
   [[nodiscard]] const std::vector<Step>& steps() const { return steps_; }
   // The views in the Run are valid as long as this object exists.
   [[nodiscard]] kv::Run run() const;

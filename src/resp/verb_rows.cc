@@ -22,10 +22,10 @@ using verb::VerbInfo;
 
 struct VerbCommand {
   state::ServiceId service;
-  std::string_view family;  // "queue"
+  std::string_view family;  // the name of the service, such as "queue"
   const VerbInfo* verb;
   std::vector<FieldInfo> fields;
-  std::string name;  // "queue.extend"
+  std::string name;  // the name of the command, such as "queue.extend"
   std::string summary;
 };
 
@@ -84,7 +84,8 @@ void answer(const Place& place, const VerbInfo& verb, const Result<verb::Printab
   }
 }
 
-// The line is written before the call, whose outcome may never be known.
+// Writes administrative and destructive commands to the audit log. The line is written before the
+// call, because its outcome may never become known.
 void audit_verb(Client& client, const VerbCommand& command, Arguments arguments) {
   if (command.verb->administers() || command.verb->destroys()) {
     client.audit(
@@ -157,9 +158,10 @@ Row row_of(const VerbCommand& command) {
   if ((verb.may_wait || verb.administers()) && verb.can_be_fenced) {
     flags |= kFencedToo;
   }
-  // Writes are pipelined by the slots of the names that they are about. Where the scope decides who
-  // leads them, that would not keep them in order, so they are done one by one. So are changes of
-  // settings: they take several steps, and decide where the next command goes.
+  // Ordinary writes may overlap, and are kept in order by the hash slot of the object's name. That
+  // does not work if the group is chosen by the object's scope instead of its name, so such writes
+  // run one at a time. So do changes of settings: they take several steps, and can affect where the
+  // next command is sent.
   const bool is_slow_write =
       !verb.is_query && (verb.is_ordered_by_scope || verb.administers() || verb.destroys());
   const bool is_alone = verb.is_query || verb.may_wait || is_slow_write;
@@ -179,7 +181,9 @@ Row row_of(const VerbCommand& command) {
           &command};
 }
 
-// A verb with a list of structs needs a row of its own, unless the list has a Rule::word.
+// True if the command's fields can be given as Redis arguments. A list of structs only can if it
+// has a keyword (Rule::word) that introduces each item. Otherwise the command must be written by
+// hand.
 bool has_words(const VerbCommand& command) {
   return std::none_of(command.fields.begin(), command.fields.end(), [](const FieldInfo& field) {
     return field.type == verb::FieldType::kList && !field.items.empty() &&

@@ -16,14 +16,16 @@
 
 namespace quorate::resp {
 
-// Leaves out those whose names are among the exceptions. The rows refer to memory that is never
-// freed, so call this once.
+// Generates the command table rows for the services. It skips each command whose name is in
+// `exceptions`, which has the hand-written commands. The rows refer to memory that is never freed,
+// so call this only once.
 [[nodiscard]] std::vector<Row> verb_rows(std::span<const verb::ServiceInfo> services,
                                          Table::Families exceptions);
 
-// The options of the present command, from ONCE and FENCE.
+// Returns the caller, and the options that ONCE and FENCE have set for the current command.
 [[nodiscard]] verb::CallOptions call_options(const Client& client);
-// Nothing while what is under way has to end first. A name lives, and waits, like a key.
+// Reserves the reply slot for a write to the object `name`, such as a queue. The write is ordered
+// like a write to a key of that name. Returns nullopt if it must wait for earlier commands.
 [[nodiscard]] std::optional<Ticket> begin_write_of(Client& client, std::string_view name);
 
 }  // namespace quorate::resp

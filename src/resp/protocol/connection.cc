@@ -14,7 +14,8 @@ namespace {
 constexpr size_t kInputBytesIdle = 4 * 1024;
 constexpr size_t kInputBytesBusy = 16 * 1024;
 constexpr size_t kSlotsFirst = 16;
-// Limits the commands in flight, because those of other clients queue behind them in the log.
+// The limit on the total size of one client's commands in flight. Without it, the commands of other
+// clients would have to wait behind a long backlog in the log.
 constexpr size_t kAskedBytesMax = 2 * 1024 * 1024;
 
 // Redis's limits for clients that are not logged in. An AUTH or HELLO with a token or the longest
@@ -61,7 +62,8 @@ void Connection::set_known(bool known) {
   parser_.set_bounds(bounds_of(shared_->options, known));
 }
 
-// The limits for input after an AUTH depend on its outcome, so that input must wait.
+// A client that is not logged in gets one command at a time. The size limits for the input after an
+// AUTH depend on whether it succeeds, so that input cannot be parsed earlier.
 bool Connection::may_take() const {
   return (is_known_ || in_flight() == 0) && in_flight() < limits::kRespInFlightMax &&
          asked_bytes_ < kAskedBytesMax;
@@ -108,8 +110,9 @@ void Connection::offer(Arguments arguments) {
   consume(parser_.consumed());
 }
 
-// The rest of the input is invalid, but earlier commands still get their replies. Without further
-// reads a disconnection would go unnoticed, so commands that wait are ended now.
+// Sends an error and ends the connection. The rest of the input is dropped, but earlier commands
+// still get their replies. The socket is no longer read, so a disconnection would go unnoticed;
+// therefore waiting commands such as BLPOP are ended now.
 void Connection::fail(const std::string& text) {
   const Ticket ticket = begin(nullptr);
   end_requests();
@@ -156,7 +159,8 @@ Ticket Connection::begin(CallStats* stats, size_t expected) {
   return next_++;
 }
 
-// Later replies that are already buffered do not count, because the client cannot read them yet.
+// For the oldest command in flight, do not count the finished replies of later commands. They wait
+// for this reply, so the client cannot read them yet, and waiting for that would deadlock.
 bool Connection::is_congested(Ticket ticket) const {
   return output_bytes() - (ticket == head_ ? early_bytes_ : 0) >= shared_->options.unread_bytes_max;
 }
@@ -199,7 +203,9 @@ void Connection::replace_by_error(Reply& reply, Reply::Mark start) {
   reply.error("TOOLARGE the response would have more than 15 MiB; ask for less");
 }
 
-// Short parts such as OK are always sent, because their commands may have changed something.
+// Deducts a part from the size limit that all parts of a reply share. A little room always remains,
+// so that a short reply such as OK is never replaced by an error: its command may have changed
+// something.
 void Connection::charge_part(size_t bytes) {
   constexpr size_t kShortPartBytes = 256;
   parts_room_ = std::max(parts_room_ - std::min(parts_room_, bytes), kShortPartBytes);
@@ -256,7 +262,8 @@ Connection::Room Connection::plan_room() {
   if (input().empty() && is_open()) {
     parser_.shrink();
   }
-  // Do not double the buffer only for the last bytes of a large command.
+  // While a large command arrives, limit the buffer to the size that it needs. Otherwise the buffer
+  // could double just for the last few bytes.
   const size_t max = shared_->options.request_bytes_max + kInputBytesIdle;
   const size_t needed = parser_.wanted() + kInputBytesIdle;
   return {.wanted = was_filled() ? kInputBytesBusy : kInputBytesIdle,
@@ -278,7 +285,7 @@ void Connection::check_time(Instant now) {
     return;
   }
   if (in_flight() > 0) {
-    // While a command is held, nothing is read, so a disconnection must be detected by polling.
+    // The socket is not read while a command is deferred, so poll to detect a disconnection.
     if (held_ && has_peer_left()) {
       session_->on_gone();
     }
@@ -299,7 +306,8 @@ void Connection::on_drain() {
   advance();
 }
 
-// Commands in flight still refer to the connection, but their replies are not needed.
+// Drops the pending replies. Callbacks of commands in flight may still call finish(), which then
+// does nothing.
 void Connection::on_closed() {
   session_->on_gone();
   slots_ = {};

@@ -52,7 +52,7 @@ class Connection final : public listener::Connection {
 
   // ---- for its session ----------------------------------------------------------------------
   // Returns the writer for an immediate reply. The caller must check is_full() if the reply can be
-  // large. REQUIRES: nothing is in flight.
+  // large. REQUIRES: no command is in flight.
   [[nodiscard]] Reply reply();
   // Writes an immediate reply after those of the commands in flight. `stats` may be null.
   template <class Write>
@@ -68,19 +68,23 @@ class Connection final : public listener::Connection {
     }
     report_if_error(stats, direct.out(), start.bytes);
   }
-  // Must follow every use of reply(). `begin` is the position of the reply in `out`.
+  // Counts and reports the reply at offset `begin` of `out` if it is an error. Call it after every
+  // use of reply().
   void report_if_error(CallStats* stats, const std::string& out, size_t begin) {
     if (out.size() > begin && out[begin] == '-') {
       report_error(stats, std::string_view(out).substr(begin + 1));
     }
   }
-  // Reserves the slot of a future reply. `stats` may be null. The `expected` bytes count as output
-  // from now on, which applies backpressure to later commands.
+  // Reserves the slot of a future reply, and returns its ticket. `stats` may be null. `expected` is
+  // the estimated size of the reply. It counts as unsent output from now on, so that the connection
+  // stops taking commands before their replies use too much memory.
   [[nodiscard]] Ticket begin(CallStats* stats, size_t expected = 0);
-  // Reserves a slot for another part of the previous reply. No push is sent between the parts.
+  // Reserves a slot that continues the previous reply, such as an element of the reply of EXEC. No
+  // push message is sent between the parts of one reply.
   [[nodiscard]] Ticket begin_part();
-  // Calls `write` to append the reply. Later calls for the same ticket do nothing, because a
-  // command that was cancelled may still complete. After close(), `write` is not called.
+  // Completes the reply for a ticket by calling `write` with a Reply. Later calls for the same
+  // ticket do nothing, because a command that was cancelled may still complete. After close(),
+  // `write` is not called.
   template <class Write>
   void finish(Ticket ticket, Write&& write) {
     if (is_closed() || !is_awaited(ticket)) {
@@ -117,26 +121,29 @@ class Connection final : public listener::Connection {
       pushed();
     }
   }
-  // Continues the message of the last push() with bytes that other connections send too.
+  // Appends bytes to the message of the last push(). Several connections can share one copy of
+  // them, which saves memory for large messages.
   void push_shared(std::shared_ptr<const std::string> bytes);
   // Accepts no more commands, and closes the connection when those in flight have been answered.
   void end();
-  // CLIENT REPLY: drops the replies of all later commands. Unmuting also cancels skip_next().
+  // Implements CLIENT REPLY ON and OFF. While muted, the replies of new commands are dropped.
+  // Unmuting also cancels skip_next().
   void mute(bool muted) {
     muted_ = muted;
     skip_ = muted ? skip_ : Skip::kNone;
   }
-  // The same as mute() for the next command only.
+  // Implements CLIENT REPLY SKIP: drops the reply of the next command only.
   void skip_next() { skip_ = Skip::kNext; }
   void set_protocol(int protocol) { protocol_ = protocol; }
-  // A client that is not logged in may only send small commands, one at a time. Without a gate, all
-  // clients count as logged in.
+  // Sets whether the client is logged in. If it is not, it may only send small commands, one at a
+  // time. Without access control, all clients count as logged in.
   void set_known(bool known);
 
   [[nodiscard]] size_t in_flight() const { return static_cast<size_t>(next_ - head_); }
   // Returns the range [first, second) of the tickets in flight.
   [[nodiscard]] std::pair<Ticket, Ticket> open_tickets() const { return {head_, next_}; }
-  // True if the peer must read before this reply, or a later one, may be produced.
+  // True if the client has too many unread replies. The reply for `ticket`, and all later ones,
+  // should not be produced until the client has read some.
   [[nodiscard]] bool is_congested(Ticket ticket) const;
   using listener::Connection::is_closed;
   [[nodiscard]] int protocol() const { return protocol_; }
@@ -149,7 +156,7 @@ class Connection final : public listener::Connection {
   struct Slot {
     std::string bytes;
     size_t expected = 0;
-    size_t asked = 0;  // the size of the command
+    size_t asked = 0;  // the size of the command in bytes
     CallStats* stats = nullptr;
     Instant begun;
     bool done = false;
@@ -175,7 +182,7 @@ class Connection final : public listener::Connection {
   [[nodiscard]] bool is_awaited(Ticket ticket) {
     return ticket - head_ < in_flight() && !slot(ticket).done;
   }
-  // True if a part of a reply was sent, and the rest has still to come.
+  // True if some parts of a multi-part reply are in the output, and the others are still to come.
   [[nodiscard]] bool is_within_reply() { return in_flight() > 0 && slot(head_).is_part; }
   [[nodiscard]] Ticket begin_push();
   [[nodiscard]] std::string& place_of(Ticket ticket);
@@ -195,12 +202,14 @@ class Connection final : public listener::Connection {
   Skip skip_ = Skip::kNone;
   bool is_known_ = true;
   bool muted_ = false;
-  bool held_ = false;  // the session has returned kLater, so the input must not move
+  // The session has deferred the current command (kLater). Its arguments point into the input
+  // buffer, so that buffer must not move.
+  bool held_ = false;
 
   std::vector<Slot> slots_;  // a ring; its size is a power of two, or zero
   Ticket head_ = 0;
   Ticket next_ = 0;
-  size_t asked_bytes_ = 0;  // of the commands that have no reply yet
+  size_t asked_bytes_ = 0;  // the total size of the commands that have no reply yet
   size_t parts_room_ = 0;   // bytes that the remaining parts of a reply may have
   std::string dropped_;     // receives muted replies
 };

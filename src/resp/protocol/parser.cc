@@ -195,7 +195,7 @@ Parser::Line Parser::find_line(std::string_view input, std::string_view& line) {
     return input.size() - at_ > bounds_.inline_bytes ? Line::kTooLong : Line::kMore;
   }
   line = input.substr(at_, end - at_);
-  at_ = end + 2;  // the second byte is taken for a line feed, as Redis does
+  at_ = end + 2;  // like Redis, assume that '\n' follows the '\r'
   return Line::kWhole;
 }
 
@@ -294,8 +294,9 @@ Parser::Outcome Parser::next_inline(std::string_view input) {
     scanned_ = input.size();
     return more(input.size() + 1);
   }
-  // A web page can make a browser send HTTP or a TLS handshake to this port, and it chooses parts
-  // of those bytes. So the connection must end before any later line is taken for a command.
+  // Defend against cross-protocol attacks. A web page can make a browser send an HTTP request or a
+  // TLS handshake to this port, and can put Redis commands into its later lines. So fail as soon as
+  // a line looks like such a request, before any of those is executed.
   const std::string_view line = input.substr(at_, line_end - at_);
   if (is_first_ && std::ranges::any_of(line, is_control)) {
     return fail("control character in the first inline request");

@@ -34,11 +34,12 @@ class Parser {
     size_t request_bytes = limits::kRequestBytesMax;
     size_t inline_bytes = limits::kRespInlineBytesMax;
     int64_t arguments = limits::kRespArgumentsMax;
-    bool is_known = true;  // the client has logged in; this selects the error text, as in Redis
+    // Whether the client has logged in; as in Redis, it affects the error texts.
+    bool is_known = true;
   };
   enum class Outcome : uint8_t {
     kCommand,  // arguments() and consumed() are valid
-    kNothing,  // consumed() is valid: an empty line or an empty array
+    kNothing,  // an empty line or array was skipped; consumed() is valid
     kMore,     // call again when more bytes have arrived
     kError,    // see error()
   };
@@ -49,14 +50,14 @@ class Parser {
   // `input` must begin where the last command ended; after kMore, with the same bytes as before.
   [[nodiscard]] Outcome next(std::string_view input);
 
-  // At least one argument. They are views of `input` or of the parser, and valid until the next
-  // call of next().
+  // The words of the command, of which there is at least one. They point into `input` or into the
+  // parser, and are valid until the next call of next().
   [[nodiscard]] Arguments arguments() const { return arguments_; }
   // True if the command was a line of words instead of an array.
   [[nodiscard]] bool is_inline() const { return pieces_.empty(); }
   // The number of bytes that the command used from the front of the input.
   [[nodiscard]] size_t consumed() const { return at_; }
-  // After kMore: the input size that is needed for any progress.
+  // After kMore, this is the size that the input must reach before the parser can continue.
   [[nodiscard]] size_t wanted() const { return wanted_; }
   [[nodiscard]] const std::string& error() const { return error_; }
   // The memory that it uses besides the input.
@@ -86,8 +87,8 @@ class Parser {
   [[nodiscard]] bool split_words(std::string_view line);
 
   Bounds bounds_;
-  size_t at_ = 0;       // the bytes before it have been parsed
-  size_t scanned_ = 0;  // the current line does not end before it
+  size_t at_ = 0;       // the offset up to which the input has been parsed
+  size_t scanned_ = 0;  // the offset up to which the end of the line has been searched
   size_t wanted_ = 0;
   int64_t left_ = -1;         // arguments that are missing; -1 before the count
   int64_t piece_bytes_ = -1;  // the length of the next argument; -1 before it is read

@@ -55,7 +55,8 @@ void ReplySink::write(const verb::Printable& answer, std::string_view only, Repl
   }
 }
 
-// A field is written before it is known whether it is wanted, so unwanted fields are removed again.
+// With `only_`, the other top-level fields are written like any field, and then cut off again here.
+// That way the functions that write a field need no special case.
 void ReplySink::take_back_unwanted() {
   if (unwanted_ != kNone) {
     reply_.out().resize(unwanted_);

@@ -19,8 +19,8 @@ class ReplySink final : public verb::FieldSink {
   // Writes the answer. If `only` is not empty, it writes only the field with that name.
   static void write(const verb::Printable& answer, std::string_view only, Reply& reply);
 
-  // Writes a page like SCAN: the next cursor (empty if the list is complete), and the items of the
-  // list.
+  // Writes a page in the format of SCAN: the cursor of the next page (empty if there is none), and
+  // the items of the answer's field `list`.
   static void write_page(const verb::Printable& answer, std::string_view list, Reply& reply);
 
   void text(const verb::Field& field, std::string_view value) override;
@@ -39,7 +39,7 @@ class ReplySink final : public verb::FieldSink {
  private:
   // An open object. Its fields are counted, and its header is inserted when it ends.
   struct Level {
-    size_t begin = 0;  // of its fields in the reply
+    size_t begin = 0;  // the offset of its first field in the reply
     size_t fields = 0;
   };
 
@@ -54,8 +54,9 @@ class ReplySink final : public verb::FieldSink {
   const std::string_view only_;  // the name of a top-level field; empty for all fields
   Reply& reply_;
   std::vector<Level> levels_;
-  std::vector<bool> flat_;   // for each open object: it is flattened into its parent
-  size_t unwanted_ = kNone;  // the start of the last top-level field, if it must be removed
+  std::vector<bool> flat_;  // for each open object, whether it is flattened into its parent
+  // The offset at which the last top-level field begins, if it is not `only_` and must be removed.
+  size_t unwanted_ = kNone;
   static constexpr size_t kNone = SIZE_MAX;
 };
 

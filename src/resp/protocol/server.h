@@ -29,53 +29,62 @@
 
 namespace quorate::resp {
 
-// A client's id that is unique among all nodes is its node's number times this, plus a count. For
-// the nodes that share a port, JavaScript can still hold it exactly.
+// A client id that is unique across nodes is the node's number times this, plus a counter. The
+// factor is small enough that JavaScript, whose numbers are doubles, can hold the ids of nodes that
+// share a port exactly.
 inline constexpr uint64_t kIdsPerNode = 10'000'000'000;
 
 struct ServerOptions {
-  uint64_t id_base = 0;  // the ids of clients are larger
+  uint64_t id_base = 0;  // client ids start above this number
   size_t connections_max = limits::kConnectionsMax;
   size_t request_bytes_max = limits::kRequestBytesMax;
-  size_t input_bytes_max = listener::ByteBudget::kBytesMax;   // of commands, over all connections
-  size_t output_bytes_max = listener::ByteBudget::kBytesMax;  // of replies, likewise
-  // The replies that one client has not read. Most client libraries write a whole pipeline before
-  // they read the first reply, so both sides would wait for ever if this were small.
+  // The limit on buffered commands, for all connections together.
+  size_t input_bytes_max = listener::ByteBudget::kBytesMax;
+  // The limit on unsent replies, for all connections together.
+  size_t output_bytes_max = listener::ByteBudget::kBytesMax;
+  // The limit on the replies that one client has not read; beyond it, the client's commands are no
+  // longer read. Most client libraries write a whole pipeline before they read the first reply, so
+  // a small limit would cause a deadlock.
   size_t unread_bytes_max = size_t{64} * 1024 * 1024;
-  Duration idle_timeout;                             // without any command; zero: never
-  Duration request_timeout = Duration::seconds(60);  // from its first byte to its last
-  Duration write_timeout = Duration::seconds(60);    // without any progress of the reader
-  // Runs a callback at the end of the turn in which it was given, before the loop blocks; answers
-  // leave then. None: the loop's next turn.
+  // A connection that sends no command for this long is closed. Zero disables the timeout.
+  Duration idle_timeout;
+  // The time from the first byte of a command until its last byte must have arrived.
+  Duration request_timeout = Duration::seconds(60);
+  // A connection is closed if its client accepts none of the pending output for this long.
+  Duration write_timeout = Duration::seconds(60);
+  // Schedules a callback for the end of the current iteration of the event loop, before the loop
+  // blocks. Replies are written then, in one write per connection. If this is empty, they are
+  // written in the next iteration.
   UniqueFunction<void(UniqueFunction<void()>)> at_end_of_turn;
 };
 
 class Server {
  public:
-  // All must outlive it. `metrics` may be null.
+  // The arguments must outlive the server. `metrics` may be null.
   Server(listener::EventLoop loop, const env::Clock& clock, ServerOptions options,
          Metrics* metrics);
   ~Server();
   Server(const Server&) = delete;
   Server& operator=(const Server&) = delete;
 
-  // Before the first listen().
+  // Sets the function that creates the Session of each new connection. Call it before listen().
   void set_sessions(SessionMaker maker);
-  // May be called for several addresses; the port that was bound.
+  // Starts listening, and returns the port that was bound. It may be called for several addresses.
   [[nodiscard]] Result<uint16_t> listen(const listener::ListenOptions& options);
-  // A stream that was accepted elsewhere, at that port.
+  // Serves a connection that was accepted elsewhere. `port` is the local port on which it arrived.
   void adopt(std::unique_ptr<listener::Stream> stream, uint16_t port);
-  // Stops listening, closes idle connections, lets commands under way finish; `done` runs when no
-  // connection is left.
+  // Begins a graceful shutdown: stops listening, closes idle connections, and lets the commands in
+  // flight finish. `done` runs when no connection is left.
   void drain(UniqueFunction<void()> done);
 
   [[nodiscard]] size_t connections() const;
-  // In the order in which they came.
+  // Returns the open connections, oldest first.
   [[nodiscard]] std::vector<std::shared_ptr<Connection>> all() const;
   [[nodiscard]] uint64_t accepted() const;
   [[nodiscard]] uint64_t refused() const;
   [[nodiscard]] size_t connections_max() const;
-  // For sessions that keep the input of a client longer than its command runs.
+  // Returns a share of the memory limit for buffered input. A session uses it to account for
+  // commands that it keeps, such as those queued in a MULTI.
   [[nodiscard]] listener::ByteShare input_share() const;
 
   struct Shared;

@@ -16,15 +16,15 @@ class Connection;
 class Session {
  public:
   enum class Taken : uint8_t {
-    kYes,    // the command has a reply or a ticket
-    kLater,  // nothing was done; the command is offered again when a ticket is finished
+    kYes,    // the command has been answered, or its reply slot is reserved
+    kLater,  // nothing was done; the command is offered again when a reply is finished
   };
   virtual ~Session() = default;
-  // The arguments are only valid during the call. It may only return kLater if a command is in
-  // flight.
+  // Handles one command. The arguments are only valid during the call. It may only return kLater if
+  // another command is in flight, because otherwise nothing would trigger the retry.
   [[nodiscard]] virtual Taken take_command(Arguments arguments) = 0;
-  // Called when no more commands can be taken for now, so that the session sends those that it has
-  // batched. Returns true if it has sent any, and may accept more.
+  // Called when the connection has no more commands to offer for now. The session should then send
+  // the commands that it has batched. Returns true if it has sent any, and so may accept more.
   [[nodiscard]] virtual bool send_gathered() { return false; }
   // Called, possibly several times, when no more commands will be read: the client has
   // disconnected, or the server stops. Commands that wait for an event must end now.

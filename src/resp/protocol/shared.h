@@ -17,12 +17,13 @@ struct Server::Shared final : listener::Connections {
 
   [[nodiscard]] std::shared_ptr<listener::Connection> make(
       std::unique_ptr<listener::Stream> stream, listener::Connection::Origin origin) override;
-  // Counts the error of a reply if the cluster is at fault, not the client.
+  // Counts an error reply in the metrics, if the failure is the cluster's and not the client's.
   void note_error(std::string_view text);
 
   const ServerOptions options;
   SessionMaker make_session;
-  std::vector<std::pair<std::string_view, Counter*>> failed_total;  // by the first word
+  // The counter for each such error, by the error code that begins the reply.
+  std::vector<std::pair<std::string_view, Counter*>> failed_total;
 };
 
 }  // namespace quorate::resp

@@ -29,16 +29,16 @@ class TestClock final : public env::Clock {
 
 // The data in both directions, and the behaviour of the peer. Outlives the stream.
 struct Wire {
-  std::string said;  // by the peer, and not read yet
-  std::string told;  // to the peer
+  std::string said;  // bytes that the peer has sent and the server has not read
+  std::string told;  // bytes that the peer has received
   std::string on_the_way;
   size_t writes = 0;
-  bool delays = false;    // written bytes do not arrive
-  bool reads = true;      // false: writes do not end
-  bool at_once = false;   // its socket has room: write_now() takes all
-  bool hung_up = false;   // by the peer
-  bool finished = false;  // the server will say nothing more
-  bool closed = false;    // by the server
+  bool delays = false;    // if true, written bytes stay in on_the_way
+  bool reads = true;      // if false, the peer does not read, so writes never complete
+  bool at_once = false;   // if true, write_now() accepts all bytes
+  bool hung_up = false;   // the peer has closed the connection
+  bool finished = false;  // the server has shut down its sending side
+  bool closed = false;    // the server has closed the connection
 };
 
 class TestStream final : public listener::Stream {
@@ -75,7 +75,7 @@ class TestStream final : public listener::Stream {
   [[nodiscard]] size_t unacknowledged() override { return wire_->on_the_way.size(); }
   [[nodiscard]] std::string peer() const override { return "192.0.2.1:4000"; }
 
-  // Must be called after a change of the wire.
+  // Completes the pending read or write if it now can. Call it after changing the Wire.
   void pump() {
     if (read_ && (wire_->closed || wire_->hung_up || !wire_->said.empty())) {
       const size_t size = std::min(into_.size(), wire_->said.size());

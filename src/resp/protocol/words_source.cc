@@ -15,7 +15,7 @@ using verb::FieldType;
 
 namespace {
 
-// Status texts have no "ERR " in front: that comes from the table of codes.
+// The message has no "ERR " prefix. That is added from the status code when the reply is written.
 Status syntax_error(std::string_view more = {}) {
   return Status(Code::kInvalidArgument, "syntax error" + std::string(more));
 }
@@ -32,7 +32,7 @@ bool has_structs(const FieldInfo& field) {
   return !field.items.empty() && !field.items.front().name.empty();
 }
 
-// One word, as an item of a list.
+// Presents a single argument as an item of a list field, which can be read as text or a number.
 class WordItem final : public verb::FieldSource {
  public:
   explicit WordItem(std::string_view word) : word_(word) {}

@@ -22,7 +22,8 @@ namespace quorate::resp {
 
 class WordsSource final : public verb::FieldSource {
  public:
-  // `arguments` without the name of the command. Both must outlive it.
+  // `arguments` must not include the name of the command. They and `fields` must outlive the
+  // object.
   WordsSource(Arguments arguments, std::span<const verb::FieldInfo> fields);
 
   std::optional<std::string_view> text(const verb::Field& field) override;
@@ -41,7 +42,7 @@ class WordsSource final : public verb::FieldSource {
 
   [[nodiscard]] const verb::FieldInfo* option(std::string_view word) const;
   void take_options(Arguments arguments);
-  // Null if it is not there.
+  // Returns the arguments that were given for this field, or null if there are none.
   [[nodiscard]] const Given* find(const verb::Field& field) const;
 
   std::span<const verb::FieldInfo> fields_;
@@ -58,7 +59,7 @@ template <class T>
   return source.finish();
 }
 
-// The name of a field in a command, in lower case.
+// Returns the keyword by which a Redis command names this field, in lower case.
 [[nodiscard]] std::string_view word_of(const verb::FieldInfo& field);
 
 }  // namespace quorate::resp

@@ -9,14 +9,14 @@ namespace quorate::resp {
 
 namespace {
 
-// The limits of a page with more than one change.
+// The size limits of one page of changes. A single change may be larger.
 constexpr uint64_t kPageChanges = 4'096;
 constexpr uint64_t kPageBytes = 1024 * 1024;
 // After delivering changes for this long, the Feed yields to the event loop.
 constexpr Duration kTurnTime = Duration::millis(5);
 constexpr uint64_t kChangesPerClock = 16;
-// The Feed also polls, because no notification tells it that a snapshot is replacing the replica,
-// and because a notification from the leader can get lost.
+// The Feed also checks for changes at this interval. It is not notified when a snapshot replaces
+// the local replica's state, and a notification from the leader can get lost.
 constexpr Duration kCheckInterval = Duration::seconds(1);
 // The pause between queries to the leader, so that a busy group is not queried for each entry.
 constexpr Duration kAskPause = Duration::millis(1);
@@ -183,7 +183,8 @@ void Feed::ask_leader(GroupId group, Revision after) {
             {.mode = state::kWithNotification}, lifetime_.guard(on_answer));
 }
 
-// The leader has dropped the changes after this revision, so the followers get a gap.
+// The leader's history no longer has the changes after `after`. Moves the listeners that need them
+// to the group's current revision, and marks them so that they get on_gap().
 void Feed::skip_lost(GroupId group, Revision after) {
   const auto on_answer = [this, group, after](const Result<kv::Usage>& usage,
                                               const state::Origin&) {
@@ -208,8 +209,8 @@ void Feed::end_question(GroupId group, bool is_answered) {
 
 void Feed::deliver(GroupId group, Revision after, const kv::Trailed& page) {
   const auto& followers = sources_[group].followers;
-  // A follower that is behind `after` was rewound by follow() meanwhile. It waits for the next
-  // page.
+  // A callback may rewind a follower by calling follow(). That follower is then behind `after`, so
+  // it is skipped here, and gets its changes in order from the next page.
   const auto advance = [&](Revision to, const kv::Trailed::Entry* entry) {
     for (size_t at = 0; at < followers.size(); ++at) {
       Follower& follower = *followers[at];
@@ -223,7 +224,8 @@ void Feed::deliver(GroupId group, Revision after, const kv::Trailed& page) {
     after = to;
   };
   const Instant end = clock_.now() + kTurnTime;
-  // One message may take long, because it is matched against all patterns.
+  // Check the clock after every Pub/Sub message, since each is matched against all patterns and may
+  // take long. Key changes are cheap, so the clock is read less often for them.
   const uint64_t changes_per_clock = only_messages_ ? 1 : kChangesPerClock;
   uint64_t count = 0;
   for (const kv::Trailed::Entry& entry : page.entries) {
@@ -240,7 +242,8 @@ void Feed::deliver(GroupId group, Revision after, const kv::Trailed& page) {
   }
 }
 
-// Reports gaps, and the goals that were reached.
+// Calls on_gap() for the followers that have missed changes, and the callbacks of reach() whose
+// revisions have been delivered.
 void Feed::report(GroupId group) {
   const auto& followers = sources_[group].followers;
   for (size_t at = 0; at < followers.size(); ++at) {

@@ -26,7 +26,8 @@ class Feed final : private state::AppliedListener {
   class Listener {
    public:
     virtual ~Listener() = default;
-    // The keyspace is that of the database (kv::keyspace_of). Views are valid during the call.
+    // Receives one change. For a key in Redis database 1 to 15, the keyspace id is that of the
+    // database (kv::keyspace_of). The views in the change are only valid during the call.
     virtual void on_change(GroupId, kv::KeyspaceId, const kv::Change&) = 0;
     virtual void on_gap(GroupId) = 0;
   };
@@ -40,8 +41,9 @@ class Feed final : private state::AppliedListener {
         only_messages_(content == Content::kMessages) {}
   ~Feed() override;
 
-  // Reports every change after the revision. A listener that is already past that revision gets
-  // those changes again, or on_gap() if there are many.
+  // Makes the listener receive every change of the group after the revision `after`. If it already
+  // follows the group and is past that revision, it is rewound and gets those changes again, or
+  // gets on_gap() if they are many.
   void follow(GroupId group, Revision after, Listener& listener);
   // A listener must leave all its groups before it is destroyed. Leaving twice is harmless.
   void leave(GroupId group, Listener& listener);
@@ -57,12 +59,13 @@ class Feed final : private state::AppliedListener {
     std::multimap<Revision, UniqueFunction<void()>> goals = {};
   };
   struct Source {
-    // Only read() removes entries, so a loop by index stays valid while callbacks run.
+    // leave() only marks a follower, and read() removes it later. So a loop by index stays valid
+    // even if a callback leaves.
     std::vector<std::unique_ptr<Follower>> followers;
     bool is_deferred = false;
     bool is_asking = false;  // a query to the leader is in flight
     bool is_stale = false;   // the group has changed since that query was sent
-    Instant rested_at;       // no new query is sent before this time
+    Instant rested_at;       // no new query goes to the leader before this time
     Instant timer_at = Instant::never();
   };
 

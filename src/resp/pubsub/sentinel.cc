@@ -22,7 +22,8 @@ std::string address_of(const NodeView& node) { return node.host + " " + std::to_
 
 }  // namespace
 
-// During an election this node names itself, so that new clients wait instead of failing.
+// If the leader is unknown or unreachable, this node names itself as long as the leader or a
+// majority is alive. New clients then connect and wait for the election, instead of failing.
 const NodeView* Sentinel::master(const ClusterView& view, std::string_view name) {
   if (names_.size() < kMasterNamesMax && name.size() <= limits::kRespNameBytesMax) {
     names_.emplace(name);

@@ -13,13 +13,15 @@ namespace {
 
 using redis::Subscription;
 
-// The unread messages of one subscriber. This is Redis's default limit.
+// A subscriber with more unread output than this is disconnected. It is Redis's default limit.
 constexpr size_t kUnreadBytesMax = 32 * 1024 * 1024;
-// All subscriptions of a node. Each counts with its name twice, and with the nodes of its trees.
+// The memory limit for all subscriptions of a node. Each counts as kSubscriptionBytes for its map
+// nodes, plus twice its name, which is stored both per client and per topic.
 constexpr size_t kSubscribedBytesMax = 128 * 1024 * 1024;
 constexpr size_t kSubscriptionBytes = 256;
-// One message is matched against all patterns, and sent to all their subscribers, without yielding.
-// A pattern has a weight of one for every 64 bytes.
+// Limits on pattern subscriptions. Each message is matched against all patterns, and sent to all
+// their subscribers, without yielding to the event loop. A pattern has a weight of one, plus one
+// for every 64 bytes.
 constexpr size_t kPatternWeightMax = 10'000;
 constexpr size_t kPatternSubscriptionsMax = 65'536;
 constexpr size_t kUnwrittenBatchesMax = 256;
@@ -105,7 +107,10 @@ const Subscriber::Topics& Subscriber::begin(State state, Kind kind, Arguments na
 Subscriber::Topics Subscriber::confirm(const Subscriptions::Revisions& revisions) {
   const bool subscribes = std::exchange(state_, State::kIdle) == State::kSubscribing;
   const std::unique_ptr<Pending> pending = std::move(pending_);
-  // A new topic only gets the messages after the command, and a removed one those before it.
+  // The messages that arrived while the command was pending were buffered. Send those that a group
+  // published before it applied the command ahead of the confirmation, and the others after it. A
+  // topic that is being added only gets the later ones, and one that is being removed only the
+  // earlier ones.
   const auto send_messages = [&](bool after_command) {
     for (const Buffered& message : pending->messages) {
       const bool is_after = message.revision > revisions.at(message.group);
@@ -288,7 +293,8 @@ bool Subscribers::update_count(kv::KeyspaceId keyspace, const std::string& topic
   }
   Audience& audience = audiences_[keyspace];
   if (audience.subscriptions == nullptr) {
-    // Nodes that start at about the same time have overlapping sequences of random numbers.
+    // Mix in the node's id, because nodes that start at about the same time may draw the same
+    // random numbers, and the listener id must be unique in the cluster.
     const uint64_t listener = mix64(backend_.random() + topology_.view().self.value());
     audience.subscriptions = std::make_unique<Subscriptions>(
         backend_, feed_, keyspace, listener,
@@ -389,7 +395,9 @@ void Subscribers::tick() {
   }
 }
 
-// Closes the audiences that are no longer needed, or that may have missed messages.
+// Sends the heartbeats that keep this node's subscriptions alive in each keyspace. It then closes
+// the keyspaces that have no subscribers left, and those where messages may have been missed, which
+// disconnects their subscribers.
 void Subscribers::renew_audiences() {
   std::vector<kv::KeyspaceId> ended;
   for (auto& [keyspace, audience] : audiences_) {
@@ -416,7 +424,8 @@ void Subscribers::check_members() {
   std::vector<std::pair<std::shared_ptr<Connection>, Subscriber*>> denied;
   for (const auto& [id, subscriber] : members_) {
     if (backend_.idle_timeout > Duration()) {
-      push_bytes(subscriber->connection(), "");  // as in Redis, a subscriber is never idle
+      // An empty push resets the idle timer. As in Redis, a subscriber never times out.
+      push_bytes(subscriber->connection(), "");
     }
     if (backend_.gate == nullptr) {
       continue;
@@ -434,7 +443,9 @@ void Subscribers::check_members() {
   }
 }
 
-// `keep` is released when the groups have removed the rows.
+// Disconnects the subscribers of a keyspace, and asks its groups to remove this node's
+// subscriptions. Copies of `keep` are held until the groups have answered, so that the caller can
+// wait for that.
 void Subscribers::close_audience(kv::KeyspaceId keyspace, const std::shared_ptr<void>& keep) {
   Audience& audience = audiences_.at(keyspace);
   const bool has_rows = audience.subscriptions != nullptr &&
@@ -449,7 +460,8 @@ void Subscribers::close_audience(kv::KeyspaceId keyspace, const std::shared_ptr<
 }
 
 void Subscribers::stop(UniqueFunction<void()> done) {
-  // The deleter runs `done` when the last audience has released its copy.
+  // `last` is only a reference count. Its deleter runs `done` when the last copy is released, which
+  // is when all groups have answered.
   const std::shared_ptr<void> last(
       nullptr, lifetime_.guard([done = std::move(done)](void*) mutable { done(); }));
   while (!audiences_.empty()) {

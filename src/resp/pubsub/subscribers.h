@@ -33,7 +33,8 @@
 
 namespace quorate::resp {
 
-// Only the node itself publishes on these channels, so they need no rights and no leader.
+// Each node publishes on these channels itself, for its own clients. So subscribing to them needs
+// no rights, and no request to a group.
 inline constexpr std::string_view kInvalidations = "__redis__:invalidate";
 inline constexpr std::string_view kSwitches = "+switch-master";
 
@@ -45,28 +46,31 @@ class Subscriber {
 
   Subscriber(Connection& connection, Scope& scope) : connection_(connection), scope_(scope) {}
 
-  // Starts a command, and returns the topics that it adds or removes. REQUIRES: state() is kIdle.
+  // Starts a SUBSCRIBE or UNSUBSCRIBE, as `state` says, and returns the topics that it adds or
+  // removes. REQUIRES: state() is kIdle.
   const Topics& begin(State state, Kind kind, Arguments names, Ticket ticket);
-  // Sends the confirmations and the buffered messages, and finishes the ticket. Returns the topics
-  // that the command has removed.
+  // Completes the pending SUBSCRIBE or UNSUBSCRIBE, which each group has applied at the given
+  // revision. It sends the confirmations and the buffered messages in the right order. Returns the
+  // topics that the command has removed.
   Topics confirm(const Subscriptions::Revisions& revisions);
   // Sends or buffers a message. Returns false if the client has too many unread messages.
   [[nodiscard]] bool send(std::string_view topic, GroupId group, const kv::Change& message);
   // Forgets all topics and the pending command.
   void clear();
-  // The callback does nothing once the pending command has ended. REQUIRES: state() is not kIdle.
+  // Wraps a callback so that it does nothing once the pending SUBSCRIBE or UNSUBSCRIBE has ended.
+  // REQUIRES: state() is not kIdle.
   template <class F>
   [[nodiscard]] auto while_pending(F callback) const {
     return pending_->lifetime.guard(std::move(callback));
   }
 
   [[nodiscard]] State state() const { return state_; }
-  // Includes the topics that the pending command adds or removes.
+  // The subscribed channels and patterns, including those that a pending command adds or removes.
   [[nodiscard]] const Topics& topics() const { return topics_; }
   [[nodiscard]] bool is_leaving(std::string_view topic) const {
     return state_ == State::kUnsubscribing && pending_->topics.contains(topic);
   }
-  // Does not count the topics that it is leaving.
+  // The number of subscriptions of this kind, without those that a pending UNSUBSCRIBE removes.
   [[nodiscard]] size_t count(Kind kind) const;
   // The keyspace in which it has subscribed.
   [[nodiscard]] kv::KeyspaceId keyspace() const { return keyspace_; }
@@ -104,19 +108,22 @@ class Subscribers {
 
   Subscribers(Backend& backend, Topology& topology) : backend_(backend), topology_(topology) {}
 
-  // Returns the text of an error if subscribe() would exceed a limit, or nothing.
+  // Returns an error text if subscribe() would exceed a limit, otherwise an empty string.
   [[nodiscard]] std::string_view limit_error(const Subscriber& subscriber, Kind kind,
                                              Arguments names) const;
-  // These finish the ticket. REQUIRES: the connection has nothing else in flight, and for
-  // subscribe(), there is no limit_error().
+  // subscribe() and unsubscribe() send the confirmations and finish the ticket, possibly later.
+  // REQUIRES: the connection has no other command in flight, and for subscribe(), there is no
+  // limit_error().
   void subscribe(Subscriber& subscriber, Kind kind, Arguments names, Ticket ticket);
   // Without names, it ends all subscriptions of this kind.
   void unsubscribe(Subscriber& subscriber, Kind kind, Arguments names, Ticket ticket);
   // Ends all subscriptions without a confirmation. Must be called before a connection is destroyed.
   void remove(Subscriber& subscriber);
-  // Sends messages of this node. Returns false if the channel has no subscriber.
+  // Sends messages to the subscribers of a channel on this node only, without involving a group.
+  // Returns false if the channel has no subscriber.
   bool announce(std::string_view channel, std::span<const std::string> messages);
-  // Disconnects all subscribers, and removes their rows from the groups.
+  // Disconnects all subscribers, and removes this node's subscriptions from the groups. `done` runs
+  // when the groups have answered or timed out.
   void stop(UniqueFunction<void()> done);
 
   // The number of distinct channels or patterns on this node.
@@ -128,13 +135,16 @@ class Subscribers {
   using Members = std::map<uint64_t, Subscriber*>;  // by the id of the connection
   struct Topic {
     Members members;
-    size_t staying = 0;  // members that are not unsubscribing; the count in the groups
+    // The members that are not unsubscribing. This is the count that the groups store.
+    size_t staying = 0;
     std::optional<Glob> pattern;
   };
   // The subscribers of one keyspace.
   struct Audience {
     std::map<std::string, Topic, std::less<>> topics;
-    std::unique_ptr<Subscriptions> subscriptions;  // null until a topic needs rows in the groups
+    // Keeps the groups informed of this node's subscriptions. Null until a client subscribes to a
+    // channel that is not local to the node.
+    std::unique_ptr<Subscriptions> subscriptions;
   };
 
   void change(Subscriber& subscriber, Subscriber::State state, Kind kind, Arguments names,
@@ -156,8 +166,8 @@ class Subscribers {
   Feed feed_{backend_, Feed::Content::kMessages};
   std::map<kv::KeyspaceId, Audience> audiences_;  // only close_audience() removes entries
   Members members_;
-  size_t bytes_ = 0;                  // of all subscriptions
-  size_t pattern_weight_ = 0;         // of all distinct patterns
+  size_t bytes_ = 0;                  // the estimated memory of all subscriptions
+  size_t pattern_weight_ = 0;         // the cost of matching a message against all patterns
   size_t pattern_subscriptions_ = 0;  // pairs of a client and a pattern
   bool has_timer_ = false;
   Alive lifetime_;

@@ -12,8 +12,8 @@ namespace {
 
 constexpr size_t kBatchRowsMax = 1'000;
 constexpr Duration kRepeatAfter = Duration::millis(100);
-// A stopping node waits this long for Forget. Otherwise the leader removes the rows after a
-// timeout.
+// A node that stops waits this long for the groups to remove its subscriptions. If that fails, each
+// leader removes them when the heartbeats have been missing for a while.
 constexpr Duration kForgetTime = Duration::seconds(1);
 
 }  // namespace
@@ -113,8 +113,8 @@ void Subscriptions::on_change(GroupId group, kv::KeyspaceId keyspace, const kv::
   }
 }
 
-// A node that is cut off does not see that the leader has removed its rows, so it applies the same
-// timeout itself.
+// The leader removes this node's subscriptions after kListenerSilenceMax without a heartbeat. A
+// node that is cut off does not learn of that, so it applies the same timeout itself.
 void Subscriptions::renew() {
   const Instant now = backend_.clock.now();
   for (auto& [group, at] : renewed_) {

@@ -22,19 +22,22 @@ class Subscriptions final : private Feed::Listener {
   using Revisions = std::map<GroupId, Revision>;
   using OnMessage = UniqueFunction<void(GroupId, const kv::Change&)>;
 
-  // `listener` identifies the rows, and must be unique in the cluster.
+  // `listener` is the id under which the groups store this node's subscriptions. It must be unique
+  // in the cluster.
   Subscriptions(Backend& backend, Feed& feed, kv::KeyspaceId keyspace, uint64_t listener,
                 OnMessage on_message);
   ~Subscriptions() override;
 
   // Sets the number of subscribers of a topic (subscribers.h).
   void set(const std::string& topic, size_t count);
-  // Calls `done` when all groups have applied the counts, and all earlier messages have been
-  // delivered. REQUIRES: set() was called in this turn of the loop.
+  // Calls `done` when all groups have stored the counts from set(), and all messages that they
+  // published before that have been delivered. REQUIRES: set() was called in this iteration of the
+  // event loop.
   void when_written(UniqueFunction<void(const Revisions&)> done);
-  // Must be called every second.
+  // Sends a heartbeat to each group, which keeps the subscriptions alive. Call it every second.
   void renew();
-  // Removes the rows. `keep` is released when all groups have answered.
+  // Asks the groups to remove this node's subscriptions. Copies of `keep` are held until all groups
+  // have answered.
   void forget(const std::shared_ptr<void>& keep);
 
   [[nodiscard]] size_t batches() const { return batches_.size(); }
@@ -60,7 +63,8 @@ class Subscriptions final : private Feed::Listener {
   const kv::KeyspaceId keyspace_;
   const uint64_t listener_;
   OnMessage on_message_;
-  std::map<GroupId, Instant> renewed_;  // the last heartbeat, for each group of the keyspace
+  // For each group of the keyspace, the time of the last heartbeat that it has answered.
+  std::map<GroupId, Instant> renewed_;
   std::deque<Batch> batches_;
   uint64_t sent_ = 0;  // the number of batches so far
   bool is_lost_ = false;

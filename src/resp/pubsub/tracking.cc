@@ -6,16 +6,17 @@
 namespace quorate::resp {
 namespace {
 
-// The memory of all tracked keys, and of one key or reader besides the name.
+// The memory limit for all tracked keys, and the overhead that is counted for each key and for each
+// of its readers.
 constexpr size_t kTrackedBytesMax = 256 * 1024 * 1024;
 constexpr size_t kTrackedBytes = 96;
-// If more invalidations wait for one client, they are replaced by one for all keys.
+// If a client's unsent invalidations exceed this size, it is told to invalidate all keys instead.
 constexpr size_t kInvalidationBytesMax = 4 * 1024 * 1024;
 // A client with more unread output is disconnected, like a subscriber.
 constexpr size_t kTrackerOutputBytesMax = 32 * 1024 * 1024;
 constexpr Duration kTrackingTick = Duration::seconds(1);
 
-// A null pointer stands for all keys.
+// Sends one invalidation message. If `keys` is null, it invalidates all keys.
 void push_invalidation(Connection& target, const std::set<std::string>* keys) {
   target.push([&](Reply& reply) {
     if (reply.protocol() == 3) {
@@ -49,8 +50,9 @@ void Tracker::set_caching(uint64_t command) {
   cached_at_.reset();
 }
 
-// If other commands came between CLIENT CACHING and the read, it is unclear which one was meant.
-// Tracking too much is harmless, so the read is then tracked in both modes.
+// CLIENT CACHING applies to the next command. If other commands came between it and the read, it is
+// unclear whether it was meant for that read. Tracking too much is harmless, so such a read is
+// tracked in both OPTIN and OPTOUT mode.
 bool Tracker::tracks(uint64_t command) {
   if (caching_at_.has_value() && !cached_at_.has_value()) {
     cached_at_ = command;
@@ -76,8 +78,9 @@ void Tracker::invalidate_all() {
   state_ = std::max(state_, State::kPending);
 }
 
-// There are two sets of invalidations, so that a steady stream of commands cannot delay them for
-// ever. A blocked command does not delay them: no reply precedes it, and it has not read its keys.
+// An invalidation waits for the replies that are in flight when it moves from fresh_ to waiting_.
+// With a single set, a steady stream of commands and changes could postpone it for ever. A blocked
+// command such as BLPOP is not waited for: no reply precedes it, and it has not read its keys yet.
 void Tracker::flush(const Subscribers& subscribers, env::Timer& timer) {
   const auto [first, end] = connection_.open_tickets();
   while (!waiting_.empty() || !fresh_.empty()) {
@@ -119,7 +122,8 @@ void Tracker::send(const Invalidations& invalidations, const Subscribers& subscr
     return;  // the client would mistake the message for a reply
   }
   if (target->output_bytes() > kTrackerOutputBytesMax) {
-    // Closing it now could destroy this Tracker.
+    // The target does not read its output, so disconnect it. Do that later, because closing the
+    // connection now could destroy this Tracker.
     return timer.defer([target] { target->close(); });
   }
   if (invalidations.is_all) {
@@ -184,7 +188,7 @@ void Tracking::add(Connection& connection, Scope& scope, Tracker::Options option
 void Tracking::stop(uint64_t connection) {
   broadcast_.erase(connection);
   if (trackers_.erase(connection) > 0 && trackers_.empty()) {
-    on_gap({});  // frees the table
+    on_gap({});  // clears the table of tracked keys
   }
 }
 
@@ -226,7 +230,8 @@ void Tracking::before_read(uint64_t connection, uint64_t command, const redis::K
   const Scope& scope = tracker->scope();
   for (const redis::KeyUse& use : uses) {
     if (scope.keyspace() != tracker->keyspace()) {
-      // The groups of this keyspace are not followed, so the client must not cache the key.
+      // The client has switched to another keyspace since it turned tracking on. Changes there are
+      // not followed, so invalidate the key at once to keep the client from caching it.
       tracker->invalidate("", use.key);
       flush_soon(connection);
     } else if (tracker->options().mode != Tracker::Mode::kBroadcast &&
@@ -259,7 +264,8 @@ void Tracking::on_change(GroupId group, kv::KeyspaceId keyspace, const kv::Chang
   }
   for (const uint64_t id : broadcast_) {
     Tracker& tracker = trackers_.at(id);
-    // The prefixes do not overlap, so only the last one that is not after the key can match.
+    // A client's prefixes do not overlap, so the only one that can match is the last prefix that
+    // sorts at or before the key.
     const auto& prefixes = tracker.options().prefixes;
     auto prefix = prefixes.upper_bound(change.key);
     if (prefix != prefixes.begin() && change.key.starts_with(*--prefix) &&
@@ -269,7 +275,9 @@ void Tracking::on_change(GroupId group, kv::KeyspaceId keyspace, const kv::Chang
       flush_soon(id);
     }
   }
-  // Flush in this turn of the loop, before the replies to the commands that follow the write.
+  // Flush as soon as the Feed has delivered this page of changes, instead of in the next iteration
+  // of the event loop. The invalidations then precede the replies to commands that follow the
+  // write.
   if (was_idle && !due_.empty()) {
     feed_.reach(group, change.revision, *this, [this] { flush(); });
   }

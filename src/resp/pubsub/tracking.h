@@ -40,7 +40,7 @@ class Tracker {
   enum class Mode : uint8_t { kAll, kOptIn, kOptOut, kBroadcast };
   struct Options {
     Mode mode = Mode::kAll;
-    uint64_t redirect = 0;  // the id of the target, or 0 for the client's own connection
+    uint64_t redirect = 0;  // the id of the client that gets the invalidations, or 0 for this one
     std::weak_ptr<Connection> target = {};
     std::set<std::string, std::less<>> prefixes = {};  // none is a prefix of another
   };
@@ -49,18 +49,23 @@ class Tracker {
       : connection_(connection), scope_(scope), keyspace_(scope.keyspace()) {}
 
   void set_options(Options options);
-  // CLIENT CACHING. Commands are identified by their number in the connection.
+  // Records a CLIENT CACHING, which applies to the next read. `command` is its sequence number
+  // among the commands of the connection.
   void set_caching(uint64_t command);
-  // True if the reads of this command must be tracked. Consumes a CLIENT CACHING.
+  // True if the keys that this command reads must be tracked. The first read after a CLIENT CACHING
+  // uses that up.
   [[nodiscard]] bool tracks(uint64_t command);
 
-  // The keys of one `message`, which is a key or a prefix, are sent in one push.
+  // Queues the invalidation of a key. Keys with the same `message` are sent in one push. That is
+  // the matching prefix in BCAST mode, and otherwise usually the key itself.
   void invalidate(const std::string& message, std::string_view key);
   void invalidate_all();
-  // Sends the invalidations as far as invariant 2 allows. A RESP2 connection only receives them if
-  // it is one of the subscribers.
+  // Sends the queued invalidations, except those that must wait for replies in flight (invariant 2
+  // above). A RESP2 connection only receives them if it is a Pub/Sub subscriber, as it has no push
+  // messages otherwise.
   void flush(const Subscribers& subscribers, env::Timer& timer);
-  // Returns true if it was waiting for a reply.
+  // Tells the tracker that the replies have advanced. Returns true if it was waiting for one, and
+  // so must be flushed again.
   bool resume();
 
   [[nodiscard]] State state() const { return state_; }
@@ -92,11 +97,12 @@ class Tracker {
   Options options_;
   State state_ = State::kIdle;
   bool has_lost_target_ = false;
-  std::optional<uint64_t> caching_at_;  // the last CLIENT CACHING
-  std::optional<uint64_t> cached_at_;   // the first read after it
-  Invalidations waiting_;               // for the replies before waits_until_
+  std::optional<uint64_t> caching_at_;  // the sequence number of the last CLIENT CACHING
+  std::optional<uint64_t> cached_at_;   // the sequence number of the first read after that
+  // These invalidations are sent when all replies before the ticket waits_until_ are written.
+  Invalidations waiting_;
   Ticket waits_until_ = 0;
-  Invalidations fresh_;  // were created after those in waiting_
+  Invalidations fresh_;  // the invalidations that were queued after those in waiting_
 };
 
 class Tracking final : private Feed::Listener {
@@ -116,12 +122,15 @@ class Tracking final : private Feed::Listener {
   void start(Connection& connection, Scope& scope, Tracker::Options options, Scope::Done done);
   // Turns tracking off. Must be called before a connection is destroyed.
   void stop(uint64_t connection);
-  // Registers the keys of a read if the connection tracks them. The read must get its ticket in
-  // this turn of the loop.
+  // Registers the keys of a read if the connection tracks them. The caller must reserve the slot
+  // for the read's reply in the same iteration of the event loop, so that an invalidation cannot
+  // overtake that reply.
   void before_read(uint64_t connection, uint64_t command, const redis::KeyUses& uses);
-  // The reply that invalidations were waiting for has been written, or its command has blocked.
+  // Call this when the reply that a client's invalidations were waiting for has been written, or
+  // its command has blocked. The invalidations are then sent.
   void resume(uint64_t connection);
-  // Invalidates keys until at most this many are tracked. With 0, only their memory is limited.
+  // Sets the limit on tracked keys, and invalidates keys until it is met. With 0, only their memory
+  // is limited.
   void set_keys_max(size_t count);
 
   [[nodiscard]] bool empty() const { return trackers_.empty(); }
@@ -147,7 +156,7 @@ class Tracking final : private Feed::Listener {
   const Subscribers& subscribers_;
   std::map<uint64_t, Tracker> trackers_;  // by the id of the connection
   std::set<uint64_t> broadcast_;          // trackers in Mode::kBroadcast
-  std::set<uint64_t> due_;                // trackers to flush; a flush() is scheduled if any
+  std::set<uint64_t> due_;  // the trackers with invalidations to send; flush() is scheduled
   Readers readers_;
   size_t items_ = 0;
   size_t key_bytes_ = 0;

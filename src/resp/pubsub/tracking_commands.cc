@@ -74,7 +74,7 @@ std::string check_modes(const TrackingWords& words, const Tracker* before) {
              : "";
 }
 
-// Adds prefixes to the options. Returns the text of an error, or nothing.
+// Adds prefixes to the options. Returns an error text, or an empty string.
 std::string add_prefixes(Arguments added, Tracker::Options& options) {
   if (added.size() + options.prefixes.size() > kPrefixesMax) {
     return "TOOLARGE a client tracks at most " + std::to_string(kPrefixesMax) + " prefixes";
@@ -107,7 +107,8 @@ std::string add_prefixes(Arguments added, Tracker::Options& options) {
   return {};
 }
 
-// A client may only send invalidations to a connection of its own user.
+// Finds the connection that REDIRECT names, and stores it in `options`. It must belong to the same
+// user, because invalidations reveal key names. Returns an error text, or an empty string.
 std::string find_target(Client& client, int64_t id, Tracker::Options& options) {
   if (std::string error = localize_client_id(client, id); !error.empty()) {
     return error;
