@@ -24,8 +24,8 @@ class ByteBudget {
  public:
   // Enough for sixteen of the largest requests. A machine with 2 GiB can afford that on each port.
   static constexpr size_t kBytesMax = size_t{256} * 1024 * 1024;
-  // The amount of each share that is not counted. It covers the buffer of a busy connection, or the
-  // largest HTTP header with a small body.
+  // Each connection may use this many bytes without counting against the budget. That covers the
+  // buffer of a busy connection, or the largest HTTP header with a small body.
   static constexpr size_t kFreeBytes = 32 * 1024;
 
   explicit ByteBudget(size_t bytes_max) : bytes_max_(bytes_max) {}
@@ -42,7 +42,7 @@ class ByteBudget {
 class ByteShare {
  public:
   explicit ByteShare(std::shared_ptr<ByteBudget> budget) : budget_(std::move(budget)) {}
-  // Takes over the bytes that the other share has counted.
+  // Takes over the bytes that `other` has counted. `other` stays usable, and counts nothing.
   ByteShare(ByteShare&& other) noexcept
       : budget_(other.budget_), counted_(std::exchange(other.counted_, 0)) {}
   ByteShare& operator=(ByteShare&&) = delete;

@@ -11,17 +11,20 @@
 namespace quorate::listener {
 namespace {
 
-// The limit of one write call, so that the write timeout measures progress and not size.
+// The size limit of one write. The write timeout applies to each write, so a slow client only times
+// out if it makes no progress, and not because its response is large.
 constexpr size_t kWriteBytesMax = 256 * 1024;
 constexpr size_t kWritePiecesMax = 32;
-// A longer response is not copied.
+// A response up to this size is copied into the current buffer. A larger one is moved into a buffer
+// of its own.
 constexpr size_t kCopiedBytesMax = 4 * 1024;
-// No further responses are appended to a piece of this size.
+// Once an output buffer has reached this size, further responses go into a new one.
 constexpr size_t kPieceBytes = 256 * 1024;
-// The capacity that is kept for later responses. It is small because thousands of connections may
-// be idle.
+// An output buffer up to this capacity is kept for later responses. The limit is small, because
+// thousands of connections may be idle.
 constexpr size_t kKeptBytesMax = 16 * 1024;
-// Larger than the inline buffer of a string, so that the bytes stay in place when a piece is moved.
+// Reserving this much forces a string's bytes onto the heap, instead of into the small-string
+// buffer. They then keep their address when the vector of pieces grows during a write.
 constexpr size_t kPieceBytesMin = 64;
 
 }  // namespace
@@ -99,7 +102,8 @@ void Output::drop() {
 
 namespace {
 
-// A connection yields to the others after this many requests, or after long responses.
+// A connection lets other connections run after this many requests, or earlier if its responses are
+// large.
 constexpr int kRequestsAtOnce = 32;
 constexpr size_t kLingerBytesMax = 4 * 1024 * 1024;
 constexpr Duration kLingerTimeout = Duration::seconds(2);
@@ -166,7 +170,9 @@ void Connection::advance() {
       queue_up();
       return;
     }
-    // After the end of the input, an incomplete request can never be completed.
+    // Stop accepting requests if the client has closed its side, or if the server is shutting down
+    // and no request has begun. An incomplete request at the end of the input can never be
+    // completed.
     const bool is_over =
         input_ended_ || (all_->is_draining() && input_bytes() == 0 && !is_within_request());
     if (is_over && can_take() && wants_input()) {
@@ -227,8 +233,8 @@ void Connection::drop_input() {
   input_share_.drop();
 }
 
-// Unconsumed input is kept. The buffer grows only as bytes arrive, whatever length a request
-// claims.
+// Makes space for the next read, and keeps the unconsumed input. The buffer only grows as bytes
+// arrive, so a client cannot reserve memory by claiming a large length.
 void Connection::make_room() {
   const Room room = plan_room();
   if (input_begin_ == input_end_) {
@@ -331,7 +337,8 @@ void Connection::note_progress() {
   }
 }
 
-// Called after each completed response and each completed write.
+// Sends pending output, and wakes the callbacks of notify_on_progress(). It is called after each
+// completed response and each completed write.
 void Connection::flush() {
   if (!wakes_.empty()) {
     note_progress();
@@ -340,7 +347,9 @@ void Connection::flush() {
     return;
   }
   if (!hold_output(output_bytes())) {
-    close();  // its requests may have been executed, so an error response could be wrong
+    // The server has no memory for these responses. An error response could be wrong, because the
+    // requests may have been executed, so close the connection.
+    close();
     return;
   }
   count_output();
@@ -421,9 +430,10 @@ void Connection::close() {
   if (phase_ == Phase::kClosed) {
     return;
   }
-  // forget() may drop the last reference
+  // Keep this object alive, because forget() below may drop the last other reference.
   const std::shared_ptr<Connection> self = shared_from_this();
-  (void)has_delivered(written_);  // a closed stream cannot be asked
+  // Record how much the client has received, while the socket is still open and can be asked.
+  (void)has_delivered(written_);
   phase_ = Phase::kClosed;
   stream_->close();
   on_closed();

@@ -42,21 +42,24 @@ namespace quorate::listener {
 // its pieces neither move nor change.
 class Output {
  public:
-  // Returns the string to append to. It is valid until the next call.
+  // Returns a string to which the caller may append output. The reference is valid until the next
+  // call.
   [[nodiscard]] std::string& end();
-  // Leaves `bytes` empty. A short string is copied and keeps its capacity.
+  // Appends `bytes` to the output, and leaves the argument empty. A long string is moved. A short
+  // one is copied, so that the argument keeps its capacity for reuse.
   void add(std::string&& bytes);
   // Adds bytes that other connections send too, without copying them.
   void add_shared(std::shared_ptr<const std::string> bytes);
 
   [[nodiscard]] size_t bytes() const;
-  // True if there is just one piece, which first() shows.
+  // True if the output is a single buffer, which first() returns.
   [[nodiscard]] bool is_single() const { return pieces_.size() == 1; }
 
   // ---- writing: one call takes at most kWriteBytesMax ------------------------------------------
-  // REQUIRES: there are bytes, and no write is under way.
+  // Returns the beginning of the unsent bytes. REQUIRES: there are unsent bytes, and no write is in
+  // progress.
   [[nodiscard]] boost::asio::const_buffer first() const;
-  // Begins a write of the buffers that it returns. It lasts until sent().
+  // Returns the buffers for the next write. They stay valid and unchanged until sent() is called.
   [[nodiscard]] std::vector<boost::asio::const_buffer> begin_write();
   // Removes the bytes that were written.
   void sent(size_t size);
@@ -70,7 +73,7 @@ class Output {
     [[nodiscard]] const std::string& bytes() const { return shared != nullptr ? *shared : own; }
   };
 
-  std::vector<Piece> pieces_;  // their bytes stay in place when the vector grows
+  std::vector<Piece> pieces_;  // moving a piece does not move its bytes in memory
   size_t writing_ = 0;         // the number of pieces in the current write
   size_t offset_ = 0;
 };
@@ -86,7 +89,8 @@ class Connection : public std::enable_shared_from_this<Connection> {
   virtual ~Connection();
 
   // ---- for Connections ------------------------------------------------------------------------
-  // With `refuse`, the client receives an error that there are too many connections.
+  // Begins the TLS handshake, if any, and then reads requests. With `refuse`, the client only gets
+  // an error that there are too many connections.
   void start(bool refuse);
   void on_woken();
   void on_turn();
@@ -95,9 +99,9 @@ class Connection : public std::enable_shared_from_this<Connection> {
   void close();
 
   // ---- for writers that wait ------------------------------------------------------------------
-  // Calls `wake` once: when a response was completed or a write has ended, or when the connection
-  // closes. It may be called for no reason. It runs inside the connection, so it must only schedule
-  // work. REQUIRES: the connection is not closed.
+  // Calls `wake` once, when a response was completed or a write has ended, or when the connection
+  // closes. Spurious calls are possible. `wake` runs in the middle of the connection's own code, so
+  // it must only schedule work. REQUIRES: the connection is not closed.
   void notify_on_progress(UniqueFunction<void()> wake) { wakes_.push_back(std::move(wake)); }
 
   // ---- views ----------------------------------------------------------------------------------
@@ -112,8 +116,8 @@ class Connection : public std::enable_shared_from_this<Connection> {
   [[nodiscard]] size_t input_room() const { return input_.size() - input_bytes(); }
   // The size of the responses that the client has not read yet.
   [[nodiscard]] size_t output_bytes() const { return early_bytes_ + output_.bytes(); }
-  // The size of all responses so far, and whether the client's machine has acknowledged that many
-  // bytes.
+  // output_end() is the total number of bytes that were ever added to the output. has_delivered()
+  // is true if the client's TCP stack has acknowledged the first `bytes` of them.
   [[nodiscard]] uint64_t output_end() const { return written_ + output_.bytes(); }
   [[nodiscard]] bool has_delivered(uint64_t bytes);
   // True if the server has memory for a response of this size. Call it before building the
@@ -122,11 +126,11 @@ class Connection : public std::enable_shared_from_this<Connection> {
 
  protected:
   enum class Refusal : uint8_t { kTlsExpected, kTooManyConnections, kTooMuchInput };
-  // The size of the input buffer.
+  // The sizes that the protocol wants for the input buffer.
   struct Room {
-    size_t wanted;    // the size of an empty buffer
-    size_t kept_max;  // a larger buffer shrinks to `wanted`
-    size_t max;       // for the largest request
+    size_t wanted;    // the size to which an empty buffer is set
+    size_t kept_max;  // an empty buffer that is larger shrinks to `wanted`
+    size_t max;       // the buffer does not grow beyond this
   };
 
   Connection(std::shared_ptr<Connections> all, std::unique_ptr<Stream> stream, Origin origin);
@@ -136,12 +140,13 @@ class Connection : public std::enable_shared_from_this<Connection> {
   virtual void on_open() {}
   // Responds with an error, and ends the connection with end_requests().
   virtual void refuse(Refusal why) = 0;
-  // True if a request may be started, whether or not one has arrived.
+  // True if the protocol is ready to start another request, whether or not one has arrived.
   [[nodiscard]] virtual bool may_take() const = 0;
   // Consumes the next request, or a part of it, from input(). Returns false if it must wait for
   // more input or for an earlier response.
   [[nodiscard]] virtual bool take_next() = 0;
-  // Called when no further request can be started. Returns true if the call has changed that.
+  // Called when no further request can be started for now, so that the protocol can send the
+  // requests that it has batched. Returns true if it is worth trying to start more afterwards.
   [[nodiscard]] virtual bool on_pause() { return false; }
   // True if the connection should read: for the next request, or to detect that the client has
   // left.
@@ -157,7 +162,7 @@ class Connection : public std::enable_shared_from_this<Connection> {
   virtual void on_drain() = 0;
   virtual void on_closed() = 0;
   [[nodiscard]] virtual Room plan_room() = 0;
-  // The memory of the next request besides the input buffer.
+  // The memory that the parser holds for the next request, in addition to the input buffer.
   [[nodiscard]] virtual size_t parser_bytes() const = 0;
 
   // ---- for the protocol -----------------------------------------------------------------------
@@ -167,11 +172,13 @@ class Connection : public std::enable_shared_from_this<Connection> {
   void consume(size_t size) { input_begin_ += size; }
   // True if the last read filled the buffer: there is probably more.
   [[nodiscard]] bool was_filled() const { return filled_; }
-  // Passes the memory budget of the current request to its handler.
+  // Hands the current request's reservation in the server's input budget to the caller. The memory
+  // then stays counted for as long as the request's handler keeps it.
   [[nodiscard]] ByteShare take_input_share() { return std::move(input_share_); }
 
   [[nodiscard]] Output& output() { return output_; }
-  // Counts the output, and `expected_bytes_`, in the budget of the server.
+  // Updates this connection's share of the server's output budget, to cover the unsent responses
+  // and those that are expected.
   void count_output() { (void)output_share_.hold(output_bytes() + expected_bytes_); }
   [[nodiscard]] bool is_writing() const { return writing_; }
   [[nodiscard]] bool is_closed() const { return phase_ == Phase::kClosed; }
@@ -179,7 +186,8 @@ class Connection : public std::enable_shared_from_this<Connection> {
   // Starts requests until one has to wait, and sends the responses.
   void advance();
   [[nodiscard]] bool is_advancing() const { return advancing_; }
-  // Continues at the end of this turn of the loop, together with all others.
+  // Schedules this connection to send its output and take more requests at the end of the current
+  // iteration of the event loop. All responses that complete until then share one write.
   void wake();
   // Resets the idle timer, for example after a push message.
   void note_use(Instant now) { used_at_ = now; }
@@ -195,7 +203,7 @@ class Connection : public std::enable_shared_from_this<Connection> {
   void set_deadline(Instant deadline) { deadline_ = deadline; }
   [[nodiscard]] bool has_peer_left() const { return stream_->peer_left(); }
 
-  size_t early_bytes_ = 0;     // size of responses that wait for earlier ones
+  size_t early_bytes_ = 0;     // the size of finished responses that wait for earlier ones
   size_t expected_bytes_ = 0;  // estimated size of responses in progress
 
  private:
@@ -219,7 +227,8 @@ class Connection : public std::enable_shared_from_this<Connection> {
   const std::string peer_;
   const Instant since_;
   Instant used_at_;
-  Instant deadline_ = Instant::never();  // of a phase, or of a request
+  // The time limit of the handshake, of lingering, or of whatever the protocol has set.
+  Instant deadline_ = Instant::never();
   Instant write_deadline_ = Instant::never();
   Phase phase_ = Phase::kHandshake;
   bool advancing_ = false;
@@ -237,7 +246,7 @@ class Connection : public std::enable_shared_from_this<Connection> {
   Output output_;
   ByteShare output_share_;
   uint64_t written_ = 0;
-  uint64_t delivered_ = 0;  // acknowledged bytes, when the stream was last asked
+  uint64_t delivered_ = 0;  // the bytes that TCP had acknowledged at the last check
   size_t lingered_bytes_ = 0;
   std::vector<UniqueFunction<void()>> wakes_;
 };

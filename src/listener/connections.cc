@@ -9,10 +9,12 @@
 namespace quorate::listener {
 namespace {
 
-// The number of connections with many requests that one handler serves.
+// The number of queued connections that one handler of the event loop serves. A connection is
+// queued when it has more requests than it may start at once.
 constexpr size_t kTurnsAtOnce = 8;
 
-// A quarter of the shortest timeout, so that none is late by more than that.
+// Returns how often each connection is checked for timeouts: every quarter of the shortest timeout,
+// and at least once a second. A timeout is late by at most this interval.
 Duration sweep_interval(Duration shortest_timeout) {
   return std::max(std::min(shortest_timeout, Duration::seconds(4)) / 4, Duration::millis(1));
 }
@@ -104,7 +106,8 @@ void Connections::stop() {
   for (const std::shared_ptr<Connection>& connection : all()) {
     connection->close();
   }
-  // The end of this turn may never come, and these lists would keep a reference cycle alive.
+  // These lists and their connections refer to each other. The callbacks that would empty the lists
+  // may never run now, so break the cycle here.
   woken_.clear();
   waiting_.clear();
 }
@@ -151,7 +154,8 @@ void Connections::wake(std::shared_ptr<Connection> connection) {
   }
 }
 
-// The woken connections may wake others, or themselves, again. Those run in the next turn.
+// A connection that runs here may wake other connections, or itself. Those are collected in a fresh
+// list, and run in a later call.
 void Connections::run_woken() {
   ASSERT(running_.empty());
   running_.swap(woken_);
@@ -177,7 +181,8 @@ void Connections::post_queue() {
   });
 }
 
-// Serves only a few connections, because the loop handles timers and peers only between handlers.
+// Serves only a few queued connections, and posts a new handler for the rest. The event loop only
+// handles timers and Raft messages between handlers, so a long handler would delay those.
 void Connections::run_queue() {
   waiting_posted_ = false;
   for (size_t left = std::min(waiting_.size(), kTurnsAtOnce); left > 0; --left) {

@@ -46,7 +46,8 @@ class Sweep {
     return few;
   }
 
-  // The pause between two sweeps, if all `connections` are to be checked once per `interval`.
+  // Returns the pause between two calls of next() at which all `connections` are checked once per
+  // `interval`.
   [[nodiscard]] static Duration pause(Duration interval, size_t connections) {
     const size_t sweeps =
         (connections + limits::kConnectionsSweptAtOnce - 1) / limits::kConnectionsSweptAtOnce;
@@ -62,29 +63,32 @@ class Connections : public std::enable_shared_from_this<Connections> {
  public:
   struct Limits {
     size_t connections_max;
-    size_t input_bytes_max;   // of requests, over all connections
-    size_t output_bytes_max;  // of responses, over all connections
-    // A connection starts no further requests while this many bytes of its responses are in
-    // progress, or have not been read by its client.
+    size_t input_bytes_max;   // for the buffered requests of all connections together
+    size_t output_bytes_max;  // for the unsent responses of all connections together
+    // Two limits per connection, at which it starts no further requests. The first is for the
+    // estimated size of the responses that are being produced. The second also counts the responses
+    // that the client has not read.
     size_t answer_bytes_max;
     size_t unread_bytes_max;
     Duration handshake_timeout;
-    Duration write_timeout;  // without any progress of the reader
+    Duration write_timeout;  // how long a write may make no progress
     Duration shortest_timeout;
-    uint64_t id_base = 0;  // the ids of connections are larger
+    uint64_t id_base = 0;  // connection ids start above this number
   };
-  // Runs a callback at the end of the turn in which it was given, before the loop blocks.
+  // A function that schedules a callback for the end of the current iteration of the event loop,
+  // before the loop blocks.
   using AtEndOfTurn = UniqueFunction<void(UniqueFunction<void()>)>;
 
-  // The loop and the clock must outlive it.
+  // The loop and the clock must outlive this object.
   Connections(EventLoop loop, const env::Clock& clock, const Limits& limits);
   virtual ~Connections();
 
   // ---- for the server -------------------------------------------------------------------------
   void start_sweeping();
-  // Without this, delayed responses are sent in the loop's next turn.
+  // Lets responses that complete asynchronously be sent at the end of the same iteration of the
+  // event loop. Without this call, they are sent in the next iteration.
   void set_end_of_turn(AtEndOfTurn at_end_of_turn) { at_end_of_turn_ = std::move(at_end_of_turn); }
-  // Returns the port. May be called for several addresses.
+  // Starts listening, and returns the port that was bound. It may be called for several addresses.
   [[nodiscard]] Result<uint16_t> listen(const ListenOptions& options);
   void accept(std::unique_ptr<Stream> stream, uint16_t port);
   // Stops listening, closes idle connections and lets current requests finish. `done` runs when no
@@ -97,13 +101,15 @@ class Connections : public std::enable_shared_from_this<Connections> {
   void wake(std::shared_ptr<Connection> connection);
   // Lets a connection that has yielded continue after the others in the queue.
   void queue(std::shared_ptr<Connection> connection);
-  // After this the connection lives only as long as a read or write of it is under way.
+  // Removes a closed connection from the server. It is destroyed when its pending callbacks have
+  // released it.
   void forget(const Connection& connection);
 
   // ---- views ----------------------------------------------------------------------------------
   [[nodiscard]] const Limits& limits() const { return limits_; }
   [[nodiscard]] Instant now() const { return clock_.now(); }
-  // The time of the first wake() in this turn.
+  // The time of the first wake() in this iteration of the event loop. It serves as the current time
+  // for the responses that complete in that iteration, which saves reading the clock.
   [[nodiscard]] Instant woken_at() const { return woken_at_; }
   [[nodiscard]] bool is_draining() const { return draining_; }
   [[nodiscard]] size_t size() const { return connections_.size(); }
@@ -115,7 +121,7 @@ class Connections : public std::enable_shared_from_this<Connections> {
   [[nodiscard]] const std::shared_ptr<ByteBudget>& output() const { return output_; }
 
  protected:
-  // Makes the protocol's connection, which is started afterwards.
+  // Creates the protocol's subclass of Connection for an accepted stream. The caller starts it.
   [[nodiscard]] virtual std::shared_ptr<Connection> make(std::unique_ptr<Stream> stream,
                                                          Connection::Origin origin) = 0;
   virtual void on_sweep() {}
@@ -139,13 +145,13 @@ class Connections : public std::enable_shared_from_this<Connections> {
   const std::shared_ptr<ByteBudget> output_;
   std::vector<std::unique_ptr<Listener>> listeners_;
   Sweep<uint64_t, Connection> sweep_;
-  decltype(sweep_)::Connections connections_;  // by their number
+  decltype(sweep_)::Connections connections_;  // by connection id
   uint64_t accepted_ = 0;
   uint64_t refused_ = 0;
 
   AtEndOfTurn at_end_of_turn_;
   std::vector<std::shared_ptr<Connection>> woken_;
-  std::vector<std::shared_ptr<Connection>> running_;  // kept for its capacity
+  std::vector<std::shared_ptr<Connection>> running_;  // the batch in run_woken(); reuses its memory
   Instant woken_at_;
   std::deque<std::shared_ptr<Connection>> waiting_;
   bool waiting_posted_ = false;

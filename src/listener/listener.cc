@@ -58,13 +58,14 @@ using asio::ip::tcp;
 namespace {
 
 constexpr auto kPauseAfterError = std::chrono::milliseconds(50);
-// This is reduced to the system's net.core.somaxconn. When a node fails, all of its clients connect
-// to another one at once, and a client that finds the queue full only tries again after one second,
-// then three, then seven.
+// The backlog for listen(). The kernel reduces it to net.core.somaxconn, so this asks for the
+// maximum. When a node fails, all of its clients connect to another one at once. A client that
+// finds the backlog full only tries again after one second, then three, then seven.
 constexpr int kQueueLength = std::numeric_limits<int>::max();
 
-// A machine that loses power closes no connection, and a client may wait for a lock or a message
-// for a day. So the system probes the client's machine.
+// Turns on TCP keepalive, to detect clients whose machine has died. Such a machine closes no
+// connection, and an idle timeout does not help, because a client may wait for a lock or a message
+// for a day.
 void enable_keepalive(tcp::socket& socket) {
   constexpr struct {
     int level;
@@ -98,7 +99,7 @@ Status bind(tcp::acceptor& acceptor, const tcp::endpoint& endpoint, bool is_shar
     acceptor.set_option(tcp::acceptor::reuse_address(true), error);
   }
   if (!error && is_shared) {
-    const int on = 1;  // a failure shows when the second process binds
+    const int on = 1;  // if setting it fails, the second process reports that when it binds
     ::setsockopt(acceptor.native_handle(), SOL_SOCKET, SO_REUSEPORT, &on, sizeof(on));
   }
   if (!error) {

@@ -28,18 +28,21 @@ class context;
 namespace quorate::listener {
 
 struct TlsFiles {
-  std::string certificate;       // PEM, with its chain
-  std::string key;               // PEM
-  std::string client_authority;  // PEM; if set, a client must show a certificate signed by it
+  std::string certificate;  // PEM, with its chain
+  std::string key;          // PEM
+  // A PEM file with CA certificates. If set, each client must present a certificate that they
+  // signed.
+  std::string client_authority;
 };
 
 // The TLS configuration, which listeners share. It allows TLS 1.2 and later.
 class Tls {
  public:
-  // An error names the file and the problem.
+  // Reads the files. An error message names the file and the problem.
   [[nodiscard]] static Result<std::shared_ptr<Tls>> load(const TlsFiles& files);
 
-  // Reads the files again, for new connections. After a failure nothing has changed.
+  // Reads the files again; only new connections use the result. After a failure, the old
+  // configuration stays in use.
   [[nodiscard]] Status reload();
   [[nodiscard]] const std::shared_ptr<boost::asio::ssl::context>& context() const {
     return context_;
@@ -58,12 +61,14 @@ namespace quorate::listener {
 
 struct ListenOptions {
   std::string address = "127.0.0.1";  // numeric, or "localhost"
-  uint16_t port = 0;                  // 0: any free one
+  uint16_t port = 0;                  // 0: any free port
   std::shared_ptr<const Tls> tls;     // null: plaintext
-  bool is_shared = false;             // with other processes; the kernel spreads the connections
+  // Allows other processes to listen on the same port (SO_REUSEPORT). The kernel then distributes
+  // the connections among them.
+  bool is_shared = false;
 };
 
-// Fails if something listens at that address, even if it would share it.
+// Fails if any socket is listening at that address, even one that would allow sharing the port.
 [[nodiscard]] Status check_free(const ListenOptions& options);
 
 class Listener {
@@ -79,7 +84,7 @@ class Listener {
   Listener& operator=(const Listener&) = delete;
 
   [[nodiscard]] uint16_t port() const;
-  // No connection is handed over after this.
+  // Stops accepting. The callback is not called again.
   void stop();
 
  private:
@@ -89,12 +94,12 @@ class Listener {
   std::shared_ptr<State> state_;
 };
 
-// The loop on which a server runs its deferred work and its sweeps. With Asio, that work is queued
-// among the handlers of the sockets, so that all clients get their turn. With an env::Timer, the
-// server has no sockets and serves only the streams that it is given; the simulator uses that.
+// The event loop on which a server runs its deferred work and its timeout checks. It is normally an
+// Asio io_context, where that work is queued among the handlers of the sockets. In the simulator it
+// is an env::Timer; the server then has no sockets, and only serves the streams that it is given.
 class EventLoop {
  public:
-  // The argument must outlive it.
+  // The argument must outlive this object.
   EventLoop(boost::asio::io_context& context) : context_(&context) {}  // NOLINT: the usual loop
   explicit EventLoop(env::Timer& timer) : timer_(&timer) {}
 
@@ -109,7 +114,7 @@ class EventLoop {
   }
   // Runs the callback at `now + delay`. REQUIRES: no other alarm is pending.
   void set_alarm(Instant now, Duration delay, UniqueFunction<void()> callback);
-  // The callback may still run if its time has come already.
+  // Cancels the pending alarm. Its callback may still run if it was already due.
   void cancel_alarm();
   [[nodiscard]] Result<std::unique_ptr<Listener>> listen(const ListenOptions& options,
                                                          Listener::Accepted accepted);

@@ -22,7 +22,8 @@ namespace {
 
 namespace asio = boost::asio;
 
-// The number of clients that one handler serves.
+// The number of clients that one handler of the event loop serves before it lets other handlers
+// run.
 constexpr size_t kClientsAtOnce = 32;
 
 }  // namespace
@@ -171,7 +172,7 @@ constexpr size_t kPiecesPerCall = 16;
 
 IoError error_of(int number) { return {number, boost::system::system_category()}; }
 
-// True if the call should be made again.
+// True if a signal has interrupted the system call, so that it must be repeated.
 bool interrupted(ssize_t result) { return result < 0 && errno == EINTR; }
 bool would_block(ssize_t result) { return result < 0 && (errno == EAGAIN || errno == EWOULDBLOCK); }
 
@@ -249,7 +250,8 @@ void PlainStream::read_some(asio::mutable_buffer into, Done done) {
   }
 }
 
-// Nothing may follow a call of receive(): its completion may destroy the stream.
+// receive() must be the last thing that this function does, because its callback may destroy the
+// stream.
 void PlainStream::on_ready(uint32_t events) {
   constexpr uint32_t kEnds = EPOLLRDHUP | EPOLLHUP | EPOLLERR;
   hung_up_ = hung_up_ || (events & kEnds) != 0;

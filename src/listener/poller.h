@@ -31,8 +31,8 @@ class Poller : public std::enable_shared_from_this<Poller> {
  public:
   class Watched {
    public:
-    // `events` are those of epoll, or zero after again(). The object may destroy itself in the
-    // call.
+    // `events` has the epoll flags, or is zero if the call results from again(). The object may
+    // destroy itself during the call.
     virtual void on_ready(uint32_t events) = 0;
 
    protected:
@@ -48,15 +48,15 @@ class Poller : public std::enable_shared_from_this<Poller> {
   // Watches for reading, writing and the peer's close, edge-triggered. Returns kNone on failure.
   [[nodiscard]] Token add(int descriptor, Watched& watched);
   void remove(Token token, int descriptor);
-  // Calls on_ready() soon, if it is still watched then.
+  // Schedules a call of on_ready() with no events, unless the object is removed before then.
   void again(Token token);
-  // Calls a completion soon, never inside this call.
+  // Schedules the completion callback of a read or write. It never runs inside this call.
   void later(Stream::Done done, const IoError& error, size_t size);
 
   static constexpr Token kNone = UINT64_MAX;
 
  private:
-  // The number of events that one call takes; the next call gets the others.
+  // The maximum number of events per epoll_wait(). The next call returns the remaining ones.
   static constexpr size_t kEventsMax = 128;
   struct Reactor;
   struct Ended {
@@ -64,14 +64,16 @@ class Poller : public std::enable_shared_from_this<Poller> {
     IoError error;
     size_t size;
   };
-  // The handler that runs a batch owns it, so a batch that never runs is destroyed with the loop.
+  // The callbacks that later() and again() have scheduled. The posted handler owns the batch, so it
+  // is freed even if the event loop is destroyed before the handler runs.
   struct Batch {
     std::vector<Ended> ended;
     std::vector<Token> again;
     size_t ended_done = 0;
     size_t again_done = 0;
   };
-  // Places are reused. The count of uses identifies late events for an earlier descriptor.
+  // A slot for one watched object. Slots are reused, so a Token also contains the slot's count of
+  // uses. A late event for an earlier object in the slot has another count, and is ignored.
   struct Place {
     Watched* watched = nullptr;
     uint32_t uses = 0;

@@ -16,7 +16,7 @@ namespace {
 namespace asio = boost::asio;
 using asio::ip::tcp;
 
-// The first byte of every TLS record with which a client may begin.
+// The first byte of a TLS handshake record, with which every TLS client begins.
 constexpr unsigned char kHandshakeRecord = 0x16;
 
 IoError in_the_clear() {
@@ -56,20 +56,21 @@ class TlsStream final : public Stream {
       asio::async_write(stream_, std::move(pieces), std::move(done));
     }
   }
-  // A close_notify would need a write of its own. The end of the TCP stream is enough for HTTP,
-  // whose messages have their lengths.
+  // This only shuts down the TCP stream. A TLS close_notify would need an asynchronous write of its
+  // own, and clients do not need it to detect truncation, because the messages carry their lengths.
   void finish_writing() override {
     IoError ignored;
     socket().shutdown(tcp::socket::shutdown_send, ignored);
   }
   void close() override { close_socket(socket()); }
   [[nodiscard]] bool peer_left() override {
-    // This uses the system call directly, because Asio has no function for a peer that has only
-    // stopped writing.
+    // Call poll() directly, because Asio cannot report that the peer has closed its sending side
+    // without reading the pending input.
     pollfd asked{socket().native_handle(), POLLRDHUP, 0};
     return ::poll(&asked, 1, 0) > 0;
   }
-  // TLS records are longer than their contents, so this never underestimates.
+  // This counts encrypted bytes. There are more of those than plaintext bytes, so the result is an
+  // upper bound, as required.
   [[nodiscard]] size_t unacknowledged() override {
     return unacknowledged_of(socket().native_handle());
   }
@@ -78,7 +79,7 @@ class TlsStream final : public Stream {
  private:
   tcp::socket& socket() { return stream_.next_layer(); }
 
-  // Peeks at the first byte without consuming it.
+  // Peeks at the first byte to tell TLS from plaintext, and starts the handshake if it is TLS.
   void begin(const IoError& error, UniqueFunction<void(const IoError&)> done) {
     unsigned char first = kHandshakeRecord;
     if (error || !socket().is_open()) {
@@ -96,7 +97,7 @@ class TlsStream final : public Stream {
     stream_.async_handshake(asio::ssl::stream_base::server, std::move(done));
   }
 
-  std::shared_ptr<asio::ssl::context> context_;  // outlives the stream that was made by it
+  std::shared_ptr<asio::ssl::context> context_;  // declared first, so that it outlives stream_
   asio::ssl::stream<tcp::socket> stream_;
   bool clear_ = false;  // the peer does not speak TLS, and only receives an error
   std::string peer_;

@@ -32,7 +32,8 @@ class Stream {
   // input, and must close the stream.
   virtual void handshake(UniqueFunction<void(const IoError&)> done) = 0;
   virtual void read_some(boost::asio::mutable_buffer into, Done done) = 0;
-  // Writes all of it. The bytes must stay as they are until `done` has run.
+  // Writes all the buffers, and then calls `done`. The bytes must stay valid and unchanged until
+  // then.
   virtual void write(std::vector<boost::asio::const_buffer> pieces, Done done) = 0;
   // Writes as much as possible without blocking, and returns the size. After an error it returns 0,
   // and write() reports the error. REQUIRES: no write is in progress.

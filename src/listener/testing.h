@@ -10,7 +10,8 @@
 
 namespace quorate::listener {
 
-// Its wall clock is the one that the state machines of the test use.
+// A clock whose wall time is read from a variable of the test, so that it agrees with the time of
+// the test's state machines.
 class StampClock final : public env::Clock {
  public:
   explicit StampClock(const Stamp& wall) : wall_(wall) {}
@@ -23,7 +24,7 @@ class StampClock final : public env::Clock {
   const Stamp& wall_;
 };
 
-// Its timers fire only when the test calls fire().
+// A timer whose callbacks only run when the test calls fire(), whatever their due time.
 class HandTimer final : public env::Timer {
  public:
   env::TimerId start(Instant, Callback callback) override {

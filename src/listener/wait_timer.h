@@ -14,11 +14,11 @@ namespace quorate::listener {
 
 class WaitTimer {
  public:
-  // With kYielding, a pause follows each poll. Watches need that, because each entry of a busy
-  // group may wake thousands of them.
+  // With kYielding, the timer pauses after each poll, to leave time for other work. Watches need
+  // that, because each log entry of a busy group may wake thousands of them.
   enum class Pace : uint8_t { kPrompt, kYielding };
 
-  // All must outlive it.
+  // The arguments must outlive this object.
   WaitTimer(verb::Polled& polled, const env::Clock& clock, env::Timer& timer,
             Pace pace = Pace::kPrompt)
       : polled_(polled), clock_(clock), timer_(timer), pace_(pace) {
@@ -32,8 +32,9 @@ class WaitTimer {
   WaitTimer& operator=(const WaitTimer&) = delete;
 
  private:
-  // Polls take a twentieth of the loop's time while that delays them by at most kPauseMax. Longer
-  // polls take at most half of it.
+  // The pause after a poll is 19 times as long as the poll took, so polls use 5 % of the loop's
+  // time. The pause is capped at kPauseMax to bound the latency, but is never shorter than the poll
+  // itself, so polls never use more than half of the time.
   static constexpr int64_t kPausePerPoll = 19;
   static constexpr Duration kPauseMax = Duration::millis(5);
 
