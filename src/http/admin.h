@@ -33,10 +33,10 @@ struct NodeStatus {
   uint32_t weight = 0;
   uint32_t replicas = 0;  // groups that it holds a replica of
   uint32_t leaders = 0;   // groups that it leads
-  bool ready = false;     // as it has reported within the last few seconds
+  bool ready = false;     // whether the node has reported itself as ready in the last few seconds
   std::string ready_why = {};
-  // Why this node must keep running. Empty if every group would keep a majority of ready nodes
-  // without it and the other nodes on its host.
+  // The reason why this node must not be stopped now. It is empty if every group would keep a
+  // majority of ready nodes without this node and the other nodes on its host.
   std::string must_run = {};
 };
 
@@ -46,7 +46,7 @@ struct PeerStatus {
   bool learner = false;
   bool snapshotting = false;
   Index match;
-  uint64_t lag_entries = 0;  // behind the leader's log
+  uint64_t lag_entries = 0;  // how many entries it is behind the leader's log
 };
 
 struct GroupStatus {
@@ -65,24 +65,25 @@ struct GroupStatus {
   Index last;
   uint64_t pending = 0;  // requests in flight
   uint64_t memory_bytes = 0;
-  uint64_t digest = 0;            // of the state at `applied`
+  uint64_t digest = 0;            // the checksum of the state at the index `applied`
   bool damaged = false;           // has lost entries to disk damage, and is not repaired yet
-  std::vector<PeerStatus> peers;  // if this node leads it
+  std::vector<PeerStatus> peers;  // only filled in if this node leads the group
 };
 
 struct ClusterStatus {
   NodeId node;  // the responding node
   std::string version = {};
-  std::string identity = {};  // of the cluster; empty while this node does not know it
+  std::string identity = {};  // the cluster's identity; empty while this node does not know it
   uint64_t cluster_id = 0;    // the setting `cluster.id`, which a node that joins must share
-  uint64_t generation = 0;    // of the cluster's map
+  uint64_t generation = 0;    // the version of the cluster's map of nodes and groups
   NodeId meta_leader;
   uint32_t replication = 0;
-  uint32_t partitions = 0;  // of the default keyspace
+  uint32_t partitions = 0;  // the number of partitions of the default keyspace
   Duration uptime;
   bool ready = false;
   std::string ready_why = {};  // the reason if it is not ready
-  uint64_t start_damages = 0;  // damaged places that it found on its disk at startup
+  // The number of damaged places that the node found on its disk at startup.
+  uint64_t start_damages = 0;
   std::vector<std::string> leader_zones = {};
   std::vector<std::string> warnings = {};  // about the layout of the cluster, one sentence each
   std::vector<NodeStatus> nodes;
@@ -100,14 +101,15 @@ struct ClusterStatus {
 }
 
 struct NodeRequest {
-  NodeId id;  // none assigns the next free id
+  NodeId id;  // if none, the next free id is assigned
   std::string raft_address = {};
   std::string http_address = {};
   std::string resp_address = {};
   uint32_t weight = 100;
 };
 
-// The immediate effect of a change. Moving replicas takes longer, and the status shows it.
+// The result of a change to the cluster: how many replicas and leaders have to move. The moves
+// happen afterwards, and ClusterStatus shows their progress.
 struct Changed {
   NodeId node;
   uint64_t replicas_to_move = 0;
@@ -126,7 +128,8 @@ class Admin {
   [[nodiscard]] virtual bool ready(std::string& why) = 0;
   // Returns the current metrics of this process.
   [[nodiscard]] virtual const Metrics& metrics() = 0;
-  // Several processes may share a port. These two functions cover all of them.
+  // Several node processes on one machine may share a port, and a health check or a scraper reaches
+  // only one of them. So these two variants of ready() and metrics() cover all those processes.
   [[nodiscard]] virtual bool all_ready(std::string& why) { return ready(why); }
   virtual void write_all_metrics(UniqueFunction<void(std::string text)> done) {
     std::string text;
@@ -140,15 +143,16 @@ class Admin {
   virtual void note_backup() = 0;
 
   virtual void add_node(const NodeRequest& request, Done done) = 0;
-  // Moves the node's replicas away first. `force` removes the node at once, for a machine that will
-  // not come back.
+  // Moves the node's replicas to other nodes, and then removes it. `force` removes the node at
+  // once, for a machine that will not come back.
   virtual void remove_node(NodeId node, bool force, Done done) = 0;
   virtual void replace_node(NodeId source, NodeId target, Done done) = 0;
   virtual void transfer_leadership(GroupId group, NodeId target, Done done) = 0;
   virtual void rebalance(Done done) = 0;
   // Sets the number of replicas of each group. It is reached only if there are enough nodes.
   virtual void set_replication(uint32_t replicas, Done done) = 0;
-  // The leader of each group moves to the first of these zones in which the group has a live voter.
+  // Sets the preferred zones for leaders. The leadership of each group moves to the first of these
+  // zones in which the group has a live voter.
   virtual void set_leader_zones(std::vector<std::string> zones, Done done) = 0;
 };
 

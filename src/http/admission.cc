@@ -62,8 +62,9 @@ bool changes_cluster(const LiveExchange& exchange) {
 
 }  // namespace
 
-// This runs before the body is read. When the body has arrived, the sender is checked again with
-// the request, because the rights at that time count.
+// Authenticates the client before a large body is read, so that a stranger cannot make the node
+// buffer it. The credentials are checked again when the body has arrived, because the rights at
+// that time are the ones that count.
 void Connection::admit_sender() {
   enter(State::kAdmitting, shared_->options.body_timeout);
   const auto shown = parser_->get()[boost::beast::http::field::authorization];
@@ -125,7 +126,7 @@ void Connection::enter_gate(const std::shared_ptr<LiveExchange>& exchange) {
             return;
           }
         }
-        // The line is written before the call, whose outcome may never be known.
+        // Write the audit line before the call, because its outcome may never become known.
         if (route.text.destroys) {
           gate->note((*caller)->name(), exchange->request().peer,
                      destruction_of(exchange->request()), "asked");

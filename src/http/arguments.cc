@@ -58,12 +58,13 @@ std::string list_names(std::initializer_list<std::string_view> names) {
   return text.empty() ? "none" : text;
 }
 
-// Enough for the largest batch, with a dozen fields in each item. Parsing them takes some tens of
-// milliseconds.
+// The limit on names and values in a JSON body. It is enough for the largest batch with a dozen
+// fields per item. Parsing that many takes some tens of milliseconds.
 constexpr size_t kJsonValuesMax = 250'000;
 
-// The tree of a JSON value needs ten times its bytes, and a few compressed bytes can contain
-// millions of values. This is checked before parsing, so the text may be anything.
+// Estimates the number of JSON values by counting punctuation outside of strings. A parsed tree
+// needs about ten times the memory of its text, and a small compressed body can expand to millions
+// of values. This runs before the parser, so the text need not be valid JSON.
 bool has_too_many_values(std::string_view text) {
   size_t count = 0;
   bool in_string = false;
@@ -170,7 +171,7 @@ Result<json::object> parse_object(std::string_view body) {
   json::parse_options options;
   options.max_depth = limits::kJsonDepthMax;
   json::error_code error;
-  // The values are freed together, so they need no allocations of their own.
+  // All values are freed together, so allocate them from an arena.
   const json::storage_ptr memory = json::make_shared_resource<json::monotonic_resource>();
   json::value value = json::parse({body.data(), body.size()}, error, memory, options);
   if (error) {
@@ -282,7 +283,8 @@ Result<Duration> read_timeout(const Request& request) {
   return timeout;
 }
 
-// The path is decoded, since clients may encode the same one differently.
+// Derives the key for deduplication from the client's Idempotency-Key, the user, the method and the
+// path. The path is decoded first, because a retry may percent-encode it differently.
 state::CommandKey key_of(const Request& request, std::string_view name) {
   const std::string_view path = request.target.substr(0, request.target.find('?'));
   return state::scoped_key(
@@ -306,7 +308,8 @@ Result<CallOptions> read_call_options(const Request& request) {
       const Result<uint64_t> millis = parse_number(*age, "Idempotency-Age");
       RETURN_IF_ERROR(millis);
       const auto since = static_cast<int64_t>(std::min(*millis, kIdempotencyAgeMillisMax));
-      // The command may wait here until its timeout, and so be that much older when it is applied.
+      // Add the request timeout to the age, because the command may wait at this node for that long
+      // before it is applied.
       options.key = state::repeated(options.key, Duration::millis(since) + *timeout);
     }
   }
@@ -376,7 +379,8 @@ Response head_of_events(bool events) {
   Response head;
   head.content_type = events ? "text/event-stream" : "application/x-ndjson";
   head.headers.emplace_back("Cache-Control", "no-store");
-  head.headers.emplace_back("X-Accel-Buffering", "no");  // for a proxy in front
+  // Tells a reverse proxy not to buffer the stream.
+  head.headers.emplace_back("X-Accel-Buffering", "no");
   return head;
 }
 
@@ -432,7 +436,8 @@ void add_origin(const state::Origin& origin, Response& response) {
   response.headers.emplace_back("Quorate-Group", std::to_string(origin.group.value()));
   response.headers.emplace_back("Quorate-Index", std::to_string(origin.index.value()));
   response.headers.emplace_back("Quorate-Node", std::to_string(origin.node.value()));
-  // A replica that has not recently fetched the commit index does not know how stale its answer is.
+  // The staleness is unknown if the replica has not heard the leader's commit index recently. The
+  // header is then left out.
   if (origin.staleness < Duration::nanos(INT64_MAX)) {
     response.headers.emplace_back("Quorate-Staleness-Ms",
                                   std::to_string(origin.staleness.millis()));

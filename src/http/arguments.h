@@ -61,14 +61,15 @@ struct CallOptions {
 // Makes the error for an invalid request.
 [[nodiscard]] Status wrong(std::string text);
 [[nodiscard]] Result<CallOptions> read_call_options(const Request& request);
-// Reads fence and fence_domain; returns none if they are missing.
+// Reads the query parameters `fence` and `fence_domain`. Without them, the result's none() is true.
 [[nodiscard]] Result<verb::Fence> read_fence(const Request& request);
-// Reads consistency and bound.
+// Reads the query parameters `consistency` and `bound`.
 [[nodiscard]] Result<state::ReadMode> read_mode(const Request& request);
 [[nodiscard]] Result<bool> read_flag(const Request& request, std::string_view name);
 // True if a watch should send server-sent events, false for lines of JSON.
 [[nodiscard]] Result<bool> wants_events(const Request& request);
-// Returns the status and headers of such a stream.
+// Returns the status and headers for a stream of server-sent events, or of JSON lines if `events`
+// is false.
 [[nodiscard]] Response head_of_events(bool events);
 
 [[nodiscard]] Result<uint64_t> parse_number(std::string_view text, std::string_view name);
@@ -104,12 +105,14 @@ struct CallOptions {
 [[nodiscard]] Result<std::optional<Duration>> duration_field(const boost::json::object& object,
                                                              std::string_view name);
 
-// Reads "name" as text, or "name_base64"; returns nothing if both are missing.
+// Reads the field `name` as text, or decodes the field with the suffix "_base64" instead. Returns
+// nullopt if both are missing. The result points into `arena`.
 [[nodiscard]] Result<std::optional<std::string_view>> bytes_field(const boost::json::object& object,
                                                                   std::string_view name,
                                                                   Arena& arena);
 
-// Writes "name_base64" if the bytes are not text.
+// Writes the bytes as the string field `name`. If they are not plain text, it writes them in
+// base64, in a field with the suffix "_base64".
 void write_bytes(std::string_view name, std::string_view bytes, JsonWriter& json);
 void add_origin(const state::Origin& origin, Response& response);
 // Responds with a JSON object, whose fields `write` writes.
@@ -123,7 +126,8 @@ void send_object(const Responder& responder, Write write) {
   response.body += '\n';
   responder.send(std::move(response));
 }
-// Responds with an error, and adds the origin headers if a node has answered.
+// Responds with an error. If a node has answered the request, it adds the headers that say which:
+// Quorate-Node, Quorate-Group and so on.
 void fail_from(const Responder& responder, const Status& status, const state::Origin& origin);
 
 }  // namespace quorate::http

@@ -25,7 +25,8 @@ constexpr RightName kCategories[] = {{"dangerous", rights::kDangerous}};
 
 // ---- reading -----------------------------------------------------------------------------------
 
-// kNode stands for all services in a grant.
+// Parses the name of a service in a grant. An empty name means all services, which is stored as
+// ServiceId::kNode.
 Result<state::ServiceId> read_service(const std::string& name) {
   if (name.empty()) {
     return state::ServiceId::kNode;
@@ -33,7 +34,8 @@ Result<state::ServiceId> read_service(const std::string& name) {
   std::string known;
   for (const std::string_view& each : verb::kClientServices) {
     if (each == name) {
-      // kClientServices is a view of the table of names, in which the position is the ServiceId.
+      // `each` is an element of the table kNamesOf<ServiceId>, because kClientServices is a view of
+      // that table. Its index there is the ServiceId.
       return static_cast<state::ServiceId>(&each - verb::kNamesOf<state::ServiceId>.data());
     }
     known.append(known.empty() ? "" : ", ").append(each);
@@ -263,7 +265,8 @@ Status audit_head(AccessAdmin& access, const Request&, const Responder& responde
   return Status::success();
 }
 
-// A right over a prefix is one over each name that begins with it.
+// Writes the field "may": the rights that the caller has in the service for all names that begin
+// with the query parameter `prefix`.
 void write_rights(const Request& request, state::ServiceId id, JsonWriter& json) {
   const std::string prefix(request.query_value("prefix").value_or(""));
   const Caller::Place place = {.service = static_cast<uint8_t>(id)};
@@ -276,7 +279,7 @@ void write_rights(const Request& request, state::ServiceId id, JsonWriter& json)
   json.end_array();
 }
 
-// A request has no caller if access is not controlled.
+// Handles GET /access/self. The request has no caller if access control is off.
 Status who_am_i(AccessAdmin&, const Request& request, const Responder& responder) {
   const std::string asked(request.query_value("service").value_or(""));
   const Result<state::ServiceId> id = read_service(asked);

@@ -58,13 +58,15 @@ void write_group(const GroupStatus& group, JsonWriter& json) {
   json.field("leader", group.leader.value()).field("term", group.term.value());
   write_ids("voters", group.voters, json);
   write_ids("learners", group.learners, json);
-  // Only a replica on this node has a role, and these details.
+  // The role is empty, and the following details are unknown, if this node has no replica of the
+  // group.
   if (!group.role.empty()) {
     json.field("role", group.role).field("commit", group.commit.value());
     json.field("applied", group.applied.value()).field("first", group.first.value());
     json.field("last", group.last.value()).field("pending", group.pending);
     json.field("memory_bytes", group.memory_bytes).field("damaged", group.damaged);
-    json.field("digest", std::to_string(group.digest));  // 64 bits are more than a JSON number
+    // A string, because many JSON parsers cannot hold a 64-bit integer exactly.
+    json.field("digest", std::to_string(group.digest));
   }
   if (!group.peers.empty()) {
     json.key("peers").begin_array();
@@ -102,7 +104,8 @@ Status get_status(Admin& admin, const Request&, const Responder& responder) {
   return Status::success();
 }
 
-// Returns success if the loop runs. A supervisor should only kill the process if this fails.
+// The liveness check. It succeeds whenever the event loop runs, even without a leader. A supervisor
+// should restart the process if this fails, but not if only /readyz fails.
 Status get_health(Admin&, const Request&, const Responder& responder) {
   responder.send({.content_type = "text/plain", .body = "ok\n"});
   return Status::success();
@@ -134,7 +137,8 @@ void put_histogram(const Histogram& histogram, Unit unit, JsonWriter& json) {
   json.key("max").raw(Metrics::shown(histogram.max(), unit)).end_object();
 }
 
-// The same metrics for clients without a parser of the Prometheus text, with the same names.
+// Writes the metrics as JSON, for clients that cannot parse the Prometheus text format. The names
+// are the same.
 void write_metrics(Admin& admin, JsonWriter& json) {
   json.field("node", admin.status().node.value());
   json.key("metrics").begin_object();
@@ -245,7 +249,8 @@ Status read_node(const Request& request, NodeRequest& node) {
   }
   node.id = NodeId(static_cast<uint32_t>(id));
   node.raft_address = *raft;
-  // A plain cast could turn a huge weight into a valid one. The meta group checks the range.
+  // Saturate instead of truncating, which could turn a huge weight into a valid one. The meta group
+  // checks the range.
   node.weight = static_cast<uint32_t>(std::min<uint64_t>(weight, UINT32_MAX));
   return check_addresses(node);
 }
@@ -288,7 +293,8 @@ Status transfer(Admin& admin, const Request& request, const Responder& responder
   const GroupId group(static_cast<uint32_t>(number));
   const NodeId target = read(node_field(body, "to"));
   RETURN_IF_ERROR(read.status());
-  // Only the leader can transfer its leadership, so the response names it.
+  // Only the group's leader can transfer its leadership. If this node is not the leader, the error
+  // response has the leader's address, so that the client can ask there.
   const std::string leader = admin.leader_http(group);
   Admin::Done answer = answer_with(responder);
   admin.transfer_leadership(

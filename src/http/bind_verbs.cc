@@ -33,7 +33,8 @@ constexpr Parameter kBoundParameter = {
     "bound", In::kQuery, "string",
     "With consistency=bounded: how stale the response may be, such as 100ms."};
 
-// The RouteText refers to these strings, so the handler keeps them alive.
+// A generated route. Its RouteText points into these members, so the route's handler keeps this
+// struct alive.
 struct Route {
   const verb::AnyApi& api;
   const env::Clock& clock;
@@ -108,7 +109,8 @@ void run(const Route& route, const Request& request, const Responder& responder)
                                                        const state::Origin& origin) {
                        send_answer(answer, origin, clock.wall(), responder);
                      });
-  // A verb that implements its own waiting, such as acquiring a lock, returns a call id too.
+  // Cancel the call if the client disconnects while it waits. That includes commands that wait by
+  // themselves without `may_wait`, such as acquiring a lock; they return a call id too.
   const bool is_asked_once = route.verb.may_wait && options->until == Instant();
   if (call != 0 && !is_asked_once) {
     give_up_if_gone(route.api, call, responder);

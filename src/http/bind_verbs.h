@@ -22,7 +22,8 @@
 
 namespace quorate::http {
 
-// The documentation of the options of every call and of every command.
+// The documentation of two common parameters: the timeout of every call, and the idempotency key of
+// every write.
 inline constexpr Parameter kTimeoutParameter = {
     "timeout", In::kQuery, "string", "How long the cluster may take to decide, such as 2s (10s)."};
 inline constexpr Parameter kKeyParameter = {
@@ -35,8 +36,8 @@ void bind_verbs(const verb::AnyApi& api, const env::Clock& clock, Router& router
 // Reads the options that apply to the verb from the request.
 [[nodiscard]] Result<verb::CallOptions> read_options(const Request& request,
                                                      const verb::VerbInfo& verb);
-// Responds with an answer or an error. sender_of() returns a callback for a typed call that does
-// this.
+// send_answer() responds with the answer as JSON, or with the error. sender_of() returns a callback
+// for a service's typed Api that does the same.
 void send_answer(const Result<verb::Printable>& answer, const state::Origin& origin, Stamp now,
                  const Responder& responder);
 template <class Answer>
@@ -50,7 +51,7 @@ template <class Answer>
 // Cancels a waiting call when the client disconnects or the server stops.
 void give_up_if_gone(const verb::AnyApi& api, uint64_t call, const Responder& responder);
 
-// The response of a verb with all its fields, for the documentation.
+// Returns an example response of the command or query, with all its fields, for the documentation.
 [[nodiscard]] std::string example_of_answer(const verb::VerbInfo& verb);
 
 // The objects that the hand-written routes of a service need. All must outlive the router.

@@ -19,11 +19,12 @@ namespace beast = boost::beast::http;
 constexpr size_t kInputBytesIdle = 4 * 1024;
 constexpr size_t kInputBytesBody = 64 * 1024;
 constexpr size_t kInputBytesSmallBody = 8 * 1024;
-// Larger bodies are only accepted from clients that the gate has admitted.
+// With access control, a larger body is only read after its sender has been authenticated.
 constexpr size_t kBodyBytesOfStrangers = 16 * 1024;
-// The time to complete a request that has begun when the node stops.
+// When the node shuts down, a client that has begun a request gets this long to finish its headers.
 constexpr Duration kRestOfHead = Duration::seconds(1);
-// A stream may last longer than the rights with which it began, so they are checked again.
+// The interval at which the rights of a streaming client are checked again. A stream may outlast
+// the rights with which it began.
 constexpr Duration kAdmitInterval = Duration::seconds(1);
 
 constexpr char kFull[] =
@@ -37,14 +38,13 @@ std::string allow_of(const std::vector<Method>& methods) {
   return text + "OPTIONS";
 }
 
-// True for paths such as "/v1/kv/" and "/v1/locks//acquire".
+// True if the path has an empty segment, as in "/v1/kv/" and "/v1/locks//acquire".
 bool has_gap(const Target& target) {
   return std::any_of(target.segments.begin(), target.segments.end(),
                      [](std::string_view segment) { return segment.empty(); });
 }
 
-// If a parameter occurs twice, it is unclear which value was meant. The error helps to find the
-// mistake in the client.
+// Rejects a request that has a query parameter twice, because it is unclear which value was meant.
 Status check_once_each(const Request& request) {
   std::set<std::string_view> names;
   for (const auto& [name, value] : request.query) {
@@ -55,8 +55,9 @@ Status check_once_each(const Request& request) {
   return Status::success();
 }
 
-// An address may lead to another cluster than before. A node that does not know its own yet would
-// keep the request until it does.
+// Checks the header Quorate-Cluster, by which a client makes sure that an address still leads to
+// the cluster that it has used before. A node that does not know its cluster yet refuses too;
+// otherwise it would hold the request, and later run it in whichever cluster it joins.
 Status check_cluster(const Request& request, const ServerOptions& options) {
   const std::string_view wanted = request.header(kClusterHeader).value_or("any");
   const std::string own = wanted == "any" ? std::string() : options.identity();
@@ -97,7 +98,8 @@ bool Connection::may_take() const {
   return state_ == State::kIdle || state_ == State::kHead || state_ == State::kBody;
 }
 
-// While a handler is busy, its client is only read if the handler wants to know that it leaves.
+// While a handler is busy, the socket is not read. The exception is a handler that has asked to be
+// told of a disconnection (gone_), since only a read can detect that.
 bool Connection::wants_input() const {
   return may_take() || state_ == State::kStreaming || (state_ == State::kHandling && gone_);
 }
@@ -150,7 +152,7 @@ void Connection::begin_head() {
   parser_->body_limit(shared_->options.body_bytes_max);
 }
 
-// Returns false if the request cannot be parsed. The client has its error response then.
+// Returns false if the parser has failed. In that case, it has sent the error response.
 bool Connection::check(const boost::system::error_code& error) {
   if (!error || error == beast::error::need_more) {
     return true;
@@ -172,14 +174,15 @@ size_t Connection::room_max() const {
   return std::max(shared_->options.header_bytes_max + kInputBytesIdle, kInputBytesBody);
 }
 
-// Returns false if the head alone leads to a refusal, or if the sender must be checked first.
+// Called when the headers are complete. Returns false if parsing must not go on: the request was
+// refused, or its sender must be authenticated before the body is read.
 bool Connection::after_head() {
   head_seen_ = true;
   const auto& head = parser_->get();
   const auto codings = head[beast::field::transfer_encoding];
   if (!codings.empty() && !boost::beast::iequals(codings, "chunked")) {
-    // The end of such a body is unknown. If it were treated as empty, its bytes would be read as
-    // the next request.
+    // With an unknown coding, we cannot tell where the body ends. If it were treated as empty, its
+    // bytes would be parsed as the next request (request smuggling).
     fail(501, Code::kInvalidArgument, "Transfer-Encoding must be chunked");
     return false;
   }
@@ -193,7 +196,8 @@ bool Connection::after_head() {
   return begin_body();
 }
 
-// Returns false if there is no room for it.
+// Starts to read the body. Returns false, after sending an error, if the server has no memory for
+// it.
 bool Connection::begin_body() {
   if (parser_->content_length().value_or(0) >
       shared_->input()->room() + listener::ByteBudget::kFreeBytes) {
@@ -215,7 +219,7 @@ bool Connection::is_large() const {
 
 void Connection::dispatch() {
   state_ = State::kHandling;
-  set_deadline(Instant::never());  // a handler's own time-outs bound it
+  set_deadline(Instant::never());  // the handler has timeouts of its own
   auto exchange = std::make_shared<LiveExchange>(self(), parser_->release(), peer(),
                                                  take_input_share(), shared_->now());
   parser_.reset();
@@ -289,7 +293,8 @@ void Connection::route(const std::shared_ptr<LiveExchange>& exchange) {
   }
 }
 
-// A body is only unpacked if its sender may make the request.
+// This runs after authorization, so a compressed body is only decompressed for a client that may
+// make the request.
 void Connection::handle(const std::weak_ptr<Server::Shared>& server,
                         const std::shared_ptr<LiveExchange>& exchange) {
   if (const Status once = check_once_each(exchange->request()); !once.ok()) {
@@ -352,7 +357,7 @@ void Connection::check_time(Instant now) {
   }
   if (is(State::kStreaming) && now >= ping_at_) {
     ping_at_ = now + shared_->options.stream_ping;
-    if (output_bytes() == 0) {  // else the client has something to read, and may be slow
+    if (output_bytes() == 0) {  // no ping is needed while output is still pending
       write_stream(": still here\n\n");
     }
     return;
@@ -393,7 +398,8 @@ void Connection::on_drain() {
       fail(503, Code::kUnavailable, "this node is stopping; ask another one");
     }
   } else if (state_ == State::kHead) {
-    // The request may be on its way, or never come.
+    // The client has begun a request. Give it a moment to finish, but do not let it delay the
+    // shutdown.
     set_deadline(std::min(deadline(), shared_->now() + kRestOfHead));
   } else if (state_ == State::kIdle && input().empty()) {
     end_requests();

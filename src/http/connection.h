@@ -68,13 +68,14 @@ class Connection final : public listener::Connection {
   [[nodiscard]] bool is_large() const;
   void dispatch();
   void route(const std::shared_ptr<LiveExchange>& exchange);
-  // These are static because an exchange may outlive its connection, and even the server.
+  // These are static because a request (an exchange) may outlive its connection, and even the
+  // server.
   static void handle(const std::weak_ptr<Server::Shared>& server,
                      const std::shared_ptr<LiveExchange>& exchange);
   static void handle_unpacked(const std::weak_ptr<Server::Shared>& server,
                               const std::shared_ptr<LiveExchange>& exchange);
 
-  // admission.cc
+  // These check the sender of a request, and are defined in admission.cc.
   [[nodiscard]] static bool is_of_another_site(const Request& request);
   void enter_gate(const std::shared_ptr<LiveExchange>& exchange);
   void enter_open(const std::shared_ptr<LiveExchange>& exchange);
@@ -93,16 +94,17 @@ class Connection final : public listener::Connection {
   std::shared_ptr<Server::Shared> shared_;
   State state_ = State::kIdle;
   std::optional<Parser> parser_;
-  size_t taken_bytes_ = 0;  // by the parser, of this request
+  size_t taken_bytes_ = 0;  // the bytes of the current request that the parser has consumed
   bool head_seen_ = false;
 
-  UniqueFunction<void()> gone_;  // while streaming, or handling what may take long
+  // Called if the client disconnects during a stream, or during a request that may wait for long.
+  UniqueFunction<void()> gone_;
   Instant ping_at_ = Instant::never();
   bool stream_chunked_ = false;
   bool stream_keep_alive_ = false;
   bool stream_events_ = false;
   std::weak_ptr<LiveExchange> streamed_;
-  Instant admit_at_ = Instant::never();  // again, whoever the stream is for
+  Instant admit_at_ = Instant::never();  // when to check the rights of a stream's client again
 };
 
 }  // namespace quorate::http

@@ -44,11 +44,12 @@ boost::json::value parsed(std::string_view text) {
 constexpr std::string_view kDuration = R"("pattern":"^[0-9]+(ms|s|m|h|d)?$")";
 constexpr std::string_view kNotNegative = R"("minimum":0)";
 
-// The constraints of a request's field besides its type. A name has the same meaning everywhere.
+// Constraints for the OpenAPI schema of a request field, in addition to its type. They go by the
+// field's name, which has the same meaning in all routes.
 struct Bound {
   std::string_view name;
   std::string_view type;
-  std::string_view keywords;  // of JSON schema
+  std::string_view keywords;  // JSON Schema keywords, without the enclosing braces
 };
 constexpr Bound kBounds[] = {
     {"consistency", "string", R"("enum":["linearizable","follower","bounded","eventual"])"},
@@ -119,8 +120,8 @@ struct Shape {
 
 void write_schema(const boost::json::value& example, Shape shape, JsonWriter& json);
 
-// Writes the schema of a list's elements: any type, if the examples of one list differ. A null
-// among them means that each element may be null.
+// Derives the schema of a list's elements from an example list. If its elements have different
+// types, the schema allows any type. A null among them means that every element may be null.
 void write_items(boost::json::array list, Shape shape, JsonWriter& json) {
   json.key("items");
   const size_t before = list.size();
@@ -144,8 +145,9 @@ void write_items(boost::json::array list, Shape shape, JsonWriter& json) {
   }
 }
 
-// Writes the schema of an example. No field is required, more may be added, and a field of an
-// answer may be null unless it is a list, because the examples only show the common case.
+// Derives a schema from an example. The examples only show the common case, so the schema is
+// lenient: no field is required, other fields are allowed, and each field of a response may be null
+// unless it is a list.
 void write_schema(const boost::json::value& example, Shape shape, JsonWriter& json) {
   const std::string_view type = type_of(example);
   const bool is_scalar = !example.is_object() && !example.is_array();
@@ -310,12 +312,14 @@ constexpr std::string_view kStyle =
 
 constexpr std::string_view kPageExample = "<!doctype html>...";
 
-// The example uses the address of the page, which only the browser knows if there is a proxy.
+// A script that puts the page's real address into the curl example. Behind a proxy, only the
+// browser knows that address.
 constexpr std::string_view kTryHere =
     "<script>const e=document.getElementById('try');"
     "e.textContent=e.textContent.replaceAll('http://127.0.0.1:8001',location.origin)</script>";
 
-// The part of a link after the #: letters, digits, and a hyphen for everything in between.
+// Returns the URL fragment for a heading: its letters and digits in lower case, with one hyphen for
+// each run of other characters.
 std::string anchor_of(std::string_view text) {
   std::string anchor;
   for (const char c : lower_case(text)) {

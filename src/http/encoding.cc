@@ -17,8 +17,8 @@ constexpr int kGzipWindowBits = 15 + 16;  // the largest window, with a gzip hea
 constexpr int kMemoryLevel = 8;           // zlib's default
 constexpr size_t kPieceBytes = 64 * 1024;
 constexpr size_t kPiecesAtOnce = 16;
-// The number of members or frames in one body. Each costs some work even if it is empty, and takes
-// only a few bytes.
+// The maximum number of gzip members or zstd frames in one body. An empty one takes only a few
+// bytes but still costs work, so the size limit alone would not bound the work.
 constexpr size_t kPartsMax = 1'000;
 
 std::string_view trimmed(std::string_view text) {
@@ -66,7 +66,8 @@ Status too_many_parts() {
                 "the body is packed in more than " + std::to_string(kPartsMax) + " parts");
 }
 
-// Both functions compress into the current size of `packed`, and return false if that is too small.
+// gzip() and zstd() compress into `packed`, and use its size on entry as the limit. They return
+// false if the result does not fit.
 bool gzip(std::string_view body, std::string& packed) {
   ASSERT(body.size() <= UINT_MAX);
   z_stream stream = {};
@@ -244,7 +245,7 @@ Unpacker::~Unpacker() = default;
 bool Unpacker::step() {
   for (size_t piece = 0; decoder_ != nullptr && piece < kPiecesAtOnce; ++piece) {
     const size_t before = body_.size();
-    // One extra byte shows whether the body exceeds the limit.
+    // Allow one byte more than the limit, to detect a body that exceeds it.
     body_.resize(std::min(before + kPieceBytes, bytes_max_ + 1));
     size_t written = 0;
     const Decoder::Said said =

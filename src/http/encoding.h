@@ -34,14 +34,14 @@ inline constexpr std::string_view kCodingsTaken = "gzip, zstd";
 [[nodiscard]] bool pack(Coding coding, std::string_view body, std::string& packed,
                         size_t bytes_max = SIZE_MAX);
 
-// Unpacks a body, one megabyte per step, so that other requests are served in between. As the
-// formats demand, consecutive members or frames form one body.
+// Decompresses a body, one megabyte per step, so that other requests can be served in between. The
+// input may consist of several gzip members or zstd frames, whose contents are concatenated.
 class Unpacker {
  public:
   // REQUIRES: `packed` stays valid and unchanged until the end.
   Unpacker(Coding coding, std::string_view packed, size_t bytes_max);
   ~Unpacker();
-  // Returns true after the last step.
+  // Decompresses the next piece. Returns true when the body is complete, or an error has occurred.
   [[nodiscard]] bool step();
   [[nodiscard]] size_t size() const { return body_.size(); }
   // Call this after the last step. Returns kTooLarge if the body has more than `bytes_max` bytes,
@@ -60,7 +60,7 @@ class Unpacker {
   Status failure_;
 };
 
-// Runs all steps at once.
+// Decompresses a whole body in one call.
 [[nodiscard]] Result<std::string> unpack(Coding coding, std::string_view packed, size_t bytes_max);
 
 }  // namespace quorate::http

@@ -36,7 +36,8 @@ class EventStream : public Client {
   [[nodiscard]] bool notify_on_room(UniqueFunction<void()> wake) override {
     return stream_->notify_on_progress(std::move(wake));
   }
-  // The connection updates the caller of a stream's request.
+  // Returns the client's current rights. The connection checks the credentials of a stream again
+  // every second, and updates the caller in the request.
   [[nodiscard]] Result<const Caller*> caller(Instant) override {
     return responder_.request().caller.get();
   }
@@ -50,7 +51,7 @@ class EventStream : public Client {
       return responder_.fail(status, details);
     }
     std::string body = error_response(status, details).body;
-    body.pop_back();  // its line feed
+    body.pop_back();  // remove the line feed at its end
     send("error", body);
     if (!this->has_backlog()) {
       stream_->finish();
@@ -58,7 +59,7 @@ class EventStream : public Client {
   }
 
   const Responder responder_;
-  const bool events_;                   // false: lines
+  const bool events_;                   // true: server-sent events; false: JSON lines
   std::shared_ptr<BodyStream> stream_;  // null before open()
 };
 

@@ -237,7 +237,8 @@ void JsonSink::text(const Field& field, std::string_view value) {
   if (is_example() && !field.rule.example.empty()) {
     name(field);
     json_.raw(field.rule.example);
-    // a message header with this name must not look encoded
+    // A name chosen by a user, such as that of a message header, may itself end in "_base64". A
+    // client would decode its value, so encode the value and add the suffix once more.
   } else if (field.name.ends_with("_base64")) {
     json_.field(std::string(field.name) + "_base64", std::string_view(base64_encode(value)));
   } else if (!field.name.empty()) {
@@ -276,7 +277,7 @@ void JsonSink::duration(const Field& field, Duration value) { millis(field.name,
 void JsonSink::stamp(const Field& field, Stamp value) {
   const verb::Rule& rule = field.rule;
   if (value == Stamp::never() && is_example()) {
-    value = now_;  // a null would not show the type
+    value = now_;  // an example with null would not show the field's type
   }
   if (value == Stamp::never()) {
     json_.key(std::string(field.name) + "_ms").null();
@@ -287,7 +288,8 @@ void JsonSink::stamp(const Field& field, Stamp value) {
   }
   millis(field.name, value.millis());
   if (!rule.left.empty()) {
-    // A key may expire in the year 9999, and a Duration ends after 292 years.
+    // Subtract milliseconds instead of Stamps. A key may expire in the year 9999, and a Duration
+    // only reaches 292 years.
     millis(rule.left, std::max<int64_t>(value.millis() - now_.millis(), 0));
   }
   if (!rule.age.empty()) {

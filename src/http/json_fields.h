@@ -31,7 +31,8 @@ class JsonSource final : public verb::FieldSource {
   std::optional<bool> flag(const verb::Field& field) override;
   void list(const verb::Field& field, UniqueFunction<void(FieldSource&)> each) override;
   void pairs(const verb::Field& field, Pairs each) override;
-  // Unknown fields of the body are reported first, because a typing error explains a missing field.
+  // Returns the first error. Unknown fields of the body are reported first, because a misspelled
+  // name also explains why a required field is missing.
   [[nodiscard]] Status finish() override;
 
  private:
@@ -48,8 +49,9 @@ class JsonSource final : public verb::FieldSource {
   In in_ = In::kBody;
   boost::json::object body_;
   const boost::json::object* object_ = nullptr;
-  const boost::json::value* item_ = nullptr;  // the item itself, read as a field without a name
-  std::string_view list_;                     // the name of the item's list
+  // For an item of a list: the item itself. A field with an empty name refers to it.
+  const boost::json::value* item_ = nullptr;
+  std::string_view list_;  // the name of the item's list
   std::vector<std::string_view> asked_;
   Arena own_arena_;
   Arena& arena_;

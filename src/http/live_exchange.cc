@@ -46,8 +46,8 @@ class LiveStream final : public BodyStream {
     if (!connection) {
       return 0;
     }
-    // If the server has no room for a large piece, the stream reports that it is full, so that its
-    // writer pauses.
+    // If the server as a whole has no memory for another large piece, report this stream as full,
+    // so that its writer pauses.
     return connection->has_room_for(limits::kRequestBytesMax) ? connection->output_bytes()
                                                               : limits::kHttpStreamBytesMax;
   }
@@ -61,8 +61,8 @@ class LiveStream final : public BodyStream {
   }
 
  private:
-  // The connection, while it still carries this stream. After finish() it may carry another one, so
-  // finish() resets it.
+  // Returns the connection if it is still streaming, and otherwise null. finish() resets
+  // connection_, because the connection may then begin the stream of another request.
   [[nodiscard]] std::shared_ptr<Connection> live() const {
     std::shared_ptr<Connection> connection = connection_.lock();
     return connection && connection->streaming() ? connection : nullptr;

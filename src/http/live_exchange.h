@@ -25,13 +25,14 @@ class LiveExchange final : public Exchange, public std::enable_shared_from_this<
   void set_match(Router::Route* route, Target target, Router::Match match);
   // REQUIRES: set_match() was called.
   [[nodiscard]] Status resolve_headers() { return http::resolve_headers(route_->text, request_); }
-  // Removes the Content-Encoding of the body, one piece per call; returns nothing until that is
-  // done. kTooLarge if the body has more than `bytes_max` bytes, kResourceExhausted if the server
-  // has no room for it, kInvalidArgument if the coding is unknown or the body does not match it.
+  // Decompresses the body according to its Content-Encoding, one piece per call. Returns nullopt
+  // until that is done, and then the result: kTooLarge if the body has more than `bytes_max` bytes,
+  // kResourceExhausted if the server has no memory for it, or kInvalidArgument if the coding is
+  // unknown or the body does not match it.
   [[nodiscard]] std::optional<Status> decode_body(size_t bytes_max);
   void set_caller(CallerRef caller) { request_.caller = std::move(caller); }
-  // Refreshes the caller of a long stream, so that its writer can check the current rights in the
-  // request. A deleted user has none. REQUIRES: the gate has given the request a caller.
+  // Authenticates the client of a long-running stream again, and updates the caller in the request.
+  // If the user was deleted, the new caller has no rights. REQUIRES: the request has a caller.
   void admit_again(listener::Gate& gate);
   // True if handling the body may keep the loop busy for milliseconds.
   [[nodiscard]] bool is_long_work() const;
@@ -45,9 +46,9 @@ class LiveExchange final : public Exchange, public std::enable_shared_from_this<
   Connection::Message message_;
   Request request_;
   std::string peer_;
-  listener::ByteShare share_;  // accounts for the message
+  listener::ByteShare share_;  // counts the message against the server's memory limit
   Instant begun_;
-  std::unique_ptr<Unpacker> unpacker_;  // of message_.body()
+  std::unique_ptr<Unpacker> unpacker_;  // set while the body is being decompressed
   Router::Route* route_ = nullptr;
   bool answered_ = false;
 };

@@ -29,21 +29,22 @@ struct Request {
   std::string_view target;                                             // as it was sent
   std::vector<std::pair<std::string_view, std::string_view>> headers;  // names as they were sent
   std::vector<std::pair<std::string, std::string>> query;              // decoded
-  std::vector<std::pair<std::string_view, std::string>> parameters;    // of the path, decoded
+  // The decoded parameters of the path, such as {key}.
+  std::vector<std::pair<std::string_view, std::string>> parameters;
   std::string_view body;
   std::string_view peer;
-  CallerRef caller;  // null has all rights
+  CallerRef caller;  // the authenticated client; null has all rights
 
   // Returns the first header with that name, ignoring case.
   [[nodiscard]] std::optional<std::string_view> header(std::string_view name) const;
   [[nodiscard]] std::optional<std::string_view> query_value(std::string_view name) const;
-  // REQUIRES: the route's pattern names it.
+  // Returns a parameter of the path. REQUIRES: the route's pattern has a parameter of this name.
   [[nodiscard]] const std::string& parameter(std::string_view name) const;
 };
 
 struct Response {
   int status = 200;
-  std::string_view content_type = "application/json";  // a literal
+  std::string_view content_type = "application/json";  // must outlive the response
   std::string body = {};
   std::vector<std::pair<std::string_view, std::string>> headers = {};  // names are literals
   bool is_encoded = false;  // the body is already compressed, and Content-Encoding is set
@@ -82,9 +83,9 @@ class Responder {
   [[nodiscard]] const Request& request() const;
   void send(Response response) const;
   void fail(const Status& status, std::string_view details = {}) const;
-  // For a response that may take long. `gone` runs at most once: when the client disconnects or
-  // shuts down its side of the connection, or when the server stops. In the second case it should
-  // send a response. It does not run after a response was sent.
+  // For a request that may wait for long. `gone` runs at most once: when the client disconnects or
+  // shuts down its side of the connection, or when the server stops. If the server stops, `gone`
+  // should send a response. It does not run after a response was sent.
   void on_gone(UniqueFunction<void()> gone) const;
   // Sends the head of `response` at once, and its body, if any, as the first piece. `gone` runs at
   // most once, if the client disconnects before finish().

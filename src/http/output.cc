@@ -28,7 +28,8 @@ void append_header(std::string_view name, std::string_view value, std::string& o
   *at = '\n';
 }
 
-// A HEAD response must have the same length as that to a GET, so its body is compressed as well.
+// Compresses the body if the client accepts that and the size makes it worthwhile. This also
+// applies to HEAD, whose Content-Length must equal that of a GET.
 void encode_body(const Request& request, Response& response) {
   const size_t size = response.body.size();
   if (response.is_encoded || size < limits::kHttpCompressBytesMin ||
@@ -84,7 +85,9 @@ void Connection::answer(const LiveExchange& exchange, Response response) {
   if (!has_room_for(response.body.size())) {
     const Method method = exchange.request().method;
     if (method != Method::kGet && method != Method::kHead) {
-      close();  // the request may have changed data, so an error would be wrong
+      // There is no memory for the response. An error would be wrong, because the request may have
+      // changed data, so close the connection.
+      close();
       return;
     }
     response = error_response(
@@ -96,7 +99,7 @@ void Connection::answer(const LiveExchange& exchange, Response response) {
   if (exchange.request().method != Method::kHead && !has_no_body(response.status)) {
     output().add(std::move(response.body));
   }
-  count_output();  // before others ask whether there is room
+  count_output();  // update the budget before other connections check it
   shared_->count(exchange.route(), response.status, shared_->now() - exchange.begun());
   note(exchange, response.status);
   end_answer(keep_alive);
@@ -109,7 +112,7 @@ void Connection::end_answer(bool keep_alive) {
     end_requests();
   }
   if (is_advancing()) {
-    return;  // it sends the response
+    return;  // advance() is running, and will send the response
   }
   if (keep_alive) {
     wake();
@@ -183,7 +186,8 @@ void Connection::finish_stream() {
   end_answer(stream_keep_alive_ && !shared_->is_draining());
 }
 
-// Answers invalid input. The connection must end, because the start of the next request is unknown.
+// Sends an error for invalid input, and ends the connection, because we cannot tell where the next
+// request would start.
 void Connection::fail(int status, Code code, std::string text) {
   Response response = error_response(Status(code, std::move(text)));
   response.status = status;

@@ -82,8 +82,8 @@ std::string_view parameter_name(std::string_view segment) {
   return segment.substr(1, segment.size() - (takes_many(segment) ? 5 : 2));
 }
 
-// A HEAD response has no body. So HEAD must not run a GET that modifies data: the client would
-// never see the message that it consumed, for example.
+// True if the route accepts this method. A GET route also accepts HEAD, unless it modifies data. A
+// HEAD response has no body, so the client would never see a queue message that it has consumed.
 bool takes(const RouteText& text, Method method) {
   return text.method == method ||
          (method == Method::kHead && text.method == Method::kGet && !text.changes);
@@ -96,8 +96,8 @@ int count_literals(const Router::Route& route, const Segments& path) {
   if (route.takes_many ? path.size() < pattern.size() : path.size() != pattern.size()) {
     return -1;
   }
-  // Most patterns share a prefix ("/v1/..."), so the last literal before a parameter is the
-  // quickest test.
+  // Reject most routes with one comparison. Patterns share their first segments ("/v1/..."), so the
+  // last literal before the first parameter is the most likely to differ.
   if (route.leading > 0 && path[route.leading - 1] != pattern[route.leading - 1]) {
     return -1;
   }
@@ -119,7 +119,8 @@ int count_literals(const Router::Route& route, const Segments& path) {
   return literals;
 }
 
-// The segments are views into one path, so they already have their slashes between them.
+// Returns `count` segments as one string, with their slashes. The segments are views into the same
+// path, so nothing is copied.
 std::string_view join(const Segments& path, size_t begin, size_t count) {
   const std::string_view last = path[begin + count - 1];
   return {path[begin].data(), last.data() + last.size()};
@@ -143,8 +144,8 @@ void read_parameters(const Segments& pattern, const Segments& path, Router::Matc
 
 namespace {
 
-// The headers that change the meaning of a request. A header without a parameter must be listed
-// under its own name.
+// A header that changes the meaning of a request, and the query parameter that it is an alternative
+// to. A route supports the header if it lists that parameter, or the header itself.
 struct Guard {
   std::string_view header;
   std::string_view parameter = {};
@@ -158,10 +159,10 @@ constexpr Guard kGuards[] = {{"quorate-keyspace", "keyspace"},
                              {"if-none-match"},
                              {"if-unmodified-since"}};
 
-// True if every route may get this header. Any other header of ours is a typing error, or a guard
-// of a later release.
+// True if the header is allowed on every route. Any other Quorate- header that a route does not
+// support is refused: it is misspelled, or it belongs to a later release and must not be ignored.
 bool is_universal(std::string_view header, Method method) {
-  // A read may always return the full response instead of 304.
+  // A read may ignore If-None-Match, since the full response is always correct.
   const bool reads = method == Method::kGet || method == Method::kHead;
   return is_word(header, "quorate-timeout") || is_word(header, "quorate-cluster") ||
          (reads && is_word(header, "if-none-match"));
@@ -187,7 +188,7 @@ Status resolve_headers(const RouteText& route, Request& request) {
         kGuards, [&name = name](const Guard& each) { return is_word(name, each.header); });
     const bool is_guard = guard != std::end(kGuards);
     if (!is_guard && is_word(name.substr(0, 3), "if-")) {
-      continue;  // If-Modified-Since and If-Range only save bytes
+      continue;  // If-Modified-Since and If-Range are only optimizations
     }
     if (!is_guard || !lists(route, *guard)) {
       return Status(Code::kInvalidArgument,
@@ -223,9 +224,9 @@ void Router::add(const RouteText& text, Handler handler) {
   (route.leading >= 2 ? by_service_[route.segments[1]] : others_).push_back(&route);
 }
 
-// The best match of the path decides, regardless of the method. A PUT to "/v1/queues/jobs/ack" does
-// not create a queue "jobs/ack", because that path belongs to a POST route. Write such a name as
-// "jobs%2Fack".
+// The route whose path matches best wins, even if it has another method. So a PUT to
+// "/v1/queues/jobs/ack" does not create a queue "jobs/ack", because that path belongs to a POST
+// route. A client must write such a name as "jobs%2Fack".
 Router::Match Router::find(Method method, const Target& target) {
   Match match;
   match.allowed.reserve(8);

@@ -39,12 +39,13 @@ enum class In : uint8_t { kPath, kQuery, kHeader };
 struct Parameter {
   std::string_view name;
   In in;
-  std::string_view type;  // of JSON schema
+  std::string_view type;  // a type of JSON Schema, such as "integer"
   std::string_view text;
 };
 
-// The clients that may use a route if access is controlled. For each name, the service also checks
-// the caller's rights.
+// Who may use a route if access control is on: any authenticated client, anyone, or only
+// administrators of the cluster. In addition, a service checks the caller's rights for each key or
+// object that a request names.
 enum class Access : uint8_t { kKnown, kAnyone, kAdmin };
 
 enum class Body : uint8_t { kNone, kRaw, kJson };
@@ -60,7 +61,8 @@ struct RouteText {
   std::string_view body_example = {};
   std::string_view answer_example = {};
   Access access = Access::kKnown;
-  // The fields of a JSON body that its example does not show, as an object; null means any type.
+  // A JSON object with examples of the body's other fields, which `body_example` leaves out. It
+  // completes the OpenAPI schema. A null value means that the field may have any type.
   std::string_view body_more = {};
   bool answers_raw = false;  // it responds with the raw value, unless the client accepts JSON
   bool changes = false;      // a GET that modifies data
@@ -70,7 +72,7 @@ struct RouteText {
   // The response is server-sent events. If its example is JSON, it may also be lines of JSON.
   bool streams = false;
   bool destroys = false;  // it deletes a whole range of data, so the audit log records it
-  // The fields of a JSON response that its example does not show, like `body_more`.
+  // Like `body_more`, for the fields of the response that `answer_example` leaves out.
   std::string_view answer_more = {};
 };
 [[nodiscard]] constexpr RouteText waiting(RouteText text) {
@@ -87,10 +89,10 @@ struct RouteText {
   return text;
 }
 
-// Prepares a request for the handler of its route, so that no handler can ignore a header that
-// guards a write or selects data. A header that stands for a query parameter, such as
-// Quorate-Keyspace, becomes that parameter. Returns an error if the route lists neither the header
-// nor its parameter, or if the two differ.
+// Checks the headers that change the meaning of a request, such as If-Match or Quorate-Keyspace, so
+// that a handler cannot ignore one by mistake. A header that is an alternative to a query parameter
+// is copied into that parameter. Returns an error if the route supports neither the header nor its
+// parameter, or if the request gives different values for the two.
 [[nodiscard]] Status resolve_headers(const RouteText& route, Request& request);
 
 class Router {
@@ -100,7 +102,7 @@ class Router {
   struct Route {
     RouteText text;
     std::vector<std::string_view> segments;
-    size_t leading = 0;       // literal segments before the first parameter
+    size_t leading = 0;       // the number of literal segments before the first parameter
     bool takes_many = false;  // a parameter matches several segments
     Handler handler;
   };

@@ -15,7 +15,8 @@ struct RouteRow {
   RouteText text;
   // Responds now or later; returns an error if the request is invalid.
   Status (*run)(Context& context, const Request& request, const Responder& responder);
-  // Health checks and scrapers may send unknown query parameters.
+  // If true, unknown query parameters are ignored. Health checks and metrics scrapers may send
+  // some.
   bool takes_any_query = false;
 };
 

@@ -35,23 +35,30 @@
 
 namespace quorate::http {
 
-// A request with this header is only for the cluster with that identity, or with "any" for every
-// cluster. Its response has the header too, with the identity of this one.
+// A client can send this header with the identity of the cluster that it expects, and any other
+// cluster refuses the request. The value "any" matches every cluster. The response to such a
+// request has the same header, with the identity of this cluster.
 inline constexpr std::string_view kClusterHeader = "Quorate-Cluster";
 
 struct ServerOptions {
   size_t connections_max = limits::kConnectionsMax;
   size_t header_bytes_max = limits::kHttpHeaderBytesMax;
   size_t body_bytes_max = limits::kRequestBytesMax;
-  size_t input_bytes_max = listener::ByteBudget::kBytesMax;   // of requests, over all connections
-  size_t output_bytes_max = listener::ByteBudget::kBytesMax;  // of responses, likewise
-  Duration idle_timeout = Duration::seconds(75);              // between two requests
-  Duration header_timeout = Duration::seconds(10);  // from its first byte to the end of a head
-  Duration body_timeout = Duration::seconds(60);    // for the whole body
-  Duration write_timeout = Duration::seconds(60);   // without any progress of the reader
-  Duration stream_ping = Duration::seconds(15);     // comment lines that keep proxies patient
-  listener::Gate* gate = nullptr;                   // null: access is not controlled
-  // The allowed host names of requests if there is no gate. None: any name.
+  // The limit on buffered requests, for all connections together.
+  size_t input_bytes_max = listener::ByteBudget::kBytesMax;
+  // The limit on unsent responses, for all connections together.
+  size_t output_bytes_max = listener::ByteBudget::kBytesMax;
+  Duration idle_timeout = Duration::seconds(75);  // between two requests
+  // The time from the first byte of a request to the end of its headers.
+  Duration header_timeout = Duration::seconds(10);
+  Duration body_timeout = Duration::seconds(60);   // for the whole body
+  Duration write_timeout = Duration::seconds(60);  // how long a write may make no progress
+  // The interval of the comment lines in a stream of server-sent events, which keep proxies from
+  // closing it as idle.
+  Duration stream_ping = Duration::seconds(15);
+  listener::Gate* gate = nullptr;  // null: access is not controlled
+  // The names that the Host header may have if access control is off, as a defence against DNS
+  // rebinding. If unset, any name is accepted.
   std::optional<Hosts> hosts;
   // Returns the identity of the cluster, or an empty text while this node does not know it.
   std::function<std::string()> identity = [] { return std::string(); };
@@ -59,17 +66,18 @@ struct ServerOptions {
 
 class Server {
  public:
-  // All must outlive it. `metrics` may be null.
+  // The arguments must outlive the server. `metrics` may be null.
   Server(boost::asio::io_context& loop, const env::Clock& clock, Router& router,
          const ServerOptions& options, Metrics* metrics);
   ~Server();
   Server(const Server&) = delete;
   Server& operator=(const Server&) = delete;
 
-  // Answers that had to wait are held until `at_end_of_turn` calls back, and are then sent
-  // together; without this, that is the loop's next turn. REQUIRES: there are no connections.
+  // Sets a function that schedules a callback for the end of the current iteration of the event
+  // loop. Responses that complete asynchronously are then sent together in that callback, instead
+  // of in the next iteration. REQUIRES: there are no connections yet.
   void set_end_of_turn(UniqueFunction<void(UniqueFunction<void()>)> at_end_of_turn);
-  // Returns the port. May be called for several addresses.
+  // Starts listening, and returns the port that was bound. It may be called for several addresses.
   [[nodiscard]] Result<uint16_t> listen(const listener::ListenOptions& options);
   // Stops listening, closes idle connections and lets current requests finish; `done` runs when no
   // connection is left. Streams end.

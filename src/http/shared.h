@@ -13,7 +13,7 @@
 namespace quorate::http {
 
 struct RouteMetrics {
-  Counter* by_class[6] = {};  // of status 1xx..5xx; index is the hundreds
+  Counter* by_class[6] = {};  // indexed by status / 100
   Histogram* seconds = nullptr;
 };
 
@@ -24,11 +24,11 @@ struct Server::Shared final : listener::Connections {
   [[nodiscard]] std::shared_ptr<listener::Connection> make(
       std::unique_ptr<listener::Stream> stream, listener::Connection::Origin origin) override;
   void on_sweep() override;
-  // Runs work that may take long: one such task at a time, and other connections are served in
-  // between.
+  // Queues a task that may take milliseconds, such as handling a large body. Each task runs in a
+  // handler of its own, so that the event loop serves other connections in between.
   void queue_work(UniqueFunction<void()> work);
   void run_work();
-  // `route` is null for requests that found none.
+  // Records a response in the metrics. `route` is null if the request matched no route.
   void count(const Router::Route* route, int status, Duration took);
 
   Router& router;
@@ -36,7 +36,7 @@ struct Server::Shared final : listener::Connections {
   Metrics* const metrics;
   std::deque<UniqueFunction<void()>> work;
   std::unordered_map<const Router::Route*, RouteMetrics> by_route;
-  std::string date;  // the value of the Date header, refreshed by the sweep
+  std::string date;  // the value of the Date header; on_sweep() refreshes it
 };
 
 }  // namespace quorate::http

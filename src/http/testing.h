@@ -14,7 +14,7 @@
 
 namespace quorate::http {
 
-// A stream that keeps its bytes for the test, and that ends like a real one if the reader is slow.
+// A stream that collects its bytes for the test. Like a real one, it closes if too many are unread.
 class CaughtStream final : public BodyStream {
  public:
   bool write(std::string_view piece) override {
@@ -29,7 +29,7 @@ class CaughtStream final : public BodyStream {
     wake_ = std::move(wake);
     return true;
   }
-  // Returns what was written since the last call, as a client that reads it.
+  // Simulates a client that reads: returns the bytes that were written since the last call.
   std::string read() {
     if (wake_) {
       std::exchange(wake_, nullptr)();
@@ -87,7 +87,8 @@ class CaughtExchange final : public Exchange {
 
 using TestHeaders = std::vector<std::pair<std::string_view, std::string_view>>;
 
-// Returns the exchange after the handler has returned; the answer may come later.
+// Routes a request and runs its handler. The returned exchange receives the response, which may
+// come later.
 [[nodiscard]] inline std::shared_ptr<CaughtExchange> begin(Router& router, Method method,
                                                            std::string target,
                                                            std::string body = {},
@@ -120,7 +121,7 @@ using TestHeaders = std::vector<std::pair<std::string_view, std::string_view>>;
   return exchange;
 }
 
-// For handlers that answer within their call; the status is 0 if one does not.
+// Like begin(), for a handler that responds before it returns. If it does not, the status is 0.
 [[nodiscard]] inline Response ask(Router& router, Method method, std::string target,
                                   std::string body = {}, TestHeaders headers = {}) {
   const auto exchange =
