@@ -31,7 +31,8 @@ void CatchUp::doubt(const std::vector<GroupId>& groups, Instant due) {
 }
 
 size_t CatchUp::behind(Instant now) {
-  // No quorum needs a learner.
+  // A check ends when the replica is gone, has reached its target index, or is a learner. A learner
+  // may lag without harm, because it is not part of any quorum.
   std::erase_if(doubts_, [this](const auto& each) {
     const auto& [id, doubt] = each;
     const node::Group* const here = std::as_const(node_).group(id);
@@ -67,11 +68,13 @@ void CatchUp::ask(GroupId group) {
 
 namespace {
 
-// Long enough for several elections, so that a normal failover is not reported as an outage.
+// A group may have no leader for this long before the node becomes unready. That is enough for
+// several elections, so a normal failover is not reported as an outage.
 constexpr Duration kLeaderlessGrace = Duration::seconds(2);
-// Requests time out if they wait this long for their group.
+// The node becomes unready if one command blocks its group for this long, because the other
+// requests for that group then time out.
 constexpr Duration kBlockedMax = Duration::seconds(10);
-// A disk that needs this long for one flush of the log is frozen or failing.
+// The node becomes unready if one flush of the log takes this long: the disk is frozen or failing.
 constexpr Duration kDiskHangs = Duration::seconds(3);
 constexpr Duration kTransferTimeout = Duration::seconds(2);
 
@@ -96,8 +99,9 @@ http::PeerStatus peer_status(const raft::PeerView& peer, Index last) {
   return status;
 }
 
-// Adds the fields that only a replica of the group knows. A replica that is not a voter may know no
-// leader even though the group has one. In that case the values from the cluster map are kept.
+// Fills `status` with the details that the local replica of the group knows. A replica that is not
+// a voter may know no leader even though the group has one. In that case `status` keeps the leader,
+// term and members that the caller took from the cluster map.
 void add_replica(const node::Group& group, NodeId self, http::GroupStatus& status) {
   const node::GroupView view = group.view();
   const auto names_self = [self](const std::vector<NodeId>& nodes) {
@@ -165,7 +169,8 @@ void NodeAdmin::note_certificate() {
   certificate_end_ = end_of_certificate(parts_.config.tls_certificate);
 }
 
-// The value is lost at a restart. The alert relies on the history of the metric.
+// The time of the backup is only kept in memory, so a restart loses it. The alert for old backups
+// therefore takes the maximum of this metric over the last days.
 void NodeAdmin::note_backup() {
   set_gauge(parts_.metrics, "quorate_backup_completed_seconds",
             "When the last backup through this node was completed, in seconds since 1970.",
@@ -253,8 +258,8 @@ void NodeAdmin::list_groups(http::ClusterStatus& status) const {
     if (const node::Group* here = parts_.node.group(row.id)) {
       add_replica(*here, parts_.node.id(), row);
     }
-    // A quiet group does not notice that its leader or its majority has failed, so check the
-    // heartbeats between nodes.
+    // An idle group sends no Raft heartbeats, so it does not notice that its leader or its majority
+    // has failed. Use the heartbeats between nodes instead, and show no leader in those cases.
     const auto answers = [this](NodeId node) { return parts_.node.peers().is_alive(node); };
     const auto alive =
         static_cast<size_t>(std::count_if(row.voters.begin(), row.voters.end(), answers));
@@ -291,7 +296,8 @@ http::ClusterStatus NodeAdmin::status() {
   return status;
 }
 
-// Each node reports its own, because only the node of a client knows that client.
+// Adds a warning for each long-running command in the cluster. Every node reports its own long
+// commands, because only the node to which a client is connected can name that client.
 void NodeAdmin::add_long_commands(http::ClusterStatus& status) const {
   std::ranges::move(parts_.long_commands.sentences(), std::back_inserter(status.warnings));
   for (const http::NodeStatus& node : status.nodes) {
@@ -330,7 +336,8 @@ void NodeAdmin::add_warnings(const meta::Map& known, http::ClusterStatus& status
   }
 }
 
-// A lease counts from the moment a heartbeat is sent. So it must cover a round trip plus the
+// Returns true if a leader's read lease would expire before it can be renewed. A lease counts from
+// the moment a heartbeat is sent, so it must cover one round trip (with a margin of 20 %) plus the
 // interval until the next heartbeat.
 bool NodeAdmin::is_lease_short() const {
   const Config& config = parts_.config;
@@ -364,7 +371,8 @@ std::string NodeAdmin::unready(NodeId peer, Instant since) const {
 }
 
 void NodeAdmin::judge_nodes(http::ClusterStatus& status) {
-  // A new link may mean that a peer has restarted and lost data, so ignore older reports.
+  // A new connection between nodes may mean that a peer has restarted and lost data. So readiness
+  // reports that arrived before the newest connection are ignored.
   if (const uint64_t links = parts_.net.counters().links_up; links != links_seen_) {
     links_seen_ = links;
     links_changed_at_ = parts_.clock.now();
@@ -377,9 +385,10 @@ void NodeAdmin::judge_nodes(http::ClusterStatus& status) {
   find_must_run(status);
 }
 
-// A replica that is being moved to or from this node knows no leader for a while. Requests for its
-// group are forwarded meanwhile, so the node stays ready. The meta group always counts, because
-// without it there is no map that shows membership.
+// Returns true if a missing leader of this group should make the node unready. It should not for a
+// replica that is being moved to or from this node: such a replica knows no leader for a while, but
+// requests for its group are forwarded. The meta group always counts, because without it the node
+// has no cluster map that shows the members.
 bool NodeAdmin::is_member(const meta::Map& known, GroupId group) const {
   const meta::Group* entry = known.group(group);
   return entry == nullptr || group == meta::kMetaGroup || entry->reported.term.none() ||
@@ -433,7 +442,8 @@ bool NodeAdmin::ready(std::string& why) {
   if (serves(why)) {
     return true;
   }
-  // If peers reject this node as a duplicate, report that: it causes most other problems.
+  // If the peers reject this node because another process uses its number, report that instead. It
+  // is probably the cause of the problem that serves() found.
   if (const std::string other = parts_.net.other_process(); !other.empty()) {
     why = "node " + std::to_string(parts_.config.node) + " runs already, as another process at " +
           other + "; one of the two has to stop, or to get a number of its own";
@@ -464,9 +474,9 @@ bool NodeAdmin::serves(std::string& why) {
     why = "this node has no replica yet";
     return false;
   }
-  // During an election or a transfer a group briefly has no leader, and requests wait. Readiness
-  // should not flap for that. A missing leader counts only if it lasts, or if the group never had
-  // one.
+  // During an election or a leadership transfer a group briefly has no leader, and requests wait.
+  // The node should stay ready meanwhile. So a missing leader counts only after a grace period, or
+  // if the replica has never known a leader.
   const Instant now = parts_.clock.now();
   const Duration grace = kLeaderlessGrace + parts_.node.round_trip() * 8;
   for (const auto& [id, since] : parts_.node.replicas().leaderless()) {
@@ -482,16 +492,18 @@ bool NodeAdmin::serves(std::string& why) {
   return is_level(*known, why);
 }
 
-// In a rolling restart, stopping the next node while this one lacks data would cost their groups
-// the majority. A node that has lost data does not even vote until a leader has sent it again.
+// Returns true if the local replicas have all their data. Until then the node must not be ready: in
+// a rolling restart the operator would stop the next node, and the groups of both would lose their
+// majority. A node that has lost data does not even vote until a leader has sent the data again.
 bool NodeAdmin::is_level(const meta::Map& known, std::string& why) {
   const Instant now = parts_.clock.now();
   if (!std::exchange(has_served_, true)) {
     catch_up_.doubt(parts_.node.group_ids(), now);
   }
   size_t lacking = 0;
-  // Checked only until the first rebuild is complete. Later replicas arrive by moves, during which
-  // their groups keep all their voters elsewhere.
+  // Count the replicas that are missing here or have lost data. This is only done until the count
+  // has been zero once. Replicas that arrive later are moved here by rebalancing, and their groups
+  // keep all their voters on other nodes during the move.
   for (uint32_t number = 0; !is_rebuilt_ && number < known.groups.size(); ++number) {
     const node::Group* const here = parts_.node.group(GroupId(number));
     const bool is_named = meta::names(known.groups[number].reported.members, parts_.node.id());
@@ -662,7 +674,7 @@ void NodeAdmin::collect() {
       .set((parts_.clock.now() - begun_).millis() / 1'000);
 }
 
-// Metrics for damage caused by disk or memory errors, and for failed background work.
+// Collects the metrics for damage caused by disk or memory errors, and for failed background tasks.
 void NodeAdmin::collect_damage() {
   Metrics& metrics = parts_.metrics;
   const node::Counters& node = parts_.node.counters();
@@ -699,7 +711,8 @@ void NodeAdmin::collect_layout() {
 }
 
 void NodeAdmin::update_lag() {
-  if (view_ != nullptr) {  // the leaders' reports are a second old, so verify them
+  // The leaders' reports of this node's lag are a second old, so CatchUp verifies them.
+  if (view_ != nullptr) {
     const std::set<GroupId> behind = view_->behind_of(parts_.node.id());
     catch_up_.doubt({behind.begin(), behind.end()}, parts_.clock.now() + kBehindGrace);
   }
@@ -760,7 +773,8 @@ const Metrics& NodeAdmin::metrics() {
   return shown_;
 }
 
-// A process that does not respond is left out, as if it could not be scraped.
+// Writes the metrics of all server processes of this machine. A process that does not respond is
+// left out, as if Prometheus had failed to scrape it.
 void NodeAdmin::write_all_metrics(UniqueFunction<void(std::string)> done) {
   std::vector<NodeId> siblings = siblings_of(parts_.config);
   std::erase_if(siblings, [this](NodeId node) { return !parts_.node.peers().is_alive(node); });

@@ -30,9 +30,9 @@ namespace quorate::server {
 // CatchUp: checks whether the local replicas have caught up with their leaders. A replica that lags
 // far behind can vote, but cannot help its group commit new entries.
 //
-// The node sends an empty read to the leader of each group, and waits until the local replica has
-// applied the index in the response. This also holds for the groups that it leads itself: a leader
-// that is still replaying its log answers no request.
+// For each group, the node sends an empty read to the leader, and waits until the local replica has
+// applied the log index that the response reports. The node checks the groups that it leads in the
+// same way, because a leader that is still replaying its log responds to no request.
 
 class CatchUp {
  public:
@@ -42,9 +42,11 @@ class CatchUp {
   CatchUp(const CatchUp&) = delete;
   CatchUp& operator=(const CatchUp&) = delete;
 
-  // Starts a check of these groups. From `due` on, they count as behind until they have caught up.
+  // Starts to check whether the local replicas of these groups have caught up. From the time `due`
+  // on, behind() counts each of them until it has.
   void doubt(const std::vector<GroupId>& groups, Instant due);
-  // Advances the checks, and returns the number of groups that count as behind.
+  // Sends the reads that the checks still need, and returns the number of groups whose local
+  // replica has not caught up although its `due` time has passed.
   [[nodiscard]] size_t behind(Instant now);
 
  private:
@@ -63,7 +65,7 @@ class CatchUp {
 
 class NodeAdmin final : public http::Admin {
  public:
-  // All parts must outlive the NodeAdmin.
+  // The objects that these references point to must outlive the NodeAdmin.
   struct Parts {
     const Config& config;
     const env::Clock& clock;
@@ -86,11 +88,14 @@ class NodeAdmin final : public http::Admin {
   void write_all_metrics(UniqueFunction<void(std::string)> done) override;
   [[nodiscard]] std::string leader_http(GroupId group) override;
   void note_backup() override;
-  // The identity of the cluster; empty while this node does not know it.
+  // Returns the cluster's identity as 16 hexadecimal digits, or an empty string while this node has
+  // no cluster map.
   [[nodiscard]] std::string identity() const;
-  // Sets the source of the other nodes' reports. It must outlive every later call.
+  // Sets the object that holds the latest report of each other node, such as whether that node is
+  // ready. `view` must stay valid as long as the NodeAdmin is used.
   void set_view(const ClusterView& view) { view_ = &view; }
-  // Called after the node has reloaded its certificate.
+  // Reads the expiry time of the certificate again. Call this after the node has reloaded its
+  // certificate.
   void note_certificate();
   // Updates the replication lag of followers. Must be called about once a second.
   void update_lag();
@@ -108,16 +113,19 @@ class NodeAdmin final : public http::Admin {
   void set_leader_zones(std::vector<std::string> zones, Done done) override;
 
  private:
-  // The part of ready() that checks the cluster map, the leaders and the local replicas.
+  // Performs the checks of ready() that concern the cluster map, the leaders and the local
+  // replicas. Sets `why` if it returns false.
   [[nodiscard]] bool serves(std::string& why);
   [[nodiscard]] bool is_level(const meta::Map& known, std::string& why);
   void judge_nodes(http::ClusterStatus& status);
-  // Why the peer is not ready, according to a report received after `since`. Empty if it is ready.
+  // Returns the reason why the peer is not ready, or an empty string if it is ready. Only a report
+  // that arrived after `since` counts.
   [[nodiscard]] std::string unready(NodeId peer, Instant since) const;
   void add_warnings(const meta::Map& known, http::ClusterStatus& status) const;
   void add_long_commands(http::ClusterStatus& status) const;
   [[nodiscard]] bool is_lease_short() const;
-  // Null while this node has no replica of the meta group, or the cluster is not bootstrapped.
+  // Returns the cluster map (nodes, groups and settings). It is null while this node has no replica
+  // of the meta group, or while the cluster has not been created.
   [[nodiscard]] const meta::Map* map() const { return parts_.placement.map(); }
   [[nodiscard]] NodeId leader_of(GroupId group) const;
   [[nodiscard]] bool is_member(const meta::Map& known, GroupId group) const;
@@ -134,13 +142,17 @@ class NodeAdmin final : public http::Admin {
   Result<Stamp> certificate_end_;
   bool stopping_ = false;
   bool is_rebuilt_ = false;
-  bool has_served_ = false;  // since the start, or since a group was last without a leader
+  // False until all groups have a leader, and false again after a group has had none for too long.
+  // When it becomes true, is_level() checks anew that the local replicas have caught up.
+  bool has_served_ = false;
   CatchUp catch_up_;
   const ClusterView* view_ = nullptr;
   uint64_t links_seen_ = 0;
   Instant links_changed_at_;
   LagWatch lag_;
-  Metrics shown_;  // the node's metrics plus those of short-lived objects
+  // The result of metrics(): the node's metrics, plus series for things that may disappear, such as
+  // a long command. It is rebuilt for each request, so that no stale series remain.
+  Metrics shown_;
 };
 
 }  // namespace quorate::server

@@ -18,8 +18,9 @@ namespace {
 
 struct SpecialService {
   void (*bind)(const http::ServiceParts& parts, http::Router& router) = nullptr;
-  std::span<const resp::Row> (*commands)() =
-      nullptr;  // those of verbs take the generic one's place
+  // Returns the service's hand-written Redis commands. Each replaces the generated command of the
+  // same name, if there is one.
+  std::span<const resp::Row> (*commands)() = nullptr;
 };
 constexpr SpecialService kSpecial[] = {
     {http::bind_lock, resp::lock_rows},

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// The services at the protocols: one list of what single services have there besides their declared
-// verbs. Servers and tests loop over it, and name no service.
+// Connects all services to the HTTP and Redis frontends. Most routes and commands are generated
+// from a service's verbs (its declared commands and queries); all_frontends.cc lists the
+// hand-written ones. Servers and tests call these functions, and need not name any service.
 #pragma once
 
 #include "http/bind_verbs.h"
@@ -8,10 +9,11 @@
 
 namespace quorate::server {
 
-// Adds the HTTP routes of all services with declared verbs.
+// Adds the HTTP routes of the services, both the generated and the hand-written ones.
 void bind_services(const http::ServiceParts& parts, http::Router& router);
 
-// All commands of Redis clients.
+// Returns all commands that Redis clients can send: those of Redis itself and those of the
+// services.
 [[nodiscard]] resp::Table::Families all_commands();
 
 }  // namespace quorate::server

@@ -15,7 +15,7 @@
 namespace quorate::server {
 
 std::span<const verb::ServiceInfo> all_services() {
-  // In the order in which help, documentation and console show them.
+  // The help, the documentation and the console show the services in this order.
   static const verb::ServiceInfo kServices[] = {
       kv::describe_kv(),         service::describe_lock(), service::describe_queue(),
       service::describe_cache(), service::describe_task(), service::describe_stream(),

@@ -11,10 +11,10 @@
 namespace quorate::server {
 
 [[nodiscard]] std::span<const verb::ServiceInfo> all_services();
-// REQUIRES: it is in the list.
+// REQUIRES: `id` is one of all_services().
 [[nodiscard]] const verb::ServiceInfo& info_of(state::ServiceId id);
 
-// Adds a factory for the machine of each of them, and for that of the meta group.
+// Registers a factory for the state machine of each service, and one for the meta group's.
 void add_all(state::Registry& registry, state::SpillDisk* disk = nullptr);
 
 }  // namespace quorate::server

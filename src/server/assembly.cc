@@ -38,8 +38,9 @@
 namespace quorate::server {
 namespace {
 
-// Identifies the epoch of the monotonic clock: the same for all processes until a reboot, or 0 if
-// unknown. A container may have its own time namespace, so its offsets are included.
+// Returns a number that identifies the starting point of the monotonic clock, or 0 if that is
+// unknown. Processes with the same number can compare their monotonic times. The number changes at
+// a reboot. It includes the offsets of the time namespace, because a container may have its own.
 uint64_t boot_number() {
   std::ifstream boot("/proc/sys/kernel/random/boot_id");
   std::ifstream offsets("/proc/self/timens_offsets");
@@ -68,8 +69,8 @@ wal::SyncPolicy sync_policy(const std::string& word) {
   return word == "never" ? wal::SyncPolicy::kNever : wal::SyncPolicy::kAlways;
 }
 
-// The address at which others connect: the configured one, or the address on which this node
-// listens.
+// Returns the address at which others connect to this node: the configured advertise address
+// (`told`) if there is one, and otherwise the address on which the node listens.
 std::string advertised(const std::optional<Address>& told, const Address& listen, uint16_t port) {
   return told ? told->text() : Address{listen.host, port}.text();
 }
@@ -86,8 +87,9 @@ uint64_t memory_limit(const Config& config) {
          config.processes;
 }
 
-// The nodes of an existing cluster reconnect to this one at least every second, and a connection
-// attempt may take another second.
+// A node that would create a cluster alone first listens for this long, in case it belongs to an
+// existing cluster and has lost its data directory. The nodes of that cluster try to reconnect at
+// least every second, and an attempt may take another second.
 constexpr Duration kLoneFounderListens = Duration::millis(2'500);
 
 std::vector<node::Peer> initial_nodes(const Config& config) {
@@ -102,7 +104,8 @@ std::vector<node::Peer> initial_nodes(const Config& config) {
   return peers;
 }
 
-// Logs the beginning of each step of a start, and then its progress every few seconds.
+// Returns a callback that logs the beginning of each phase of the node's startup, and then the
+// phase's progress every few seconds.
 node::Options::Progress progress_logger(const Log& log, const env::Clock& clock) {
   return [&log, &clock, last_step = std::string_view(), next_at = Instant()](
              std::string_view step, uint64_t done, uint64_t total) mutable {
@@ -138,8 +141,9 @@ node::Options node_options(const Config& config) {
   node::Options options;
   options.id = NodeId(config.node);
   options.initial = initial_nodes(config);
-  // Nodes on the loopback interface are for experiments. They should start without delay, and would
-  // probably lose all their directories at once anyway.
+  // Nodes on the loopback interface do not wait for an existing cluster. They are for experiments
+  // and should start without delay, and such a cluster would probably lose all its directories at
+  // once.
   if (!config.raft_advertise.value_or(config.raft_listen).is_loopback()) {
     options.lone_founder_listens = kLoneFounderListens;
   }
@@ -241,7 +245,9 @@ Status Assembly::prepare_crash_guard(node::Options& options) {
   }
   Result<std::unique_ptr<os::MappedFile>> file =
       os::MappedFile::open(config_.data + "/crashes", sizeof(node::CrashFile));
-  if (!file.ok()) {  // the node is still useful, for example to free a full disk
+  // Start without counting crashes. The node is still useful, for example to delete data from a
+  // full disk.
+  if (!file.ok()) {
     log_.warning("recovery", {{"note", "crashes are not counted: " + file.status().message()}});
     return Status::success();
   }
@@ -314,8 +320,8 @@ Status Assembly::open_node() {
   return Status::success();
 }
 
-// A node that has joined knows the id of its cluster from its data, so the id need not be
-// configured. If it is, it must be the same.
+// Checks the configured cluster id against `cluster`, the id in the data directory. A node that has
+// joined knows the id from its data, so the default setting is always accepted.
 Status Assembly::check_cluster(uint64_t cluster) const {
   if (config_.cluster_id == cluster || config_.cluster_id == Config().cluster_id) {
     return Status::success();
@@ -351,8 +357,9 @@ void Assembly::sync_audit() {
   loop_->start(clock_.now() + kAuditSyncInterval, [this] { sync_audit(); });
 }
 
-// Responses are sent together with the frames to other nodes: after the disk writes are submitted,
-// and before the loop waits for them.
+// Returns the function with which a frontend defers its responses to the end of the event loop's
+// iteration. They are then sent together with the messages to other nodes: after the disk writes
+// are submitted, and before the loop waits for those writes.
 UniqueFunction<void(UniqueFunction<void()>)> Assembly::at_end_of_turn() {
   return [this](UniqueFunction<void()> callback) {
     loop_->defer(os::Loop::Phase::kSend, std::move(callback));
@@ -377,7 +384,9 @@ Status Assembly::open_http() {
   }
   options.gate = gate_.get();
   options.identity = [this] { return admin_->identity(); };
-  if (gate_ == nullptr && !config_.tls()) {  // else auth or TLS defeats DNS rebinding
+  // Check the Host header against DNS rebinding. Authentication or TLS would prevent that attack
+  // already.
+  if (gate_ == nullptr && !config_.tls()) {
     options.hosts.emplace(host_names(config_));
   }
   http_ = std::make_unique<http::Server>(loop_->context(), clock_, router_, options, &metrics_);
@@ -402,7 +411,8 @@ std::string Assembly::resp_address() const {
 
 Status Assembly::open_resp() {
   resp::Frontend::Options options;
-  // Keep client ids disjoint between processes, so that a command never hits the wrong client.
+  // The processes of a machine share one port, so give each its own range of client ids. Otherwise
+  // CLIENT KILL with an id from one process could hit a client of another.
   options.server.id_base = config_.processes > 1 ? resp::kIdsPerNode * config_.node : 0;
   options.server.connections_max = config_.resp_connections_max;
   options.server.idle_timeout = config_.resp_idle_timeout;
@@ -474,10 +484,13 @@ void Assembly::watch() {
   loop_->start(now + kWatchInterval, [this] { watch(); });
 }
 
-// Logs changes of readiness. A reason for being unready is logged during startup only if it lasts.
+// Logs changes of readiness. While the node has not been ready yet, as during startup, a reason is
+// logged only if the node stays unready for kUnreadyTimeout.
 void Assembly::tell_ready(bool ready, const std::string& why) {
   const Instant now = clock_.now();
-  // The progress of a rebuild is part of the reason, and is logged every few seconds.
+  // The reason may contain the progress of a rebuild, which changes all the time. A change does not
+  // restart the wait while the previous reason is not logged yet, so a line appears every few
+  // seconds.
   const bool is_same = why == why_ || (!ready && !why_.empty() && !is_told_);
   if (!is_same) {
     why_ = why;
@@ -496,7 +509,8 @@ void Assembly::tell_ready(bool ready, const std::string& why) {
   }
 }
 
-// Refused connections indicate a misconfiguration of this node or another one, so they are logged.
+// Logs that connections between nodes were refused, at most once per kRefusalInterval. A refusal
+// means that this node or the other one is misconfigured.
 void Assembly::tell_refusals(Instant now) {
   const os::Net::Counters& net = net_->counters();
   const uint64_t refused = net.refused_hello + net.refused_tls + net.refused_twins;
@@ -575,10 +589,11 @@ bool Assembly::can_hand_over() const {
 // Waits until other nodes have taken over the leaderships, and then closes the client connections.
 // The node still forwards requests meanwhile.
 void Assembly::finish_stop(Instant deadline) {
-  // Values that only this node has are saved first, because the next leader would not have them.
+  // Write-back cache values that only this node has are saved before the leaderships move, because
+  // the next leader would not have them.
   const bool is_saving = !caches_->is_saved() && clock_.now() < save_until_;
   if (is_saving || (can_hand_over() && clock_.now() < deadline)) {
-    // This is repeated, because the chosen peer may be about to stop as well.
+    // The transfer is requested again at each poll, because the chosen peer may be stopping too.
     if (!is_saving) {
       node_->replicas().give_up_leadership();
     }
@@ -597,7 +612,8 @@ void Assembly::finish_stop(Instant deadline) {
   drain_frontends(end);
 }
 
-// While the node drains its clients, leader balancing may move leaderships back to it.
+// Keeps giving up leaderships until the loop stops, because leader balancing may move some back to
+// this node while it finishes its clients' requests.
 void Assembly::keep_leading_nothing() {
   if (hands_over_ && can_hand_over()) {
     node_->replicas().give_up_leadership();

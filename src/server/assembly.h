@@ -56,13 +56,16 @@ class RespTopology;
 class Assembly {
  public:
   struct Options {
-    bool http = true;  // an embedded node may turn it off
+    bool http = true;  // an embedded node may run without HTTP
     bool resp = true;
-    // If true, run() returns when the node has failed or was removed from the cluster. Otherwise
-    // the process stays, and reports why it does not serve.
+    // If true, run() returns when the node has failed or was removed from the cluster. If false,
+    // run() continues, and the node reports why it is not ready.
     bool ends_by_itself = false;
-    bool owns_heap = false;  // the process runs only this node, so it may trim the heap
-    coherence::Exclusion* shared_cache = nullptr;  // see node::CacheOptions
+    // True if the process runs only this node. The node may then return freed heap memory to the
+    // system.
+    bool owns_heap = false;
+    // Set if other threads read the node's cache (see node::CacheOptions).
+    coherence::Exclusion* shared_cache = nullptr;
   };
 
   // `log` must outlive the Assembly.
@@ -72,7 +75,8 @@ class Assembly {
   Assembly(const Assembly&) = delete;
   Assembly& operator=(const Assembly&) = delete;
 
-  // Runs the event loop until stop() has finished or loop().stop() is called; see also Options.
+  // Runs the event loop until stop() has finished or loop().stop() is called. See also
+  // Options::ends_by_itself.
   void run() { loop_->run(); }
   enum class Others { kGoOn, kStopToo };
   // Shuts down gracefully: transfers leaderships (unless the other nodes stop too), finishes
@@ -85,7 +89,7 @@ class Assembly {
 
   [[nodiscard]] os::Loop& loop() { return *loop_; }
   [[nodiscard]] node::Node& node() { return *node_; }
-  // A disk error after which the process must exit, or success.
+  // Returns the disk error after which the process must exit, or success if there is none.
   [[nodiscard]] const Status& failure() const {
     return node_->failure().ok() ? spill_->damage() : node_->failure();
   }
@@ -93,11 +97,13 @@ class Assembly {
   [[nodiscard]] kv::Api& kv() { return *kv_; }
   [[nodiscard]] kv::Keyspaces& keyspaces() { return *keyspaces_; }
   [[nodiscard]] Services& services() { return *services_; }
-  // Its hit() may be called from any thread if Options::shared_cache is set.
+  // Returns the node's in-memory cache. If Options::shared_cache is set, any thread may call hit()
+  // on it.
   [[nodiscard]] coherence::Front& cache_memory() { return node_->cache(); }
   [[nodiscard]] NodeAdmin& admin() { return *admin_; }
   [[nodiscard]] const Config& config() const { return config_; }
-  // The ports in use. They differ from the configuration if that specifies port 0.
+  // These return the ports on which the node listens. If the configuration specifies port 0, the
+  // system chooses them.
   [[nodiscard]] uint16_t http_port() const { return http_port_; }
   [[nodiscard]] uint16_t resp_port() const { return resp_port_; }
 
@@ -147,11 +153,11 @@ class Assembly {
   std::unique_ptr<NodeAdmin> admin_;
   std::unique_ptr<Console> console_;
   std::unique_ptr<PasswordWorker> passwords_;
-  std::unique_ptr<Audit> audit_;  // null without access control, as is gate_
+  std::unique_ptr<Audit> audit_;  // Null if access control is off; `gate_` is then null too.
   std::unique_ptr<NodeGate> gate_;
   std::unique_ptr<NodeAccess> access_;
   std::unique_ptr<kv::Api> kv_;
-  std::unique_ptr<KeyGroups> key_groups_;  // tells kv_ where the keys are
+  std::unique_ptr<KeyGroups> key_groups_;  // tells kv_ which groups store the keys
   std::unique_ptr<kv::Keyspaces> keyspaces_;
   std::shared_ptr<listener::Tls> tls_;  // for clients; null without TLS
   http::Router router_;
@@ -161,7 +167,7 @@ class Assembly {
   std::unique_ptr<resp::Frontend> resp_;
   uint16_t resp_port_ = 0;
   Chronicle chronicle_{log_};
-  bool ready_ = false;       // as last logged
+  bool ready_ = false;       // the readiness that was last logged
   std::string why_ = "new";  // the reason for being unready; empty if ready
   Instant why_since_;
   bool is_told_ = false;

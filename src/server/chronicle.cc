@@ -10,7 +10,8 @@
 namespace quorate::server {
 
 void Chronicle::observe(const http::ClusterStatus& status) {
-  if (!status.identity.empty()) {  // until then, the node only knows its configuration
+  // Without an identity, the node has no cluster map yet and knows only its configuration.
+  if (!status.identity.empty()) {
     check_peers(status);
     check_leaders(status);
     check_warnings(status);
@@ -44,7 +45,7 @@ void Chronicle::check_peers(const http::ClusterStatus& status) {
 }
 
 void Chronicle::check_leaders(const http::ClusterStatus& status) {
-  std::map<std::pair<NodeId, NodeId>, std::vector<GroupId>> moved;  // from, to
+  std::map<std::pair<NodeId, NodeId>, std::vector<GroupId>> moved;  // by old and new leader
   for (const http::GroupStatus& group : status.groups) {
     if (group.leader.none()) {
       continue;
@@ -61,7 +62,8 @@ void Chronicle::check_leaders(const http::ClusterStatus& status) {
   }
 }
 
-// While replicas move, the warnings change with each poll. Only stable ones are logged.
+// Logs a warning once it has appeared in several polls in a row. While replicas move, the warnings
+// change with each poll and would flood the log.
 void Chronicle::check_warnings(const http::ClusterStatus& status) {
   constexpr int kStablePolls = 5;
   std::map<std::string, int> seen;

@@ -28,9 +28,10 @@ class Chronicle {
 
   void observe(const http::ClusterStatus& status);
   void observe(const node::Counters& counters, const node::Retries& retries, Instant now);
-  // `halted` has the reason for each replica that is halted.
+  // Logs the replicas that were halted or resumed since the last call. `halted` maps the group of
+  // each halted replica to the reason.
   void observe_halts(const std::map<GroupId, std::string>& halted);
-  // Logs a step of the system clock since the last call.
+  // Logs a warning if the system clock has jumped since the last call.
   void observe_clock(const env::Clock& clock);
 
  private:
@@ -50,7 +51,7 @@ class Chronicle {
   const Log& log_;
   std::map<NodeId, Peer> peers_;
   std::map<GroupId, NodeId> leaders_;
-  std::map<std::string, int> warnings_;  // consecutive polls that showed each
+  std::map<std::string, int> warnings_;  // for each warning, the polls in a row that showed it
   std::map<std::string_view, Told> retries_;
   uint64_t snapshots_installed_ = 0;
   uint64_t states_unequal_ = 0;

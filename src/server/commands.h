@@ -17,7 +17,9 @@ using Words = std::vector<std::string>;
 inline constexpr int kExitStopped = 0;  // stopped on request, or removed from its cluster
 inline constexpr int kExitFailed = 1;   // a full disk, a port in use: a restart may help
 inline constexpr int kExitUsage = 2;    // invalid settings
-inline constexpr int kExitRefused = 3;  // rejected by its data or cluster: needs an operator
+// The node's data directory or its cluster rejects it. A restart does not help; an operator must
+// act.
+inline constexpr int kExitRefused = 3;
 
 [[nodiscard]] int server_main(const Words& words);
 [[nodiscard]] int dev_main(const Words& words);
@@ -29,7 +31,8 @@ inline constexpr int kExitRefused = 3;  // rejected by its data or cluster: need
 int failed(const Status& status);
 int wrong_usage(const std::string& command, const std::string& text);
 
-// Collects the file named by --config, the environment, and the remaining arguments.
+// Collects the sources of the configuration: the file named by --config, the environment, and the
+// remaining arguments.
 [[nodiscard]] Result<ConfigSources> read_sources(Words words);
 
 }  // namespace quorate::server

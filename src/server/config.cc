@@ -70,7 +70,7 @@ class Parser {
            (within_ == Within::kList && is_bare(line[0]) && line.find('=') != line.npos);
   }
 
-  // Skips spaces and comments; line ends too if `lines`.
+  // Skips spaces and comments. If `lines` is true, it also skips line ends.
   void skip_blank(bool lines) {
     while (at_ < text_.size()) {
       const char c = text_[at_];
@@ -272,7 +272,8 @@ class Collector {
     settings_[setting.name] = std::move(setting);
   }
 
-  // The key's value is invalid, so checks that compare it with other keys are skipped.
+  // Marks a key whose value is invalid, so that the checks that compare it with other keys are
+  // skipped.
   void leave_out(const std::string& name) { broken_.insert(name); }
 
   void add_arguments(const std::vector<std::string>& arguments) {
@@ -301,8 +302,8 @@ class Collector {
     }
   }
 
-  // Applies the settings in the order of the table, so that a preset comes before keys that
-  // override it.
+  // Applies the settings in the order of config_keys(), whichever source they are from. So a preset
+  // is applied before the keys that override it.
   void apply(Config& config) {
     for (const ConfigKey& key : config_keys()) {
       const auto at = settings_.find(key.name);
@@ -447,7 +448,7 @@ void check_processes(const Config& config, Collector& collector) {
           "access.control needs access.root_token_file, with which they join the cluster");
 }
 
-// Checks that involve several keys.
+// Runs the checks that involve several keys.
 void check_whole(const Config& config, Collector& collector) {
   check_times(config, collector);
   check_addresses(config, collector);
@@ -484,8 +485,9 @@ void find_tls_files(Config& config) {
   fill(config.tls_key, node + ".key");
 }
 
-// Finds the address at which others reach this node if it listens on every interface: the
-// advertised one, or the one in cluster.nodes. A single node uses the name of its machine.
+// Fills in the addresses at which others reach this node, if it listens on every interface and no
+// advertise address is set. They are taken from its entry in cluster.nodes. A node without peers
+// uses the name of its machine.
 void find_advertised(const std::string& host_name, Config& config, Collector& collector) {
   const auto own =
       std::find_if(config.cluster_nodes.begin(), config.cluster_nodes.end(),
@@ -627,7 +629,8 @@ std::vector<std::string> doubts_about_variables(const std::vector<std::string>& 
         std::find(names.begin(), names.end(), variable) != names.end()) {
       continue;
     }
-    // Other programs may set variables with our prefix, as Kubernetes does for each service.
+    // Warn only about a name that resembles a setting. Other programs may set variables with our
+    // prefix, as Kubernetes does for a service named quorate.
     const std::string meant(closest(variable, {names.begin(), names.end()}));
     if (!meant.empty()) {
       doubts.push_back("the variable " + variable + " sets nothing; did you mean " + meant + "?");

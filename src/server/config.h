@@ -38,7 +38,7 @@ struct Setting {
   std::string name;                 // with its section: "http.listen"
   std::vector<std::string> values;  // one, unless it is a list
   bool list = false;
-  std::string origin;  // for errors: "quorate.conf:12", "--http-listen"
+  std::string origin;  // where it was set: "quorate.conf:12", "--http-listen"
 };
 
 struct FileProblem {
@@ -48,11 +48,12 @@ struct FileProblem {
 };
 
 struct ParsedFile {
-  std::vector<Setting> settings;  // each name once
+  std::vector<Setting> settings;  // no name appears twice
   std::vector<FileProblem> problems;
 };
 
-// `file` is the file's name, used only for the origins.
+// Parses the text of a configuration file. `file` is its name, which is only used in the `origin`
+// of settings and problems.
 [[nodiscard]] ParsedFile parse_config_file(std::string_view text, std::string_view file);
 
 enum class LogLevel : uint8_t { kInfo, kWarning, kError };
@@ -60,19 +61,19 @@ enum class LogLevel : uint8_t { kInfo, kWarning, kError };
 struct Address {
   std::string host;
   uint16_t port = 0;
-  // The text that parse_address() reads: a host with colons (IPv6) is in brackets.
+  // Returns "host:port", as parse_address() reads it. An IPv6 host is put in brackets.
   [[nodiscard]] std::string text() const {
     const bool is_bare = host.find(':') == std::string::npos;
     return (is_bare ? host : "[" + host + "]") + ":" + std::to_string(port);
   }
-  // True if it can only be reached from this machine.
+  // Returns true if the address can only be reached from this machine.
   [[nodiscard]] bool is_loopback() const {
     return host == "localhost" || host == "::1" || host.starts_with("127.");
   }
   bool operator==(const Address&) const = default;
 };
 
-// "1=10.0.0.1:9001" or "1=10.0.0.1:9001,http=10.0.0.1:8001".
+// An entry of cluster.nodes, written as "1=10.0.0.1:9001" or "1=10.0.0.1:9001,http=10.0.0.1:8001".
 struct ClusterNode {
   uint32_t id = 0;
   Address raft;
@@ -91,7 +92,7 @@ struct Config {
 
   Address http_listen{"127.0.0.1", 8001};
   std::optional<Address> http_advertise;
-  std::vector<std::string> http_hosts;  // in addition to the configured addresses
+  std::vector<std::string> http_hosts;  // allowed Host headers, besides the nodes' addresses
   uint64_t http_connections_max = 0;    // the real defaults are in config_keys()
   Duration http_idle_timeout;
   std::string http_page;
@@ -113,11 +114,13 @@ struct Config {
   std::vector<Address> cluster_join;
   Duration cluster_replace_after;
 
-  std::string tls_directory;  // written by `quorate certs`; or name each file below
+  // The directory that `quorate certs` has written. Alternatively, the three settings below name
+  // the files.
+  std::string tls_directory;
   std::string tls_authority;
   std::string tls_certificate;
   std::string tls_key;
-  std::string tls_clients;  // optional, required
+  std::string tls_clients;  // client certificates: "optional" or "required"
 
   bool access_control = false;
   std::string access_root_token_file;
@@ -146,7 +149,7 @@ struct Config {
 
 struct ConfigKey {
   std::string_view name;      // "http.listen"
-  std::string_view type;      // for people: "address", "duration", ...
+  std::string_view type;      // shown in the documentation: "address", "duration", ...
   std::string_view fallback;  // the default value, without quotes
   std::string_view help;
   Status (*set)(Config& config, const std::vector<std::string>& values);
@@ -155,7 +158,8 @@ struct ConfigKey {
 
 [[nodiscard]] std::span<const ConfigKey> config_keys();
 [[nodiscard]] const ConfigKey* find_config_key(std::string_view name);
-// Both derive from a key's name: "http.listen" gives "QUORATE_HTTP_LISTEN" and "--http-listen".
+// These return the environment variable and the flag of a key. For "http.listen" they are
+// "QUORATE_HTTP_LISTEN" and "--http-listen".
 [[nodiscard]] std::string variable_of(std::string_view name);
 [[nodiscard]] std::string flag_of(std::string_view name);
 
@@ -165,10 +169,11 @@ struct ConfigSources {
   std::function<std::optional<std::string>(const std::string&)> environment;  // may be empty
   std::vector<std::string> arguments;       // "--http-listen", "x:1" or "--http-listen=x:1"
   std::vector<std::string> variables = {};  // the names of all environment variables
-  std::string host_name = {};               // advertised by a single-node cluster
+  // The name of this machine. A single node that listens on every interface advertises it.
+  std::string host_name = {};
 };
 
-// Reports all errors at once, one per line.
+// Builds the configuration from its sources. A failure lists all errors at once, one per line.
 [[nodiscard]] Result<Config> load_config(const ConfigSources& sources);
 
 // The Host headers that a node without access control accepts (http/hosts.h): http.hosts, and the
@@ -183,9 +188,10 @@ struct ConfigSources {
     const std::vector<std::string>& variables);
 
 [[nodiscard]] Result<Address> parse_address(std::string_view text);
-// The effective configuration as a file; loading it gives the same configuration.
+// Returns the effective configuration in the syntax of the file. Loading that text gives the same
+// configuration.
 [[nodiscard]] std::string show_config(const ConfigSources& sources);
-// The table of docs/guide/config.md.
+// Returns all keys as the Markdown table that docs/guide/config.md shows.
 [[nodiscard]] std::string config_table();
 
 }  // namespace quorate::server

@@ -11,14 +11,16 @@
 namespace quorate::server {
 namespace {
 
-// The writes that may have been accepted before a shortage is noticed.
+// The reserve has this much room for writes that are accepted before a poll notices the shortage.
 constexpr uint64_t kWritesInFlightBytes = 64 * 1024 * 1024;
-// On a small disk, the reserve for the log is at most this fraction.
+// The space reserved for the log is at most 1/kLogReserveParts of the disk, which matters on a
+// small disk.
 constexpr uint64_t kLogReserveParts = 4;
-// A shortage ends when the free space exceeds the reserve by this fraction of it.
+// A shortage ends only when the free space exceeds the reserve by 1/kHysteresisParts of the
+// reserve, so that the node does not alternate between refusing and accepting writes.
 constexpr uint64_t kHysteresisParts = 8;
 
-// A poll visits every group, so its interval grows with their number.
+// A poll visits every group, so the pause between polls grows with the number of groups.
 constexpr Duration kDiskPollPausePerGroup = Duration::micros(250);
 // The pause between two compactions of a log that grows slowly. It increases with the size of the
 // state, so that snapshots write no more than 10 MB/s on average.
@@ -65,9 +67,11 @@ void DiskWatch::poll(Instant now) {
             "Free space below which writes that add data are rejected.", reserve);
 }
 
-// The log may preallocate two more segments. A snapshot is complete before the previous one is
-// removed, and a node writes one at a time. No segment is freed until all groups have taken a
-// snapshot, so the data that is only in the log needs its space twice.
+// Returns the free space that the node must keep, which is the sum of three amounts. (1) The log
+// may preallocate two more segments, and writes may be in flight. (2) The largest snapshot must fit
+// once more, because a node writes one snapshot at a time and removes the previous one afterwards.
+// (3) Data that is only in the log so far must fit once more, because no segment is freed until all
+// groups have written their snapshots.
 uint64_t DiskWatch::reserve_bytes(const std::vector<GroupId>& groups, uint64_t disk_bytes) const {
   std::map<GroupId, uint64_t> saved = snapshot_sizes(parts_.node);
   uint64_t largest = 0;
@@ -114,8 +118,8 @@ void DiskWatch::set_shortage(Shortage shortage, uint64_t free_bytes, uint64_t re
   parts_.log.warning("disk", {{"free_bytes", free_bytes}, {"reserve", reserve}, {"what", what}});
 }
 
-// All groups share the segments of the log, so all must take a snapshot before one can be freed.
-// The new snapshots also free the space of deleted data.
+// Frees disk space by requesting snapshots. All groups share the segments of the log, so all must
+// take a snapshot before a segment can be freed. The new snapshots also drop deleted data.
 void DiskWatch::compact_log(const std::vector<GroupId>& groups, uint64_t free_bytes, Instant now) {
   wal::Wal& wal = parts_.node.storage().wal();
   wal.give_back_spares();
@@ -128,8 +132,9 @@ void DiskWatch::compact_log(const std::vector<GroupId>& groups, uint64_t free_by
   uint64_t state_bytes = 0;
   for (const GroupId id : groups) {
     node::Group& group = *parts_.node.group(id);
-    // A snapshot that does not fit would take the last space from the log. Growth is refused, so
-    // the previous snapshot is a closer estimate than the memory, which includes the history.
+    // Skip a snapshot that would not fit, because it would take the last space from the log. The
+    // state does not grow during a shortage, so the size of the previous snapshot is a better
+    // estimate than the memory in use, which includes the history of changes.
     const uint64_t memory = group.machine().memory_bytes();
     const auto previous = saved.find(id);
     if ((previous == saved.end() ? memory : std::min(memory, previous->second)) < free_bytes) {

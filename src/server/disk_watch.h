@@ -2,11 +2,12 @@
 // DiskWatch: keeps a reserve of disk space, so that a node with a nearly full disk can still serve
 // reads, deletions and backups.
 //
-// Below the reserve, the node refuses the commands that MemoryWatch refuses. The other commands
-// still need the log, so it is compacted early; the reserve has room for the snapshots of that.
+// When the free space falls below the reserve, the node refuses the commands that add data, as it
+// does when memory is short. The other commands still make the log grow, so the node compacts the
+// log early. The reserve has room for the snapshots that this needs.
 //
-// A write through any node fills the disks of all replicas. So a node also refuses growth if one of
-// its groups would have no majority without the nodes that report a nearly full disk.
+// A write through any node fills the disks of all replicas. So a node also refuses to add data if
+// one of its groups would have no majority without the nodes that report a nearly full disk.
 #pragma once
 
 #include <cstdint>
@@ -30,7 +31,8 @@ class DiskWatch {
   };
   explicit DiskWatch(const Parts& parts) : parts_(parts) {}
 
-  // Should be called several times a second.
+  // Checks the free space, and starts or stops refusing writes. Should be called several times a
+  // second.
   void poll(Instant now);
 
  private:
@@ -46,7 +48,8 @@ class DiskWatch {
   Shortage shortage_ = Shortage::kNone;
   Instant next_poll_at_;
   Instant next_compaction_at_;
-  uint64_t written_at_compaction_ = 0;  // the total bytes of the log at the last compaction
+  // The total bytes that had been written to the log at the last compaction.
+  uint64_t written_at_compaction_ = 0;
 };
 
 }  // namespace quorate::server

@@ -24,7 +24,7 @@ struct Hazard {
 };
 
 [[nodiscard]] std::vector<Hazard> find_hazards(const http::ClusterStatus& status);
-// "1,4,7", or "1,2,3,4,5,6,7,8 and 90 more".
+// Formats group ids for a message, such as "1,4,7" or "1,2,3,4,5,6,7,8 and 90 more".
 [[nodiscard]] std::string list_of_groups(const std::vector<GroupId>& groups);
 
 // Sets NodeStatus::must_run for each node that must not be stopped. A node may stop if every group

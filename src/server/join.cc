@@ -50,7 +50,8 @@ bool has(const json::value& object, std::string_view name, const json::value& va
   return found != nullptr && *found == value;
 }
 
-// Returns the row of this node, if it was registered by an operator or by an earlier start.
+// Returns this node's entry in the cluster status, or null. An entry exists if an operator or an
+// earlier start has registered the node.
 const json::value* own_row(const json::object& status, const Config& config) {
   const json::value* const nodes = status.if_contains("nodes");
   if (nodes == nullptr || !nodes->is_array()) {
@@ -89,7 +90,7 @@ Result<json::object> learn(const client::Answer& answer, Config& config) {
                                               std::to_string(config.cluster_id));
   }
   config.cluster_id = id;
-  // The list includes the meta group.
+  // The status also lists the meta group, which cluster_groups does not count.
   config.cluster_groups = static_cast<uint32_t>(groups->get_array().size() - 1);
   const json::value* partitions = body.get_object().if_contains("partitions");
   if (partitions == nullptr || !partitions->is_int64() || partitions->get_int64() < 1 ||
@@ -104,7 +105,7 @@ Status announce(client::HttpClient& client, const Config& config) {
   const json::object self = {{"id", config.node},
                              {"raft", own_raft_address(config)},
                              {"http", config.http_advertise.value_or(config.http_listen).text()}};
-  // A retry is harmless, because the meta group gives the same address the same id.
+  // A retry is harmless: if the same address registers again, the meta group returns the same id.
   return client.call({.method = "POST",
                       .target = "/cluster/nodes",
                       .body = json::serialize(self),
@@ -136,7 +137,8 @@ Result<Membership> join_cluster(Config& config, const Log& log) {
     if (row != nullptr && !has(*row, "state", "removed")) {
       return Membership::kMember;
     }
-    // The user does not choose the number of an additional process, and so cannot change it.
+    // A removed node normally needs a new number. But the number of a machine's additional process
+    // is derived from the first one's, so the user cannot change it. That process stays removed.
     if (row != nullptr && is_additional_process(config)) {
       return Membership::kRemoved;
     }
@@ -147,8 +149,10 @@ Result<Membership> join_cluster(Config& config, const Log& log) {
     if (added.code() != Code::kAlreadyExists) {
       return added;
     }
-    // A node that is not ready may have an outdated list of members, for example because it has
-    // lost its data together with this one. The existing member may then be this node itself.
+    // The cluster already has a member with this number or address, but the status did not show
+    // this node. If the responding node is not ready, its list of members may be outdated, for
+    // example because it lost its data together with this one. That member may then be this node
+    // itself, so try again.
     if (has(*cluster, "ready", true) || attempt == kJoinAttemptsMax) {
       return added.saying(added.message() +
                           "; a node that is new to a cluster needs a number and an address that no "

@@ -10,7 +10,8 @@
 
 namespace quorate::server {
 
-// kRemoved is the result for an additional process of a machine that the cluster has removed.
+// The result of join_cluster(). kRemoved only occurs with `processes` above 1: the cluster has
+// removed this process, which is not the machine's first, so it should exit without an error.
 enum class Membership { kMember, kRemoved };
 
 // Blocks until the node is registered, and fills in the cluster's id and number of groups. It is

@@ -12,7 +12,7 @@ namespace quorate::server {
 
 class KeyGroups {
  public:
-  // Both must outlive this object.
+  // `node` and `kv` must outlive this object.
   KeyGroups(node::Node& node, kv::Api& kv) : node_(node), kv_(kv) {
     define();
     node_.listeners().on_size(this, [this] { define(); });

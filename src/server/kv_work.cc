@@ -27,7 +27,8 @@ uint64_t string_bytes(const kv::Item& item) { return item.is_collection() ? 0 : 
 
 // ---- commands of Redis --------------------------------------------------------------------------
 
-// Shorter strings do not count: a pipeline of many of them is ordinary work.
+// Copies of fewer bytes are not counted, because a pipeline of many small copies is an ordinary
+// load.
 constexpr uint64_t kLargeStringBytes = 128 * 1024;
 
 uint64_t copied_in(const kv::Run& run, const kv::State& state, Stamp now) {
@@ -41,7 +42,8 @@ uint64_t copied_in(const kv::Run& run, const kv::State& state, Stamp now) {
       if (command == nullptr || !redis::has_arity(command->arity, words)) {
         continue;
       }
-      // Most commands copy nothing even of the largest string, and need no lookup of their keys.
+      // Most commands would copy nothing even if their key held the largest possible string. Skip
+      // those without looking up their keys.
       const redis::Copied estimate = command->copied();
       if (estimate(words, limits::kValueBytesMax) == 0) {
         continue;
@@ -55,14 +57,16 @@ uint64_t copied_in(const kv::Run& run, const kv::State& state, Stamp now) {
       }
     }
   }
-  // A pipeline pauses after so much work, and its rest comes here again.
+  // A pipeline pauses once it has copied that many bytes. Its remaining commands are then submitted
+  // again, and get their own estimate.
   return run.kind == kv::Run::Kind::kPipeline ? std::min<uint64_t>(bytes, limits::kValueBytesMax)
                                               : bytes;
 }
 
 // ---- verbs --------------------------------------------------------------------------------------
 
-// The size of the values in the answer to a query. Where a page ends is decided here as there.
+// Read estimates the bytes of the values in the result of a query. For a paged query, it applies
+// the same byte limit as the query itself.
 class Read {
  public:
   Read(const kv::State& state, Stamp now) : state_(state), now_(now) {}
@@ -96,7 +100,8 @@ class Read {
     return bytes;
   }
   uint64_t operator()(const kv::Run& query) const { return copied_in(query, state_, now_); }
-  // Backups and archives read all that there is.
+  // Dump and Trail serve backups and archives. They are assumed to read all data, up to their
+  // limit.
   uint64_t operator()(const kv::Dump& query) const {
     return std::min(byte_limit(query), state_.usage().bytes);
   }
@@ -127,7 +132,8 @@ class Read {
   const Stamp now_;
 };
 
-// False for a Put, which clients send most often.
+// A quick test of the command's tag: only Redis commands (kv::Run), possibly under a fence, can
+// copy stored values. A Put, the most frequent command, need not be decoded.
 bool may_copy(std::string_view command) {
   return !command.empty() && (is<kv::Fenced>(command) || is<kv::Run>(command));
 }
@@ -148,7 +154,8 @@ bool is_search(std::string_view query) {
   return !query.empty() && (is<kv::Scan, kv::Query>(query) || is<kv::Find, kv::Query>(query));
 }
 
-// The edges read a large value by a GetMany or a Run.
+// A quick test of the query's tag. Single-key reads are left out, because the frontends read a
+// large value with a GetMany or a kv::Run.
 bool may_read_much(std::string_view query) {
   return !query.empty() &&
          (is<kv::GetMany, kv::Query>(query) || is<kv::Run, kv::Query>(query) || is_search(query) ||
@@ -192,7 +199,8 @@ std::string name_of_run(const kv::Run& run) {
   std::vector<std::string_view> words;
   for (Reader reader(run.commands);
        names.size() < kNamesMax && redis::read_command(reader, words);) {
-    // The name comes from the command table, so that no bytes of a client reach the log.
+    // Take the name from the command table, so that no bytes sent by a client reach the server's
+    // log.
     const redis::Command* const command = redis::find_command(words.front());
     if (command != nullptr && std::ranges::find(names, command->name) == names.end()) {
       names.push_back(command->name);

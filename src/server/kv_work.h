@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-// The work of requests on keys that their size does not show: how many bytes of present values each
-// replica has to copy for a command, and how many the answer to a query has. Also the names of the
-// Redis commands that do such work.
+// Estimates the cost of key-value requests that are small but expensive: how many bytes of stored
+// values each replica must copy for a command, and how many bytes a query returns. The node uses
+// the estimates to throttle such requests. This file also names the Redis commands in a command of
+// the log, for reports about long commands.
 #pragma once
 
 #include <optional>
@@ -15,10 +16,12 @@ namespace quorate::server {
 [[nodiscard]] node::Costs kv_costs();
 
 struct RedisCommands {
-  std::string name;          // for the operator, such as "multi copy del"
-  std::string_view encoded;  // as their connection has sent them; points into the command
+  std::string name;  // for the operator, such as "multi copy del"
+  // The commands as the client's connection encoded them. Points into the BatchCommand.
+  std::string_view encoded;
 };
-// Returns nothing unless the command executes Redis commands.
+// Returns the Redis commands that a command of the log contains, or nothing if it is of another
+// kind.
 [[nodiscard]] std::optional<RedisCommands> redis_commands_in(const state::BatchCommand& command);
 
 }  // namespace quorate::server

@@ -39,7 +39,8 @@ void LongCommands::poll(Instant now, const resp::Server* clients) {
                                      {"took_ms", (now - command.since).millis()}});
     at = commands_.erase(at);
   }
-  // A long command pauses in every turn. Without a new pause, the groups need not be visited.
+  // A long command pauses in every iteration of the event loop. If no command has paused since the
+  // last poll, none is running, and the groups need not be visited.
   if (std::exchange(pauses_seen_, node_.counters().pauses) == node_.counters().pauses) {
     return;
   }

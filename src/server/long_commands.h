@@ -29,7 +29,7 @@ class LongCommands {
   // Shorter commands are not reported.
   static constexpr Duration kAgeMin = Duration::millis(500);
 
-  // Both must outlive this object.
+  // `node` and `log` must outlive this object.
   LongCommands(const node::Node& node, const Log& log) : node_(node), log_(log) {}
 
   // Logs each long command when it is found, and again when it has ended. Should be called several

@@ -10,10 +10,11 @@
 namespace quorate::server {
 namespace {
 
-// Smaller amounts are not worth returning, because they will soon be reused.
+// Freed memory is returned to the system only if the state has shrunk by this much. A smaller
+// amount would soon be reused.
 constexpr uint64_t kReturnedBytesMin = 32 * 1024 * 1024;
 
-// A poll visits every group, so its interval grows with their number.
+// A poll visits every group, so the pause between polls grows with the number of groups.
 constexpr Duration kPausePerGroup = Duration::micros(250);
 
 }  // namespace

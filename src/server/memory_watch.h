@@ -18,7 +18,8 @@ namespace quorate::server {
 
 class MemoryWatch {
  public:
-  // A service may always grow to 1/kReservedParts of the limit.
+  // A service that uses at most 1/kReservedParts of the limit may grow even while the limit is
+  // exceeded.
   static constexpr uint64_t kReservedParts = 16;
 
   struct Parts {
@@ -26,12 +27,14 @@ class MemoryWatch {
     Metrics& metrics;
     const Log& log;
   };
-  // All parts must outlive this object. `returns_memory` is false in a library, because the heap
-  // belongs to the host program.
+  // The objects in `parts` must outlive this one. If `returns_memory` is true, freed heap memory is
+  // returned to the system. It is false for an embedded node, whose heap belongs to the host
+  // program.
   MemoryWatch(const Parts& parts, uint64_t bytes_max, bool returns_memory)
       : parts_(parts), bytes_max_(bytes_max), returns_memory_(returns_memory) {}
 
-  // Should be called several times a second.
+  // Measures the state, and starts or stops refusing writes. Should be called several times a
+  // second.
   void poll(Instant now);
   [[nodiscard]] uint64_t bytes_max() const { return bytes_max_; }
 

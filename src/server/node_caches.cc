@@ -26,7 +26,7 @@ Usage usage_here(const node::Node& node, kv::KeyspaceId region) {
 
 std::string answer_usage(const node::Node& node, std::string_view question) {
   Reader reader(question);
-  (void)reader.u8();  // its kind
+  (void)reader.u8();  // skip kAsksForCache
   const auto region = reader.id<kv::KeyspaceId>();
   std::string answer;
   if (reader.done()) {

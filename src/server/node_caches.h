@@ -19,9 +19,11 @@
 
 namespace quorate::server {
 
-// Each node knows only its own memory, so the usage of a region is collected from all nodes.
+// Each node knows only its own cache, so the memory usage of a cache region is collected from all
+// nodes.
 
-// The first byte of the usage request. The other kinds are in server/console/sample.h.
+// The first byte of a node-to-node request for that usage. The first bytes of the other requests
+// are in server/console/sample.h.
 inline constexpr uint8_t kAsksForCache = 4;
 // Responds to the usage request of another node.
 [[nodiscard]] std::string answer_usage(const node::Node& node, std::string_view question);
@@ -39,7 +41,8 @@ class NodeCaches {
   NodeCaches(service::cache::Caches& caches, node::Node& node, const RedisLink::World& world,
              std::function<std::vector<NodeId>()> peers);
 
-  // Saves the values that only this node has, because the next leader would not have them.
+  // Starts to save the write-back values that only this node has. A stopping node calls this,
+  // because the next leader would not have them.
   void save_all() { caches_.save_all(); }
   [[nodiscard]] bool is_saved() const { return caches_.is_saved(); }
 

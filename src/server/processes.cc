@@ -98,9 +98,11 @@ class Supervisor {
     // supervisor. A second signal would stop it without transferring its leaderships.
     setpgid(0, 0);
     prctl(PR_SET_PDEATHSIG, SIGKILL);
-    std::signal(SIGHUP, SIG_IGN);  // until it has a certificate to reload
+    // Ignore SIGHUP, which would kill the child, until the node installs its handler.
+    std::signal(SIGHUP, SIG_IGN);
     sigprocmask(SIG_SETMASK, &usual_, nullptr);
-    // The supervisor may have died before prctl() took effect.
+    // If the supervisor died before prctl() took effect, no SIGKILL will come, so exit instead of
+    // serving.
     _exit(getppid() == supervisor ? serve_(config_of_process(machine_, process)) : kExitFailed);
   }
 

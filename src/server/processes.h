@@ -21,14 +21,15 @@
 
 namespace quorate::server {
 
-// `process` counts from 0.
+// Derives the configuration of one process from that of the machine. `process` counts from 0.
 [[nodiscard]] Config config_of_process(const Config& machine, uint32_t process);
 // True for every process of a machine but the first.
 [[nodiscard]] bool is_additional_process(const Config& process);
-// The other processes of the machine.
+// Returns the node ids of the other processes of the same machine.
 [[nodiscard]] std::vector<NodeId> siblings_of(const Config& process);
 
-// Logs that the node was removed. The supervisor will not start it again.
+// Logs that the node was removed from its cluster. If the machine has several processes, it also
+// leaves a file in the data directory, so that the supervisor does not start this one again.
 void note_removal(const Config& process, const Log& log);
 // Fails if the data directory contains the data of a process that these settings would not run.
 [[nodiscard]] Status check_process_directories(const Config& machine);

@@ -81,7 +81,8 @@ bool RespTopology::leads(GroupId id) {
   return group != nullptr && group->leads();
 }
 
-// An older release responds to an unknown request with other data, so the prefix is checked.
+// An older release does not know this request and responds with other data. So the response is only
+// used if it begins like the output of CLIENT LIST.
 void RespTopology::ask_for_clients(NodeId node, UniqueFunction<void(std::string_view)> done) {
   node_.requests().ask(
       node, std::string(1, static_cast<char>(kAsksForClients)), Duration::seconds(1),

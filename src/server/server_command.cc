@@ -107,7 +107,8 @@ class PidFile {
   bool written_ = false;
 };
 
-// Distributions limit a process to 1,024 descriptors, but allow it to raise the limit.
+// Linux distributions limit a process to 1,024 file descriptors by default, which is too few for a
+// server. They allow it to raise that limit up to the hard limit.
 void raise_descriptor_limit() {
   rlimit limit{};
   if (::getrlimit(RLIMIT_NOFILE, &limit) == 0 && limit.rlim_cur < limit.rlim_max) {
@@ -283,7 +284,8 @@ int server_main(const Words& words) {
   os::keep_freed_memory();
   os::ignore_broken_pipes();
   raise_descriptor_limit();
-  ::umask(S_IRWXG | S_IRWXO);  // the log and the snapshots contain all stored data
+  // Only the owner may access new files, because the log and the snapshots contain all stored data.
+  ::umask(S_IRWXG | S_IRWXO);
   const std::vector<std::string> doubts = doubts_of(*config, *sources);
   return config->processes > 1 ? run_processes(*config, doubts) : run(*config, doubts);
 }

@@ -13,7 +13,8 @@
 namespace quorate::server {
 namespace {
 
-// Adds up the metrics among the numbers that machines report.
+// Sums receives the numbers that state machines report, and adds up those that are declared as
+// metrics.
 class Sums final : public verb::QuietSink {
  public:
   void number(const verb::Field& field, uint64_t value) override {
@@ -55,7 +56,7 @@ void collect_long_work(const node::Counters& node, Metrics& metrics) {
               node.repeated);
 }
 
-// The machines of a service in the groups that the node leads.
+// Returns the state machines of a service in the groups that this node leads.
 std::vector<state::LocalRead> led_machines(node::Node& node, state::ServiceId service) {
   std::vector<state::LocalRead> machines;
   for (const GroupId id : node.group_ids()) {
@@ -88,7 +89,8 @@ void Services::collect(Metrics& metrics) {
   for (const verb::AnyApi& api : apis_) {
     const verb::ServiceInfo& service = info_of(api.service());
     Sums sums;
-    // This makes every metric exist, with the value zero.
+    // Report an empty state machine first, so that every metric exists even if this node leads no
+    // group.
     service.report(*service.make(nullptr), Stamp(), sums);
     for (const state::LocalRead& here : led_machines(node_, service.id)) {
       service.report(*here.machine, here.now, sums);

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Services: the services of a node whose verbs are declared (all_services.h): their APIs, the
-// clients that wait, what runs beside their machines, and their metrics.
+// Services: owns what a node needs at run time for the services in all_services.h: their APIs with
+// the clients that wait, their background tasks (such as the deadlock detector), and their metrics.
 #pragma once
 
 #include <map>
@@ -17,14 +17,15 @@
 
 namespace quorate::server {
 
-// Must be used on the loop, like all of its parts.
+// This class and the APIs that it returns must only be used on the event loop's thread.
 class Services {
  public:
-  // All must outlive it.
+  // The arguments must outlive this object.
   Services(node::Node& node, const env::Clock& clock, env::Timer& timer);
 
   [[nodiscard]] std::span<const verb::AnyApi> apis() const { return apis_; }
-  // The typed Api of a machine, for what is special about its service.
+  // Returns the typed Api of the service whose state machine is M, for code that is specific to
+  // that service.
   template <class M>
   [[nodiscard]] verb::ApiOf<M>& of() const {
     return verb::api_of<M>(apis_);
@@ -32,14 +33,16 @@ class Services {
   // Exports the metrics of the groups that this node leads, so that the sum over all nodes is that
   // of the cluster.
   void collect(Metrics& metrics);
-  // The same for objects with series of their own (ServiceInfo::report_objects).
+  // Exports the metrics that have one series for each object, such as a job
+  // (ServiceInfo::report_objects). They too cover only the groups that this node leads.
   void collect_objects(Metrics& metrics);
 
  private:
   node::Node& node_;
   std::vector<verb::AnyApi> apis_;
   std::map<state::ServiceId, std::unique_ptr<verb::Companion>> companions_;
-  std::vector<std::unique_ptr<listener::WaitTimer>> timers_;  // of all these
+  // Poll the waiting calls and the companions.
+  std::vector<std::unique_ptr<listener::WaitTimer>> timers_;
 };
 
 }  // namespace quorate::server

@@ -14,8 +14,8 @@ inline void set_gauge(Metrics& metrics, std::string_view name, std::string_view 
   metrics.gauge(name, help).set(static_cast<int64_t>(value));
 }
 
-// The counter may decrease, as after a restart, if it counts for groups that this node stops
-// leading.
+// Sets a counter to `value`, which may be lower than before: a counter that sums over the groups
+// that this node leads drops when it loses one. Prometheus treats that like a restart.
 inline void set_counter(Metrics& metrics, std::string_view name, std::string_view help,
                         uint64_t value) {
   Counter& counter = metrics.counter(name, help);

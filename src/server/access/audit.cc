@@ -26,7 +26,8 @@ namespace json = boost::json;
 
 constexpr std::string_view kChainField = ",\"chain\":\"";
 constexpr size_t kFieldBytesMax = 1024;
-// Four fields, in which JSON may expand each byte to six (\u0001), plus the fixed part.
+// An upper bound for a line: four fields, in which JSON may expand each byte to six (\u0001), plus
+// the fixed part.
 constexpr size_t kLineBytesMax = 4 * 6 * kFieldBytesMax + 1024;
 constexpr std::string_view kKeptName = "audit-";
 constexpr std::string_view kKeptEnd = ".log";
@@ -70,7 +71,7 @@ uint64_t number_of(std::string_view body) {
   return number != nullptr && number->is_int64() ? static_cast<uint64_t>(number->get_int64()) : 0;
 }
 
-// The state at the end of a file.
+// End describes the last complete line of an audit file, after which the log continues.
 struct End {
   uint64_t bytes = 0;   // excluding a partial line left by a power cut
   uint64_t number = 0;  // of the last line; 0 if there is none
@@ -205,7 +206,8 @@ void Audit::append(const AuditEvent& event) {
   const std::string line = body + std::string(kChainField) + chain + "\"}\n";
   if (::write(file_, line.data(), line.size()) != static_cast<ssize_t>(line.size())) {
     failed_ = true;
-    // An incomplete line would break the chain for all later ones.
+    // Remove what was written of the line. An incomplete line would break the hash chain for all
+    // later ones.
     (void)!::ftruncate(file_, static_cast<off_t>(file_bytes_));
     ++left_out_;
     return;

@@ -53,7 +53,8 @@ class Audit {
   Audit& operator=(const Audit&) = delete;
 
   void note(const AuditEvent& event);
-  // Syncs all lines to the disk. Must be called regularly. Also logs how many lines were left out.
+  // Syncs all lines to the disk. Must be called regularly. It first adds lines that say how many
+  // events were only counted, because they were repeats or exceeded the rate limit.
   void sync();
 
   [[nodiscard]] uint64_t lines() const { return next_ - 1; }
@@ -78,13 +79,13 @@ class Audit {
   int64_t second_ = 0;
   int64_t refusals_ = kRefusalsAtOnce;  // denials that may be logged now (token bucket)
   uint64_t left_out_ = 0;
-  // The events since the last sync(), by their fields, and how often each was repeated.
+  // Maps the fields of each event since the last sync() to the number of its repeats.
   std::map<std::array<std::string, 4>, uint64_t> repeats_;
   bool unsynced_ = false;
   bool failed_ = false;
 };
 
-// The files of one log, oldest first.
+// Returns the paths of the audit log's files in `directory`, oldest first.
 [[nodiscard]] std::vector<std::string> audit_files(const std::string& directory);
 
 // Verifies the files of a log in order. Returns kCorrupted, with the line number, if a line is

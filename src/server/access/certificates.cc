@@ -101,7 +101,7 @@ bool add_extension(X509* certificate, X509* issuer, int id, const std::string& v
   return extension != nullptr && X509_add_ext(certificate, extension.get(), -1) == 1;
 }
 
-// A certificate that still lacks its extensions and signature.
+// Creates a certificate that still lacks its extensions and its signature.
 Result<Certificate> draft(EVP_PKEY* key, const std::string& name, int days) {
   Certificate certificate(X509_new());
   unsigned char serial[16];
@@ -128,7 +128,7 @@ Result<Certificate> draft(EVP_PKEY* key, const std::string& name, int days) {
   return certificate;
 }
 
-// "DNS:node-1,IP:10.0.0.1"
+// Returns the subject alternative names in OpenSSL's syntax, such as "DNS:node-1,IP:10.0.0.1".
 std::string alternatives(const CertificateRequest& request) {
   std::string text = "DNS:" + request.name;
   for (const std::string& host : request.hosts) {
@@ -139,7 +139,8 @@ std::string alternatives(const CertificateRequest& request) {
   return text;
 }
 
-// The host becomes part of an OpenSSL configuration string, so it must contain nothing but a host.
+// The host becomes part of an OpenSSL configuration string, so characters such as a comma, which
+// could add other entries, are rejected.
 Status check_host(const std::string& host) {
   const bool plain = !host.empty() && host.size() <= 253 &&
                      host.find_first_not_of(
@@ -212,7 +213,7 @@ Status make_certificate(const std::string& directory, const CertificateRequest& 
   RETURN_IF_ERROR(certificate);
   X509* const x509 = certificate->get();
   X509_set_issuer_name(x509, X509_get_subject_name(authority->get()));
-  // Nodes are clients of each other too.
+  // A node's certificate must be valid for a client too, because nodes connect to each other.
   const char* const usage = request.server ? "serverAuth,clientAuth" : "clientAuth";
   const bool extended =
       add_extension(x509, authority->get(), NID_basic_constraints, "critical,CA:FALSE") &&

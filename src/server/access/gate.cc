@@ -9,7 +9,8 @@ namespace quorate::server {
 namespace {
 
 constexpr size_t kRememberedMax = 10'000;
-// Concurrent password checks per client address, so that an attacker delays only its own logins.
+// The maximum number of concurrent password checks for one client address. An attacker who guesses
+// passwords thus delays only the logins from its own address.
 constexpr int64_t kChecksPerAddress = 8;
 
 // A dummy hash for unknown users, so that the response time does not reveal which users exist.
@@ -166,7 +167,8 @@ void NodeGate::admit_user(const listener::Credentials& credentials, std::string_
       others < kChecksPerAddress &&
       parts_.passwords.check(credentials.secret, hash,
                              [this, hash, fingerprint, user = credentials.user](bool matches) {
-                               // The user may have changed during the check.
+                               // Look the user up again: it may have been deleted, or got a new
+                               // password, during the check.
                                const Known* const now = find(Kind::kUser, user);
                                if (!matches || now == nullptr || now->hash != hash) {
                                  end_check(fingerprint, wrong_credentials());

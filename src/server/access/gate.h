@@ -36,7 +36,8 @@ struct TokenParts {
 
 class NodeGate final : public listener::Gate {
  public:
-  // All of them must outlive the gate. An empty `root_token` means that there is none.
+  // The objects in Parts must outlive the gate. The constructor's `root_token` is empty if there is
+  // none.
   struct Parts {
     const env::Clock& clock;
     node::Placement& placement;
@@ -54,13 +55,14 @@ class NodeGate final : public listener::Gate {
  private:
   using Kind = meta::PrincipalKind;
   struct Known {
-    uint64_t generation = 0;  // of the map from which it was built
+    uint64_t generation = 0;  // of the cluster map when this entry was cached
     CallerRef caller;
     std::string hash;
     Stamp expires_at;
   };
 
-  // Looks up a principal in the current meta state, through a cache. Null if it does not exist.
+  // Looks up a user or token in the local replica of the meta group. The result is cached until the
+  // cluster map changes. Returns null if there is no such user or token.
   [[nodiscard]] const Known* find(Kind kind, const std::string& name);
   [[nodiscard]] Result<CallerRef> admit_token(std::string_view token);
   void admit_user(const listener::Credentials& credentials, std::string_view peer, Admitted done);
@@ -70,9 +72,11 @@ class NodeGate final : public listener::Gate {
   Parts parts_;
   std::string root_hash_;
   CallerRef root_;
-  const std::string salt_;                                 // for fingerprints; new in each process
-  std::unordered_map<std::string, Known> known_;           // by kind and name
-  std::unordered_map<std::string, std::string> verified_;  // fingerprint -> hash that it matched
+  const std::string salt_;                        // for fingerprints; new in each process
+  std::unordered_map<std::string, Known> known_;  // by kind and name
+  // Caches successful password checks: maps the fingerprint (a salted hash of user and password) to
+  // the stored hash that the password matched.
+  std::unordered_map<std::string, std::string> verified_;
   // Password checks in progress, by fingerprint. Clients with the same credentials share one check.
   struct Check {
     std::string address;
@@ -81,7 +85,8 @@ class NodeGate final : public listener::Gate {
   std::unordered_map<std::string, Check> checks_;
 };
 
-// Converts a principal to a Caller, resolving the names of scopes to their ids.
+// Converts a stored user or token to a Caller. Its grants name objects such as keyspaces, and those
+// names are resolved to ids.
 [[nodiscard]] CallerRef caller_of(const meta::Principal& principal, const meta::State& state);
 
 }  // namespace quorate::server

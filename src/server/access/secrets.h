@@ -24,7 +24,8 @@ namespace quorate::server {
 [[nodiscard]] std::string hex(std::string_view bytes);
 [[nodiscard]] std::string random_bytes(size_t size);  // cryptographically secure
 
-// The time does not depend on where the two differ.
+// Compares two secrets in a time that does not depend on where they differ, which prevents timing
+// attacks.
 [[nodiscard]] bool equal_in_constant_time(std::string_view left, std::string_view right);
 
 [[nodiscard]] std::string hash_token(std::string_view secret);
@@ -37,7 +38,8 @@ namespace quorate::server {
 
 class PasswordWorker {
  public:
-  // Further requests are refused: a client is probably guessing passwords.
+  // The maximum number of queued jobs. More are refused, because a client is probably guessing
+  // passwords.
   static constexpr size_t kQueueMax = 64;
 
   // The loop must outlive the worker.
@@ -51,7 +53,7 @@ class PasswordWorker {
   [[nodiscard]] bool hash(std::string password, UniqueFunction<void(Result<std::string>)> done);
 
  private:
-  // runs on the thread; returns a callback for the loop
+  // A Job runs on the worker's thread, and returns a callback that then runs on the event loop.
   using Job = UniqueFunction<UniqueFunction<void()>()>;
 
   [[nodiscard]] bool submit(Job job);

@@ -20,8 +20,10 @@ struct StartFiles {
   std::string authority = {};  // PEM files, all three or none
   std::string certificate = {};
   std::string key = {};
-  std::optional<std::string> root_token = {};  // its path, with access control; may be empty
-  NodeId node = NodeId(1);                     // the certificate must name this node
+  // The path of the root token's file. It is set only if access control is on, and may then be
+  // empty.
+  std::optional<std::string> root_token = {};
+  NodeId node = NodeId(1);  // the certificate must name this node
 };
 
 // Checks that the certificate and key are acceptable to other nodes, that only its owner can read

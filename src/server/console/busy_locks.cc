@@ -136,7 +136,8 @@ class LockReader {
     json.field("token", holder.token.value()).field("since_ms", holder.since.millis());
     const lock::Answer answer = state_.query(lock::OwnerOf{.who = {domain_, holder.owner}}, now_);
     if (const auto* const owner = std::get_if<lock::OwnerDetails>(&answer)) {
-      // The full lease, not the remaining time, because heartbeats are not part of the state.
+      // This is the full length of the lease. The remaining time is unknown here, because the
+      // owners' heartbeats are not part of the replicated state.
       json.field("lease_ms", owner->lease.millis());
     }
     json.end_object();

@@ -167,8 +167,9 @@ struct Cell {
   bool behind = false;
   bool leaderless = false;
 
-  // 'n': a group has no leader. 'b': a replica is behind. 'L': the node leads all. 'f': it leads
-  // none. A digit: the tenths that it leads. '.': it has no replica of these groups.
+  // Returns the character that encodes the cell for the console. 'n': a group has no leader. 'b': a
+  // replica on this node is behind. 'L': the node leads all of the groups. 'f': it leads none. A
+  // digit: the tenths of them that it leads. '.': it has no replica of these groups.
   [[nodiscard]] char letter() const {
     if (leaderless || behind) {
       return leaderless ? 'n' : 'b';
@@ -196,7 +197,7 @@ const NodeSample* ClusterView::of(NodeId node) const {
   return found == nodes_.end() ? nullptr : &found->second.sample;
 }
 
-// ServiceId::kNode returns the sum over all services.
+// Merges the latencies of a service from all nodes. For ServiceId::kNode, it merges all services.
 Histogram ClusterView::latency_of(ServiceId service) const {
   Histogram sum;
   for (const auto& [id, node] : nodes_) {
@@ -253,7 +254,7 @@ void ClusterView::put_nodes(const http::ClusterStatus& status, Values& values) c
   const std::map<NodeId, Duration> lags = this->lags();
   for (const http::NodeStatus& node : status.nodes) {
     if (node.state == "removed") {
-      continue;  // kept in the map only to reject its connections
+      continue;  // a removed node stays in the cluster map only so that it can be rejected
     }
     const std::string path = "nodes." + std::to_string(node.id.value()) + ".";
     values[path + "state"] = json_of(std::string_view(node.state));

@@ -34,7 +34,8 @@ struct TrafficPoint {
   uint32_t p99_micros = kNone;  // kNone if nothing was measured
 };
 
-// One point per service; the sum over all is under ServiceId::kNode.
+// One point for each service, indexed by ServiceId. The entry of ServiceId::kNode is the total of
+// all services.
 using TrafficPoints = std::array<TrafficPoint, state::kServicesMax>;
 
 class History {
@@ -44,7 +45,8 @@ class History {
 
   using Names = std::vector<std::pair<state::ServiceId, std::string_view>>;
 
-  // Skipped seconds become a gap. REQUIRES: `second` (Unix time) increases from call to call.
+  // Adds the points of one second. Skipped seconds become a gap in the history. REQUIRES: `second`
+  // (Unix time) increases from call to call.
   void add(int64_t second, const TrafficPoints& points);
   // Writes the points later than `after`, as
   // {"seconds":{"step","end","services":{name:{"rate","p99"}}}, "minutes":...}; null in a gap.
@@ -87,16 +89,16 @@ using Values = std::map<std::string, std::string>;
 
 class ClusterView {
  public:
-  // The maximum number of cells that show a node's groups. With more groups, a cell stands for
-  // several, and shows their worst state or the share that the node leads.
+  // The console shows the groups of a node as a row of at most this many cells. With more groups, a
+  // cell stands for several, and shows their worst state or the share of them that the node leads.
   static constexpr size_t kCellsMax = 120;
 
   void add_sample(NodeSample sample, Instant now);
   // Removes nodes that have sent no sample for a while, because their numbers would be outdated.
   void forget_silent(Instant now);
-  // Null if there is no recent sample.
+  // Returns the node's latest sample, or null if there is no recent one.
   [[nodiscard]] const NodeSample* of(NodeId node) const;
-  // The same, but only one that came after `since`.
+  // Returns the node's latest sample if it arrived after `since`, and otherwise null.
   [[nodiscard]] const NodeSample* of(NodeId node, Instant since) const {
     const auto found = nodes_.find(node);
     return found != nodes_.end() && found->second.at > since ? &found->second.sample : nullptr;

@@ -17,8 +17,8 @@ constexpr Duration kAskAt = Duration::millis(100);
 constexpr Duration kPublishAt = Duration::millis(300);
 // The maximum number of events in one sample. The rest follow in the next ones.
 constexpr size_t kEventsAtOnce = 100;
-// Every node polls every other node. With more peers than this, it polls only every kRarely seconds
-// unless a console is open. ClusterView keeps a sample for that long.
+// Every node asks every other node for its sample. With more peers than this, it asks only every
+// kRarely seconds, unless a browser shows its console. ClusterView keeps a sample for that long.
 constexpr size_t kPeersAskedOften = 16;
 constexpr int64_t kRarely = 3;
 
@@ -38,8 +38,8 @@ Console::Console(const Sampler::Parts& parts, env::Timer& timer, http::Admin& ad
   run_at({}, &Console::sample);
 }
 
-// Steps are aligned to the wall clock, which agrees well enough between nodes that their samples
-// cover the same second.
+// Schedules `step` for the next time that the wall clock is `after_the_second` past a full second.
+// The wall clocks of the nodes agree well enough that their samples then cover the same second.
 void Console::run_at(Duration after_the_second, void (Console::*step)()) {
   const Duration into = Duration::micros(parts_.clock.wall().micros() % kSecond.micros());
   const Duration pause = after_the_second - into;

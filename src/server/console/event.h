@@ -29,8 +29,9 @@ struct Event {
   std::string kind = {};  // machine-readable: leader, down, up, joined, ...
   std::string title = {};
   std::string detail = {};
-  // The object of the event. Only callers who may read the name see the event; if there is no name,
-  // only callers who may read all names of the service.
+  // The object that the event is about, such as a queue. Only callers who may read that object see
+  // the event. If `name` is empty, they must be allowed to read all objects of the service. Events
+  // of ServiceId::kNode are visible to every caller.
   state::ServiceId service = state::ServiceId::kNode;
   std::string name = {};
 
@@ -45,7 +46,7 @@ class EventLog {
  public:
   static constexpr size_t kEventsMax = 1'000;
 
-  // Sets the event's number and time, and returns it.
+  // Records an event of this node: gives it the next number, the node and the time, and returns it.
   Event add(Event event, NodeId node, Stamp now);
   // Adds an event that another node recorded; the log stays sorted by time.
   void insert(Event event);

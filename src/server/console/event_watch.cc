@@ -13,10 +13,11 @@ namespace {
 
 using Weight = Event::Weight;
 
-// Long enough for several elections, so that a normal failover is not reported as an outage.
+// A group is reported only if it has no leader for this long. That is enough for several elections,
+// so a normal failover is not reported as an outage.
 constexpr Duration kLeaderlessGrace = Duration::seconds(2);
-// After this time, the leader of the meta group is assumed to have recorded a change that this node
-// saw. Changes during this time after startup are not events either.
+// When this node sees another one die or return, it assumes after this time that the leader of the
+// meta group has recorded the event. Such changes are also ignored for this long after startup.
 constexpr Duration kOthersRecord = Duration::seconds(5);
 constexpr Duration kBehind = Duration::seconds(1);
 
@@ -26,7 +27,7 @@ std::string count_of(uint64_t count, const std::string& one, const std::string& 
   return std::to_string(count) + " " + (count == 1 ? one : many);
 }
 
-// "group 41", "groups 3, 7 and 12", "14 groups".
+// Formats groups for a title, such as "group 41", "groups 3, 7 and 12" or "14 groups".
 std::string text_of(const std::vector<GroupId>& groups) {
   constexpr size_t kNamed = 4;
   if (groups.size() > kNamed) {
@@ -159,7 +160,7 @@ void EventWatch::check_nodes(const StatusUpdate& update) {
   std::map<NodeId, Node> gone = std::exchange(nodes_, {});
   for (const http::NodeStatus& now : update.status.nodes) {
     if (now.state == "removed") {
-      continue;  // kept in the map only to reject its connections
+      continue;  // a removed node stays in the cluster map only so that it can be rejected
     }
     const auto known = gone.find(now.id);
     Node& node = nodes_[now.id];
@@ -210,7 +211,7 @@ void EventWatch::check_liveness(const http::NodeStatus& now, Node& node,
           led == 0 ? "" : "It led " + count_of(led, "group", "groups"));
     }
   } else if (update.now - begun_ >= kOthersRecord && update.now - node.changed_at < kOthersRecord) {
-    return;  // this node may yet become the leader and have to record it
+    return;  // this node may still become the meta leader, and must then record the change
   }
   node.alive = now.alive;
   node.changed_at = Instant::never();
@@ -242,7 +243,9 @@ void EventWatch::check_incidents(StatusUpdate& update) {
   std::map<Place, Led> before = std::exchange(led_, {});
   for (const auto& [place, total] : update.incidents) {
     const auto known = before.find(place);
-    const bool is_first = known == before.end();  // the previous leader recorded those
+    // This node has just become the leader. The previous leader has recorded the existing
+    // incidents.
+    const bool is_first = known == before.end();
     Led& led = led_[place];
     if (!is_first) {
       led = std::move(known->second);

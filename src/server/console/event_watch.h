@@ -25,15 +25,17 @@ namespace quorate::server {
 
 class EventWatch {
  public:
-  // One service in one group.
+  // A Place identifies the state machine of one service in one group.
   using Place = std::pair<GroupId, state::ServiceId>;
-  // A total changes whenever the set of incidents changes (verb/service_info.h).
+  // An incident is a problem that a service reports for an object, such as a deadlock. Totals has a
+  // number for each Place that changes whenever its incidents change (verb/service_info.h).
   using Totals = std::map<Place, uint64_t>;
   struct StatusUpdate {
     const http::ClusterStatus& status;
     const std::map<NodeId, Duration>& lags;  // only nodes that are behind
     const Totals& incidents;                 // of groups that this node leads
-    // Expensive, so it is called only when a total has changed.
+    // Lists the incidents of a Place. This is expensive, so it is called only when the total has
+    // changed.
     UniqueFunction<std::vector<verb::Incident>(Place)> list_incidents;
     Instant now;
   };
@@ -43,14 +45,15 @@ class EventWatch {
  private:
   struct Node {
     std::string state;
-    bool alive = true;                      // as recorded
-    Instant changed_at = Instant::never();  // since when `alive` has been outdated
+    bool alive = true;  // as of the last change that was handled
+    // Since when the node's real liveness has differed from `alive`; never() if it does not.
+    Instant changed_at = Instant::never();
     Instant behind_since = Instant::never();
-    bool is_behind = false;  // as recorded
+    bool is_behind = false;  // as of the previous update()
   };
   struct Led {
-    uint64_t total = 0;                        // as recorded
-    std::map<std::string, uint64_t> counts{};  // by object
+    uint64_t total = 0;                        // when the incidents were last listed
+    std::map<std::string, uint64_t> counts{};  // incidents so far, by object name
     Instant quiet_until;
   };
 
@@ -65,7 +68,8 @@ class EventWatch {
 
   Instant begun_ = Instant::never();
   std::map<GroupId, NodeId> leaders_;
-  std::map<GroupId, Instant> leaderless_;  // since when; never() once recorded
+  // The time since which each group has had no leader; never() once that has been handled.
+  std::map<GroupId, Instant> leaderless_;
   std::map<NodeId, Node> nodes_;
   std::map<Place, Led> led_;
   std::vector<Event> events_;  // found by the current update()

@@ -20,7 +20,7 @@ namespace quorate::server {
 
 class Live {
  public:
-  // The published data. It must outlive the Live object.
+  // Board has the data that the streams publish. It must outlive the Live object.
   struct Board {
     NodeId node;
     std::string cluster;
@@ -34,7 +34,8 @@ class Live {
   [[nodiscard]] bool is_watched() const { return !streams_.empty(); }
   // Adds the two routes to `router`.
   void bind(http::Router& router);
-  // Called after the board has changed. `changes` are the changed values.
+  // Sends an update to all open streams. Call this after the board has changed. `changes` has the
+  // new and changed values, and `gone` the paths of the values that no longer exist.
   void publish(const Values& changes, const std::vector<std::string>& gone,
                const std::vector<Event>& new_events);
 

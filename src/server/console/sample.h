@@ -23,15 +23,15 @@ namespace quorate::server {
 struct ServiceSample {
   state::ServiceId service = {};
   uint64_t requests = 0;  // in the last second
-  // In nanoseconds, over the last ten seconds. Excludes blocking requests, such as a consume on an
-  // empty queue.
+  // The latencies of the last ten seconds, in nanoseconds. Blocking requests, such as a consume on
+  // an empty queue, are excluded.
   Histogram latency;
   // Named counts of objects in the groups that this node leads, and in its cache. The sum over all
   // nodes is that of the cluster.
   std::vector<std::pair<std::string, uint64_t>> counts;
 };
 
-// A node that lacks entries of groups that the sender leads.
+// LagSample describes a follower node that lacks entries of groups that the sampled node leads.
 struct LagSample {
   NodeId follower;
   Duration behind;
@@ -53,7 +53,7 @@ struct NodeSample {
   std::vector<Event> events;                  // those that the requester does not have yet
 };
 
-// The first byte of a request from one node to another.
+// The first byte of a request from one node to another says what the request asks for.
 inline constexpr uint8_t kAsksForSample = 1;
 inline constexpr uint8_t kAsksForLocks = 2;     // busy_locks.h
 inline constexpr uint8_t kAsksForTransfer = 3;  // transfer.h

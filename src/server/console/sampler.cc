@@ -54,8 +54,9 @@ std::optional<Traffic> traffic_of_command(std::string_view command) {
     }
     const std::string_view word = command.substr(service.name.one.size() + 1);
     const std::span<const verb::VerbInfo> verbs = service.verbs();
-    // Match by prefix, because the multi-name variant of a verb extends its word
-    // (lock.acquiremany). lock.call can run any verb.
+    // A command blocks if its verb may wait. Verbs are matched by prefix, because the variant for
+    // several names has a longer word (lock.acquiremany). lock.call can run any verb, so it blocks
+    // if any does.
     return Traffic{service.id, std::any_of(verbs.begin(), verbs.end(), [&](const auto& verb) {
                      return (verb.may_wait || verb.verb.waits) &&
                             (word == "call" || word.starts_with(verb::word_of(verb.verb)));

@@ -28,7 +28,8 @@ namespace quorate::server {
 
 // Meter derives the request rate and latency of each service from the frontends' metrics.
 
-// Classifies a kind of request. Requests that concern the server itself have no Traffic.
+// Traffic says how a command or HTTP route is counted. Requests that concern the server itself,
+// such as PING, have no Traffic and are not counted.
 struct Traffic {
   state::ServiceId service = {};
   // True for a blocking request, whose duration says nothing about the server's latency.
@@ -36,7 +37,7 @@ struct Traffic {
 };
 [[nodiscard]] std::optional<Traffic> traffic_of_command(std::string_view command);
 
-// The last ten seconds of a cumulative histogram.
+// RecentHistogram extracts the values of the last ten seconds from a cumulative histogram.
 class RecentHistogram {
  public:
   // Must be called once a second.
@@ -62,7 +63,8 @@ class Meter {
     RecentHistogram latency;
   };
 
-  // Keyed by the `route` label of the metrics.
+  // Maps the `route` label of the HTTP metrics, which is the method and the path pattern, to its
+  // Traffic.
   using Routes = std::map<std::string, Traffic, std::less<>>;
   [[nodiscard]] static Routes routes_of(const http::Router& router);
   [[nodiscard]] std::optional<Traffic> traffic_of(const Metrics::Series& series) const;
@@ -86,7 +88,7 @@ class LagWatch {
   }
   void observe(GroupId group, NodeId follower, Index match, Index last) {
     if (match >= last) {
-      return;  // caught up: its old mark is not carried over
+      return;  // the follower has caught up, so its mark from the last poll is dropped
     }
     const auto at = before_.find({group, follower});
     const bool still = at != before_.end() && match < at->second.index;

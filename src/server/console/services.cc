@@ -16,7 +16,8 @@ void add(const verb::LiveView& live, LedGroups::Counts& sums) {
   }
 }
 
-// A node that leads no group still reports every count.
+// Returns every count of every service with the value zero, so that a node that leads no group
+// still reports all counts.
 const std::map<state::ServiceId, LedGroups::Counts>& zeros() {
   static const std::map<state::ServiceId, LedGroups::Counts> kZeros = [] {
     std::map<state::ServiceId, LedGroups::Counts> zeros;

@@ -13,7 +13,8 @@
 namespace quorate::server {
 
 [[nodiscard]] std::string encode_transfer(GroupId group, NodeId target);
-// Performs the transfer on the leader. The requester decodes the result with read_transferred().
+// Handles the forwarded request on the leader. The requesting node decodes the returned bytes with
+// read_transferred().
 [[nodiscard]] std::string answer_transfer(node::Node& node, std::string_view question);
 [[nodiscard]] Status read_transferred(std::string_view answer);
 
