@@ -17,7 +17,7 @@ namespace {
 namespace json = boost::json;
 using client::Answer;
 
-// "kv, lock, queue"
+// Returns the names of the services for messages, such as "kv, lock, queue".
 const std::string& known_services() {
   static const std::string kNames = [] {
     std::string names;
@@ -45,8 +45,9 @@ Result<json::array> rights_of(std::string_view role) {
                                             "' is not a role; the roles are reader, writer, admin");
 }
 
-// Returns the service of "SERVICE:PREFIX", or nothing if there is none. An unknown service is an
-// error and not part of the prefix, which would grant rights to other names than intended.
+// Returns the service in `rest`, the "SERVICE:PREFIX" part of a grant, or an empty string if it
+// names none. An unknown service is an error. Treating it as part of the prefix would grant rights
+// to other names than intended.
 Result<std::string> service_of(std::string_view role, std::string_view rest) {
   const size_t colon = rest.find(':');
   const std::string name(rest.substr(0, colon == std::string_view::npos ? 0 : colon));
@@ -59,7 +60,7 @@ Result<std::string> service_of(std::string_view role, std::string_view rest) {
                     "::" + std::string(rest));
 }
 
-// Parses "writer:kv:app/" and its shorter forms.
+// Parses a grant such as "writer:kv:app/". The shorter forms are ROLE and ROLE:PREFIX.
 Result<json::object> grant_of(std::string_view text, const std::string& scope) {
   const size_t colon = text.find(':');
   const std::string_view role = text.substr(0, colon);
@@ -224,8 +225,8 @@ Exit create_token(Session& session) {
   call.method = "POST";
   call.target = "/access/tokens";
   call.body = json::serialize(body);
-  // This is not retried: a second request would be refused, and the first one's secret would be
-  // lost.
+  // The request is not retried. If the first attempt had created the token, a second one would be
+  // refused, and could not return the secret.
   const Result<Answer> answer = session.call_once(call);
   return finish(session, answer, get_bytes(object_of(answer), "token"));
 }

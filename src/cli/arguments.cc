@@ -36,8 +36,8 @@ Status unknown(std::string_view name, std::span<const Flag> own, std::span<const
 // The values of a repeated list flag are concatenated. For any other flag the last value wins, so
 // that users can override the flags of an alias or a script.
 Status set_flag(const Flag& flag, std::string_view value, Arguments& arguments) {
-  // An empty value probably comes from an unset shell variable. As a prefix, it would select all
-  // keys.
+  // An empty value probably comes from an unset shell variable. It is rejected, because an empty
+  // prefix, for example, would select all keys.
   if (value.empty()) {
     return Status(Code::kInvalidArgument, "the value of " + std::string(flag.name) + " is empty");
   }
@@ -65,7 +65,8 @@ Result<Arguments> parse_arguments(const std::vector<std::string>& words, std::sp
                              words.end());
       return arguments;
     }
-    // A lone "-" is standard input, and "-5" may be a number; -h and -f are the only short ones.
+    // Words with a single dash are arguments, such as "-" for standard input or the number "-5".
+    // The only short flags are -h and -f.
     if (!word.starts_with("--") && word != "-h" && word != "-f") {
       arguments.words.push_back(word);
       continue;
@@ -107,7 +108,7 @@ std::string describe_flags(std::span<const Flag> flags) {
 
 Result<Duration> parse_span(std::string_view text, std::string_view flag,
                             const SpanLimits& limits) {
-  // "ms" comes before "s" and "m", because the first match is used.
+  // The first unit that matches the end of the text is used, so "ms" must come before "s".
   constexpr std::pair<std::string_view, int64_t> kUnits[] = {
       {"ms", 1}, {"s", 1'000}, {"m", 60'000}, {"h", 3'600'000}, {"d", 86'400'000}, {"", 1'000}};
   const auto* const unit =

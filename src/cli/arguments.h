@@ -27,13 +27,14 @@ struct Flag {
 struct Arguments {
   std::vector<std::string> words;
   std::map<std::string, std::string, std::less<>> flags;
-  std::optional<size_t> split;  // the number of words before "--"
+  std::optional<size_t> split;  // the number of words before "--", if that was given
 
   [[nodiscard]] bool has(std::string_view flag) const { return flags.contains(flag); }
   [[nodiscard]] std::optional<std::string> value(std::string_view flag) const;
 };
 
-// `common` has the flags that every command accepts.
+// Splits `words` into flags and positional arguments. `own` has the flags of this command, and
+// `common` those that every command accepts.
 [[nodiscard]] Result<Arguments> parse_arguments(const std::vector<std::string>& words,
                                                 std::span<const Flag> own,
                                                 std::span<const Flag> common);
@@ -41,7 +42,8 @@ struct Arguments {
 
 struct SpanLimits {
   Duration min = {};
-  Duration max = Duration::seconds(int64_t{36'500} * 86'400);  // safe to add to any time
+  // The default of 100 years can be added to any time without overflow.
+  Duration max = Duration::seconds(int64_t{36'500} * 86'400);
 };
 // Parses "1500ms", "30s", "10m", "2h", "7d", or a number of seconds. Errors name the flag.
 [[nodiscard]] Result<Duration> parse_span(std::string_view text, std::string_view flag,

@@ -54,7 +54,7 @@ std::string numbers_at(const json::object& object, std::string_view name) {
   return text.empty() ? "-" : text;
 }
 
-// "1 node", "3 nodes".
+// Formats a count with its noun, such as "1 node" or "3 nodes".
 std::string counted(uint64_t count, const std::string& noun) {
   return std::to_string(count) + " " + noun + (count == 1 ? "" : "s");
 }
@@ -62,7 +62,7 @@ std::string counted(uint64_t count, const std::string& noun) {
 std::string summary(const json::object& status) {
   const std::vector<json::object> groups = objects_at(status, "groups");
   const uint64_t wanted = get_number(status, "replication");
-  uint64_t fewest = wanted;  // voters of a data group
+  uint64_t fewest = wanted;  // the fewest voters of any group but the meta group
   size_t led = 0;
   uint64_t lag = 0;
   size_t members = 0;
@@ -129,7 +129,7 @@ std::string nodes_table(const json::object& status) {
   std::string reasons;
   for (const json::object& node : objects_at(status, "nodes")) {
     if (text_at(node, "state") == "removed") {
-      continue;  // the cluster keeps it only to reject it if it reconnects
+      continue;  // a removed node stays in the list only so that the cluster can reject it
     }
     if (text_at(node, "ready") == "no" && get_number(node, "id") != get_number(status, "node")) {
       reasons +=

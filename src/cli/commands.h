@@ -19,7 +19,7 @@ namespace quorate::cli {
 [[nodiscard]] std::span<const Command> token_commands();
 [[nodiscard]] std::span<const Flag> top_flags();
 
-// Standard input and output.
+// Returns the Io that uses the process's standard input, output and error.
 [[nodiscard]] Io standard_io();
 
 }  // namespace quorate::cli

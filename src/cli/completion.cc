@@ -11,7 +11,7 @@ constexpr std::string_view kUsage =
     "  quorate completion bash > /etc/bash_completion.d/quorate\n"
     "  quorate completion zsh > \"${fpath[1]}/_quorate\"\n";
 
-// In single quotes, a shell only interprets the single quote itself.
+// Quotes a text for the shell. Within single quotes, only the single quote itself needs escaping.
 std::string shell_quoted(std::string_view text) {
   std::string out = "'";
   for (const char c : text) {
@@ -31,7 +31,7 @@ Items words_of(const CompletionWord& word) {
   return items;
 }
 
-// Shows the items of a branch of a `case`.
+// A function that formats the items as the shell code for one branch of a `case` statement.
 using Show = std::string (*)(const Items& items);
 
 std::string branch(const std::string& pattern, const std::string& shown) {
@@ -108,7 +108,7 @@ std::string bash_script(std::span<const CompletionWord> words) {
 
 // ---- zsh ---------------------------------------------------------------------------------------
 
-// The format of _describe: 'name:summary'.
+// Formats the items as an array for zsh's _describe function, which expects 'name:summary'.
 std::string zsh_items(const Items& items) {
   std::string list;
   for (const CompletionItem& item : items) {

@@ -16,8 +16,9 @@ struct CompletionItem {
   std::string summary = {};
 };
 
-// A word after "quorate". It has either a table of commands, or words and flags that it parses
-// itself. In the second case, its flags are offered after each of its words.
+// A word that may follow "quorate", such as "kv" or "server". Either it has a table of `commands`,
+// or it parses its arguments itself and lists them in `words` and `flags`. In the second case, the
+// shell offers the same flags after each of the words.
 struct CompletionWord {
   std::string_view name;
   std::string_view summary;
@@ -26,14 +27,14 @@ struct CompletionWord {
   std::vector<CompletionItem> flags = {};
 };
 
-// Returns the flags as items, together with those that every command of the tables has.
+// Returns a command's own flags and the flags that every command accepts, as completion items.
 [[nodiscard]] std::vector<CompletionItem> completion_flags(std::span<const Flag> own);
 
 enum class Shell : uint8_t { kBash, kZsh };
 
 [[nodiscard]] std::string completion_script(Shell shell, std::span<const CompletionWord> words);
 
-// quorate completion bash|zsh
+// Runs `quorate completion bash|zsh`, which prints the script.
 [[nodiscard]] Exit completion_main(std::span<const CompletionWord> words,
                                    const std::vector<std::string>& arguments, Io& io);
 

@@ -20,9 +20,10 @@ struct CloseFile {
 };
 using File = std::unique_ptr<std::FILE, CloseFile>;
 
-// The path "-" is standard input.
+// Reads a whole file. The path "-" is standard input.
 [[nodiscard]] Result<std::string> read_file(const std::string& path);
-// Checks a file that another program will read. Does not open it, because it may be a pipe.
+// Checks that a file which will be read later is readable. It does not open the file, because that
+// may be a pipe.
 [[nodiscard]] Status check_readable(const std::string& path);
 
 // Reads a file line by line, with one line in memory.
@@ -40,11 +41,13 @@ class Lines {
   std::string path_;
 };
 
-// Truncates an existing file. Call this before the request whose response the file will hold.
+// Opens a file for writing, and truncates it if it exists. Call this before sending the request
+// whose response the file will hold, so that a wrong path is noticed first.
 [[nodiscard]] Result<File> create_file(const std::string& path);
 [[nodiscard]] Status write_file(std::FILE* file, std::string_view bytes, const std::string& path);
-// A file that appears under its name when it is complete; an existing file stays until then. A path
-// that is not a regular file (a pipe, /dev/stdout) is written directly.
+// NewFile writes to a temporary file, which finish() renames to the given path. An existing file
+// thus stays intact until the new one is complete. A path that is not a regular file (a pipe,
+// /dev/stdout) is written directly.
 class NewFile {
  public:
   [[nodiscard]] static Result<NewFile> open(const std::string& path);
@@ -61,10 +64,10 @@ class NewFile {
   std::string part_;  // the temporary name; empty if the file is written directly
 };
 
-// Returns kInvalidArgument if `path` is a directory: for files that appear under their name at the
-// end.
+// Returns kInvalidArgument if `path` is a directory. Use this before writing a temporary file,
+// whose final rename to `path` would otherwise fail only at the end.
 [[nodiscard]] Status check_no_directory(const std::string& path);
-// The error of the last failed call, from errno.
+// Returns the Status for a failed write to `path`, with the reason from errno.
 [[nodiscard]] Status write_error(const std::string& path);
 
 }  // namespace quorate::cli

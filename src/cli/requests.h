@@ -16,8 +16,8 @@ namespace quorate::cli {
 using client::get_bytes;
 using client::put_bytes;
 
-// Builds "/v1/kv/KEY?a=b&c=d". Flags that were not given are left out; flags without a value are
-// "=true".
+// Target builds the path and query string of a request, such as "/v1/kv/KEY?a=b&c=d". pass() copies
+// a command-line flag to the query string, if the flag was given.
 class Target {
  public:
   explicit Target(std::string path) : text_(std::move(path)) {}
@@ -30,12 +30,14 @@ class Target {
   char separator_ = '?';
 };
 
-// The target of a key, or of many keys with ":verb".
+// Returns the target "/v1/kv/KEY", followed by the suffix `verb` if one is given. It has the query
+// parameters of target_of().
 [[nodiscard]] Target target_of_key(const Session& session, std::string_view key,
                                    std::string_view verb = {});
-// Adds --keyspace, --fence and --fence-domain, for commands that have them.
+// Returns a target with `path`, and with the values of --keyspace, --fence and --fence-domain if
+// they were given.
 [[nodiscard]] Target target_of(const Session& session, std::string path);
-// Adds --consistency and --bound.
+// Adds the values of --consistency and --bound to the target's query string.
 Target& pass_read_flags(const Session& session, Target& target);
 
 // These read a field of a response. A field that is missing or has another type is 0, false or
@@ -52,17 +54,20 @@ Target& pass_read_flags(const Session& session, Target& target);
 // Sends a write with a JSON body.
 [[nodiscard]] Result<client::Answer> post(Session& session, const std::string& target,
                                           const boost::json::object& body);
-// A JSON list of keys, each {"key"} or {"key_base64"}.
+// Returns a JSON list with an object for each key. The object has the field "key", or "key_base64"
+// if the key is not plain text.
 [[nodiscard]] boost::json::array key_list(const std::vector<std::string>& keys);
 // Returns kInvalidArgument, naming the flag, if the text is no number.
 [[nodiscard]] Result<uint64_t> parse_whole(std::string_view text, std::string_view flag);
-// Formats a time as "5 s", to the nearest second; below ten seconds as "4200 ms".
+// Formats a duration with up to two units, such as "5 s" or "2 h 10 min". A duration below ten
+// seconds that is not a whole number of seconds is shown as "4200 ms".
 [[nodiscard]] std::string shown_span(uint64_t millis);
-// Reads the value from the word or from --file. It reads standard input for "-", and if both are
-// missing.
+// Reads a command's value from the positional argument with the index `word`, or from --file. It
+// reads standard input if that argument or file is "-", or if neither is given.
 [[nodiscard]] Result<std::string> read_value(Session& session, size_t word);
 
-// Prints the body unchanged with --json, otherwise the text that `line` makes of it.
+// Prints a response or its error, and returns the exit code. With --json it prints the body
+// unchanged, and otherwise the text that `line` returns for the parsed body.
 template <class Line>
 Exit show(Session& session, const Result<client::Answer>& answer, Line line) {
   if (!answer.ok()) {

@@ -62,7 +62,7 @@ bool is_host_and_port(std::string_view node) {
   return error == std::errc() && read == end;
 }
 
-// Reads "@FILE" from the first line of the file.
+// Returns the token itself or, if the text is "@FILE", the first line of that file.
 Result<std::string> read_token(const std::string& text) {
   if (!text.starts_with("@")) {
     return text;
@@ -145,7 +145,8 @@ bool asks_for_json(const std::vector<std::string>& words) {
   return std::ranges::find(words, "--json") < std::ranges::find(words, "--");
 }
 
-// With --json, a program reads the error from standard output, like any other.
+// Reports a usage error. With --json it is also printed as JSON to standard output, where a program
+// expects all errors.
 Exit wrong_usage(std::string_view text, std::string_view see, bool json, Io& io) {
   if (json) {
     io.out(json_of_error(Status(Code::kInvalidArgument, std::string(text))));
@@ -154,7 +155,8 @@ Exit wrong_usage(std::string_view text, std::string_view see, bool json, Io& io)
   return Exit::kUsage;
 }
 
-// Words that users of other tools, or of another group of commands here, are likely to type.
+// Each pair is a word that users are likely to type, and the command that it may mean. They know
+// such words from other tools, or from another group of commands.
 constexpr std::pair<std::string_view, std::string_view> kSynonyms[] = {
     {"set", "put"},        {"set", "change"},  {"change", "set"},     {"delete", "del"},
     {"delete", "rm"},      {"delete", "drop"}, {"delete", "remove"},  {"rm", "remove"},
@@ -166,8 +168,8 @@ constexpr std::pair<std::string_view, std::string_view> kSynonyms[] = {
     {"add", "create"},     {"create", "set"},  {"unlock", "release"}, {"send", "produce"},
     {"receive", "consume"}};
 
-// Says once what a command waits for. If all addresses refuse the connection, it does so at once,
-// because a few more seconds rarely help.
+// Returns a retry callback that prints, once, what the command is waiting for. It prints after
+// kSilence, or at once if all addresses refuse the connection, because then waiting rarely helps.
 std::function<void(const Status&, Duration)> retry_reporter(const client::Options& options,
                                                             Io& io) {
   return [&io, said = false, refused = size_t{0}, nodes = options.nodes.size(),
@@ -181,7 +183,8 @@ std::function<void(const Status&, Duration)> retry_reporter(const client::Option
   };
 }
 
-// Returns an error message if the first argument is a name, as in "KEY [VALUE|-]", and is empty.
+// Returns an error message if the first argument is required to be a name (the usage begins with a
+// word such as KEY) but is empty. Otherwise returns an empty string.
 std::string missing_name(const Command& command, const std::vector<std::string>& given) {
   const std::string_view usage = command.usage;
   std::string name(usage.substr(0, usage.find_first_not_of("ABCDEFGHIJKLMNOPQRSTUVWXYZ")));
@@ -238,7 +241,8 @@ std::string_view hint_for(const Status& status) {
   if (status.reason() == Reason::kNoCredentials) {
     return "\nUse --token @FILE, or set QUORATE_TOKEN.";
   }
-  // Most of these strings come from OpenSSL. If they change, only the advice is lost.
+  // Most of the texts that are searched for below come from OpenSSL. If OpenSSL changes them, the
+  // error is still shown, only without the advice.
   constexpr std::string_view kOtherHost =
       "\nThe node's certificate does not name this host: create it again with --hosts.";
   constexpr std::pair<std::string_view, std::string_view> kHints[] = {
@@ -444,7 +448,7 @@ Io standard_io() {
     std::cerr.write(text.data(), static_cast<std::streamsize>(text.size())).flush();
   };
   io.read_input = [] {
-    if (isatty(STDIN_FILENO) == 1) {  // otherwise the command seems to hang
+    if (isatty(STDIN_FILENO) == 1) {  // without this hint, the command would seem to hang
       std::cerr << "reading standard input; press Ctrl-D to finish\n";
     }
     return read_file("-");

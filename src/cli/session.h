@@ -49,7 +49,7 @@ class RetryTimer {
 
 class Session {
  public:
-  // `see` names the help of the command, such as "help kv put".
+  // `see` is the command that usage errors suggest for help, such as "help kv put".
   Session(Arguments arguments, client::Options options, std::string see, Io& io);
   ~Session();
 
@@ -61,25 +61,27 @@ class Session {
   [[nodiscard]] Result<client::Answer> call(client::Call call);
   // Sends a request once, without retries.
   [[nodiscard]] Result<client::Answer> call_once(client::Call call) { return client_.call(call); }
-  // Sends a write with an idempotency key, so that its retries count once.
+  // Sends a write with a new idempotency key, so that it takes effect only once even if it is
+  // retried.
   [[nodiscard]] Result<client::Answer> write(client::Call call);
   // Reads a streaming response; see HttpClient::stream.
   [[nodiscard]] Status stream(const client::Call& call, Duration silence,
                               const client::OnPiece& piece);
-  // For commands that have their own connections.
+  // Returns the client's options, for commands that open their own connections.
   [[nodiscard]] const client::Options& client_options() const { return options_; }
-  // Returns a client for calls that may block in the cluster for `wait`. The timeouts of the
-  // options apply in addition to that time.
+  // Returns a client for calls that may block in the cluster for up to `wait`, such as acquiring a
+  // lock. Its timeouts are the usual ones plus `wait`.
   [[nodiscard]] client::HttpClient client_for(Duration wait) const;
   [[nodiscard]] RetryTimer retry_timer() const { return RetryTimer(options_.timeout); }
   // Prints the error and returns the exit code.
   Exit fail(const Status& status);
-  // The command line is wrong, and no request was sent.
+  // Reports that the command line is wrong, and returns Exit::kUsage. Use it before any request is
+  // sent.
   Exit usage_error(std::string_view text);
-  // The input for a request could not be read, or is invalid.
+  // Reports that the input for a request is invalid (a usage error) or could not be read.
   Exit fail_input(const Status& status);
-  // Call this before fail() in a command with many steps. Unless `count` is zero, it prints a line
-  // such as "stored 1000 before this".
+  // Tells the user how far a command with many steps got; call it before fail(). Unless `count` is
+  // zero, it prints a line such as "stored 1000 before the error".
   void tell_done(std::string_view verb, uint64_t count);
 
  private:
@@ -96,15 +98,17 @@ struct Command {
   std::string_view name;
   std::string_view usage;    // after the name: "KEY [VALUE|-]"
   std::string_view summary;  // one line
-  std::string_view help;     // more, with examples
+  std::string_view help;     // the long help, with examples
   std::span<const Flag> flags;
   size_t words_min = 0;
   size_t words_max = 0;
   Exit (*run)(Session& session) = nullptr;
-  const VerbCommand* verb = nullptr;  // instead of `run`: a declared verb (verb_commands.h)
+  // Set instead of `run` if the command is generated from a service's verb (verb_commands.h).
+  const VerbCommand* verb = nullptr;
 };
 
-// Finds, parses and runs the command; also handles "help" and --help.
+// Runs "quorate GROUP COMMAND ...": finds the command in `commands`, parses its arguments and runs
+// it. Also handles "help" and --help.
 [[nodiscard]] Exit run_command(std::string_view group, std::string_view intro,
                                std::span<const Command> commands,
                                const std::vector<std::string>& words, Io& io);
@@ -117,11 +121,11 @@ struct Command {
                               Io& io);
 
 [[nodiscard]] std::span<const Flag> common_flags();
-// The addresses of the cluster and the credentials, from the flags or the environment.
+// Reads the addresses of the cluster and the credentials from the flags or the environment.
 [[nodiscard]] Result<client::Options> read_client_options(const Arguments& arguments);
 // Parses a body that should be JSON; returns null if it is not.
 [[nodiscard]] boost::json::value parse_json(std::string_view text);
-// Splits "a:1,b:2".
+// Splits a comma-separated list such as "a:1,b:2", and skips empty items.
 [[nodiscard]] std::vector<std::string> split_nodes(std::string_view text);
 
 }  // namespace quorate::cli

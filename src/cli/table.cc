@@ -48,7 +48,7 @@ std::vector<std::vector<std::string>> narrowed(std::vector<std::vector<std::stri
                                                std::span<const std::string_view> first_to_go,
                                                size_t width) {
   const auto fits = [&] {
-    // all lines have this width, apart from trailing spaces
+    // With right alignment, all lines are as wide as the first one.
     const std::string text = table(rows, 0);
     return width_of(text.substr(0, text.find('\n'))) <= width;
   };
@@ -73,7 +73,7 @@ constexpr size_t kLineWidth = 80;
 // In UTF-8, the later bytes of a character begin with the bits 10.
 bool begins_character(char byte) { return (byte & 0xc0) != 0x80; }
 
-// Takes the first line from a text.
+// Removes the first line from `text` and returns it.
 std::string_view next_line(std::string_view& text) {
   const std::string_view line = text.substr(0, text.find('\n'));
   text.remove_prefix(std::min(line.size() + 1, text.size()));

@@ -33,7 +33,7 @@ namespace quorate::cli {
 // Wraps a text for a terminal of 80 columns. The text starts at column `indent`, and so do its
 // further lines.
 [[nodiscard]] std::string wrapped(std::string_view text, size_t indent = 0);
-// The same for a text of several paragraphs. Lines that begin with a space stay as they are.
+// Wraps each paragraph of a text like wrapped(). Lines that begin with a space stay as they are.
 [[nodiscard]] std::string wrapped_paragraphs(std::string_view text);
 // Formats a name and its explanation, which starts at `column`.
 [[nodiscard]] std::string explained(std::string name, std::string_view text, size_t column);

@@ -100,8 +100,8 @@ constexpr Column kColumns[] = {
 constexpr std::string_view kFirstToGo[] = {"sent/s", "log/s",  "syncs/s", "conns",
                                            "http",   "resp/s", "http/s"};
 
-// Metrics of the locks of the whole cluster. Their counts move with the leaderships of their
-// groups, so those of a single node would jump.
+// A metric of the locks, summed over the whole cluster. A node reports the locks of the groups that
+// it leads, so the numbers of a single node would jump whenever a leadership moves.
 struct LockRow {
   std::string_view title;
   std::string_view name;  // in JSON

@@ -20,7 +20,8 @@ using FlagNames = std::initializer_list<std::string_view>;
 [[nodiscard]] client::Texts passed(const Session& session, FlagNames flags,
                                    client::Texts more = {});
 
-// Sends a query, or a command with a key, so that its retries count once.
+// Sends a verb (a declared command or query of a service), with the given command-line flags as
+// further fields. A command gets an idempotency key, so that it takes effect only once.
 template <class V>
 [[nodiscard]] client::Answered<V> ask(Session& session, const V& verb, FlagNames flags = {}) {
   const bool is_query = V::kVerb.http.starts_with("GET");
@@ -28,7 +29,8 @@ template <class V>
                      passed(session, flags));
 }
 
-// Prints the body unchanged with --json, otherwise the text that `line` makes of the answer.
+// Prints an answer or its error, and returns the exit code. With --json it prints the response body
+// unchanged, and otherwise the text that `line` returns for the answer.
 template <class T, class Line>
 Exit show(Session& session, const Result<Received<T>>& answer, Line line) {
   if (!answer.ok()) {
@@ -38,7 +40,8 @@ Exit show(Session& session, const Result<Received<T>>& answer, Line line) {
   return Exit::kDone;
 }
 
-// Checks that a page has its list, and with --json prints each item on a line.
+// Checks that one page of a listing has the field named `list`. With --json, it also prints each
+// item of that list on its own line.
 [[nodiscard]] Status print_items(Session& session, const client::Body& page, std::string_view list);
 template <class T>
 [[nodiscard]] Status print_items(Session& session, const Result<Received<T>>& page,

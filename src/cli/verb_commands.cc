@@ -31,7 +31,7 @@ struct VerbCommand {
   std::string name = {};
   std::string usage = {};
   std::string help = {};
-  std::deque<std::string> texts = {};  // of the flags
+  std::deque<std::string> texts = {};  // owns the strings that `flags` refer to
   std::vector<Flag> flags = {};
 };
 
@@ -61,7 +61,8 @@ std::string_view value_of(const FieldInfo& field) {
   }
 }
 
-// Returns "RECEIPT..." for the field "receipts".
+// Returns the placeholder of a field in the usage line, such as "RECEIPT..." for the list
+// "receipts".
 std::string placeholder_of(const FieldInfo& field) {
   std::string name(field.name);
   const bool is_list = field.type == FieldType::kList;
@@ -83,7 +84,8 @@ std::string example_word(const FieldInfo& field) {
   return text.find(' ') == std::string::npos ? text : "'" + text + "'";
 }
 
-// A command that changes settings does nothing without one, so its example shows one.
+// Returns an optional flag with a value for the example in the help, if the command changes
+// settings (PUT). Without any flag, the example would change nothing.
 std::string example_setting(const VerbCommand& command) {
   const auto setting = std::find_if(
       command.fields.begin(), command.fields.end(),
@@ -92,10 +94,12 @@ std::string example_setting(const VerbCommand& command) {
   return has_any ? " " + flag_of(*setting) + " " + example_word(*setting) : "";
 }
 
-// Turns the sentence of a rule into the phrase for a flag, such as "time to wait (10s)".
+// Turns the sentence that describes a field into a phrase for the help of its flag: "Time to wait
+// (10s)." becomes "time to wait (10s)".
 std::string without_stop(std::string_view text) {
   std::string words(text);
-  const bool is_name = words.size() > 1 && words[1] >= 'A' && words[1] <= 'Z';  // TTL
+  // Keep the capital letter of an abbreviation such as TTL.
+  const bool is_name = words.size() > 1 && words[1] >= 'A' && words[1] <= 'Z';
   if (!is_name && !words.empty() && words[0] >= 'A' && words[0] <= 'Z') {
     words[0] = static_cast<char>(words[0] - 'A' + 'a');
   }
@@ -120,7 +124,8 @@ void describe(VerbCommand& command) {
   }
 }
 
-// A list of structs cannot be written as positional arguments.
+// Returns true if a field is a list of structs. That cannot be written on a command line, so no
+// command is generated for the verb.
 bool takes_structs(const std::vector<FieldInfo>& fields) {
   return std::any_of(fields.begin(), fields.end(), [](const FieldInfo& field) {
     return !field.items.empty() && !field.items.front().name.empty();
@@ -146,7 +151,7 @@ Status put_flag(const FieldInfo& field, const std::string& flag, const std::stri
   return Status::success();
 }
 
-// Fills the path, and the body or the query string.
+// Builds the HTTP request from the command line: its path, its query string and its JSON body.
 Status read_call(const VerbCommand& command, const Session& session, client::Call& call) {
   const Arguments& arguments = session.arguments();
   json::object body;
@@ -185,8 +190,9 @@ Status read_call(const VerbCommand& command, const Session& session, client::Cal
 
 // ---- from an answer to a line -------------------------------------------------------------------
 
-// Expands a template such as "removed {count}" or "{created?made:changed}". "(s)" is dropped after
-// the number 1.
+// Expands a template with the fields of the answer. "{count}" becomes the value of that field, and
+// "{created?made:changed}" chooses a word by a boolean field. "(s)" becomes "s", or nothing if the
+// text has the number 1.
 std::string fill(std::string_view form, const json::object& answer) {
   std::string text;
   while (!form.empty()) {
@@ -217,10 +223,11 @@ std::string fill(std::string_view form, const json::object& answer) {
   return text + "\n";
 }
 
-// Prints "lease_left_ms": 4200 as "lease left  4200 ms". Timestamps are omitted, because another
-// field has the time until then.
+// Formats the fields of the answer as a table, in which "lease_left_ms": 4200 becomes "lease left
+// 4200 ms". Timestamps are omitted, because another field has the time until then.
 std::string list_fields(const json::object& answer) {
-  constexpr uint64_t kLongestSpan = 1'000'000'000'000;  // as a timestamp, this was in 2001
+  // A larger number of milliseconds is taken to be a timestamp: as Unix time, this one is in 2001.
+  constexpr uint64_t kLongestSpan = 1'000'000'000'000;
   std::vector<std::vector<std::string>> rows;
   for (const auto& field : answer) {
     const json::value& value = field.value();
@@ -239,7 +246,8 @@ std::string list_fields(const json::object& answer) {
   return table(rows);
 }
 
-// Prints the items of Verb::undone. If there are any, the command fails.
+// Prints the items that the request could not process, from the list in the answer that
+// Verb::undone names. Returns true if there are any; the command then fails.
 bool tell_undone(const verb::Verb& verb, const json::object& answer, Session& session) {
   const json::array& undone = get_list(answer, verb.undone);
   for (const json::value& each : undone) {

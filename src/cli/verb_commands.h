@@ -17,17 +17,20 @@
 
 namespace quorate::cli {
 
-// Returns the hand-written commands, followed by those for the other verbs. They refer to memory
-// that is never freed, so call this once for each service.
+// Returns the hand-written commands in `exceptions`, followed by generated commands for the
+// service's other verbs. They refer to memory that is never freed, so call this once for each
+// service.
 [[nodiscard]] std::vector<Command> verb_commands(const verb::ServiceInfo& service,
                                                  std::span<const Command> exceptions);
 [[nodiscard]] Exit run_verb(const VerbCommand& command, Session& session);
 
-// "--keep-ttl" for the field keep_ttl.
+// Returns the name of the flag for a field, such as "--keep-ttl" for keep_ttl.
 [[nodiscard]] std::string flag_of(const verb::FieldInfo& field);
-// Returns that flag with its help. Its strings are stored in `texts`.
+// Returns the flag for a field, with its help. The Flag only has views, so its strings are stored
+// in `texts`, which must outlive it.
 [[nodiscard]] Flag flag_for(const verb::FieldInfo& field, std::deque<std::string>& texts);
-// Formats an answer by the template Verb::said.
+// Formats a response for people, with the verb's template (Verb::said). Without a template, it
+// lists the fields.
 [[nodiscard]] std::string said_of(const verb::Verb& verb, const boost::json::object& answer);
 
 }  // namespace quorate::cli

@@ -30,7 +30,8 @@ using asio::ip::tcp;
 
 using Error = boost::system::error_code;
 
-// Returns "::1" for "[::1]:8001": brackets are only for people and URLs.
+// Returns the host of "host:port". It removes the brackets of an IPv6 address, which the resolver
+// does not accept: "[::1]:8001" gives "::1".
 std::string host_of(const std::string& node) {
   const std::string host = node.substr(0, node.rfind(':'));
   return host.size() > 2 && host.front() == '[' && host.back() == ']'
@@ -47,7 +48,7 @@ std::string credentials_of(const Options& options) {
                               : "Basic " + base64_encode(options.user + ":" + options.password);
 }
 
-// The head of a request and its body, as they are sent.
+// Returns the bytes of the HTTP request: its header and its body.
 std::string make_request(const Call& call, const std::string& node,
                          const std::string& credentials) {
   http::request<http::string_body> request;
@@ -97,11 +98,11 @@ bool refuses_certificate(const Error& error) {
 
 // How often a waiting call asks its caller whether to continue.
 constexpr std::chrono::milliseconds kCancelCheckInterval(100);
-// The connect timeout of a call that may wait for long.
+// The connect timeout of a call that may block for long (Call::waits).
 constexpr std::chrono::seconds kConnectTimeout(5);
 
-// The completion handler of all operations. Each further handler type would instantiate the
-// templates of Asio and Beast again.
+// The completion handler of all asynchronous operations, which stores their result. There is only
+// one type, because each further one would instantiate the templates of Asio and Beast again.
 struct Done {
   template <class... More>
   void operator()(const Error& error, More&&...) const {
@@ -129,7 +130,8 @@ class SocketConnection : public Connection {
         std::chrono::steady_clock::now() + std::chrono::nanoseconds(timeout.nanos());
     beast::get_lowest_layer(stream_).expires_at(deadline);
     if (!connected_) {
-      // A wait may be long, and a failed machine does not even refuse the connection.
+      // A call that waits has a long timeout, so limit the time for connecting separately. A failed
+      // machine does not even refuse the connection.
       const auto connect_deadline = std::chrono::steady_clock::now() + kConnectTimeout;
       if (const Error error = open(call.waits ? std::min(deadline, connect_deadline) : deadline)) {
         const bool is_tls = error.category() == asio::error::get_ssl_category();
@@ -213,13 +215,14 @@ class SocketConnection : public Connection {
     Parser parser;
     parser.body_limit(limits::kRequestBytesMax * 4);
     parser.skip(call.method == "HEAD");
-    // The response is read even after a failed write: the server may have refused a large body
-    // before its end.
+    // Read the response even after a failed write. The server may have rejected a large body, and
+    // responded before it was sent completely.
     const Error failed = piece == nullptr ? read_all(parser, call) : read_pieces(parser, *piece);
     if (failed) {
       error = error && !refuses_certificate(failed) ? error : failed;
       if (refuses_certificate(error)) {
-        // In TLS 1.3 a client may write before it learns that the server refuses it.
+        // In TLS 1.3 a client may write before it learns that the server rejects its certificate.
+        // The server has not read the request, so it counts as not sent.
         attempt.reached = Reached::kConnected;
         attempt.refusal = Code::kUnauthenticated;
         attempt.problem = "TLS: " + error.message();
@@ -240,7 +243,8 @@ class SocketConnection : public Connection {
     attempt.answer = take_answer(parser.release(), node_);
   }
 
-  // A server of the Redis protocol refuses the whole request with "-ERR".
+  // Returns true if the response begins with '-', like the "-ERR" with which a Redis port rejects
+  // an HTTP request.
   [[nodiscard]] bool is_redis_error() const {
     return buffer_.size() > 0 && *static_cast<const char*>(buffer_.data().data()) == '-';
   }

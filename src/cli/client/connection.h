@@ -10,29 +10,32 @@
 
 namespace quorate::client {
 
-// How far an attempt got. This decides whether it may be repeated.
+// How far an attempt to send a request got. This decides whether the request may be repeated.
 enum class Reached : uint8_t { kNothing, kConnected, kSent, kAnswered };
 
 struct Attempt {
   Reached reached = Reached::kNothing;
-  std::string problem;       // empty if answered
-  Code refusal = Code::kOk;  // another code means that this port rejects every request
-  bool hopeless = false;     // the node has not responded to probes; try another one
+  std::string problem;  // empty if answered
+  // Not kOk if this port would reject every request, for example because of a wrong certificate.
+  Code refusal = Code::kOk;
+  // True if a waiting call timed out or was aborted, for example because the node did not respond
+  // to probes. It is not repeated on the same node.
+  bool hopeless = false;
   Answer answer;
 };
 
 class Connection {
  public:
   virtual ~Connection() = default;
-  // If `piece` is given, it receives the body of a successful response as it arrives, and the
-  // timeout applies to each read.
+  // Sends the request once and reads the response. If `piece` is given, it receives the body of a
+  // successful response as it arrives, and the timeout applies to each read.
   [[nodiscard]] virtual Attempt attempt(const Call& call, Duration timeout,
                                         const OnPiece* piece = nullptr) = 0;
-  // Sets a function that a waiting call runs periodically. If it returns false, the call is
-  // aborted.
+  // Sets a function that is run periodically while a call with Call::waits waits for its response.
+  // If the function returns false, the attempt is aborted.
   void set_hope(std::function<bool()> hope) { hope_ = std::move(hope); }
-  // The server may have closed the connection. An attempt that fails for that reason is not
-  // counted.
+  // Returns true if the connection was kept open after the last response. The server may have
+  // closed it since, which only the next attempt reveals.
   [[nodiscard]] virtual bool usable() const = 0;
 
  protected:

@@ -21,7 +21,8 @@ namespace json = boost::json;
 
 constexpr Duration kPauseFirst = Duration::millis(20);
 constexpr Duration kPauseMax = Duration::millis(500);
-// A pause is split into such steps, so that Call::is_over can end it early.
+// A pause between attempts is slept in steps of this length, so that Call::is_over can end it
+// early.
 constexpr Duration kPausePiece = Duration::millis(50);
 // While a call waits, its node is probed at this interval.
 constexpr Duration kBetweenProbes = Duration::seconds(2);
@@ -48,8 +49,8 @@ bool same_name(std::string_view a, std::string_view b) {
                     [&](char x, char y) { return lower(x) == lower(y); });
 }
 
-// Converts the error in the body. An answer without one (from a proxy, say) is judged by its
-// status.
+// Converts an error response to a Status. If the body has no error object, for example because a
+// proxy sent it, the HTTP status decides the code.
 Status status_of(const Answer& answer) {
   boost::system::error_code error;
   const json::value body = json::parse(answer.body, error);
@@ -97,14 +98,15 @@ void set_header(std::string_view name, std::string value, Call& call) {
   }
 }
 
-// A node that cannot complete the call in time returns the reason, but only while the client still
-// waits. So the node gets a slightly shorter timeout than this attempt.
+// Tells the node how long it may take. The node gets slightly less time than this attempt has, so
+// that its error, which says why the call failed, arrives while the client still waits.
 void set_timeout_header(Duration of_try, Call& call) {
   const Duration timeout = of_try - std::min(of_try / 5, Duration::millis(500));
   set_header(kTimeoutHeader, std::to_string(std::max<int64_t>(timeout.millis(), 1)) + "ms", call);
 }
 
-// `age` is the age the idempotency key had at `first`, the time of the first attempt.
+// Sets the header that says how old the idempotency key is, so that a cluster that has forgotten
+// the key rejects the retry. `age` is the key's age at `first`, the time of the first attempt.
 void set_age(Duration age, LeaseClock::time_point first, Call& call) {
   const Duration since = Duration::nanos((LeaseClock::now() - first).count());
   set_header("Idempotency-Age", std::to_string((age + since).millis()), call);
@@ -112,8 +114,10 @@ void set_age(Duration age, LeaseClock::time_point first, Call& call) {
 
 bool is_over(const Call& call) { return call.is_over && call.is_over(); }
 
-// An error that means "nothing was done" applies only to its own attempt, not to earlier ones. A
-// permanent error (retry "no") was decided by the cluster for the same key, so it applies to all.
+// Returns the error of the whole call. If an earlier attempt may have taken effect (`maybe_done`),
+// the outcome is unknown, even if the last error says that its own attempt did nothing. A permanent
+// error (retry "no") is kept: the cluster decided it for the idempotency key, and so for all
+// attempts.
 Status unknown_if(bool maybe_done, const Status& last) {
   const bool decided = row_of(last.code()).retry == Retry::kNo;
   return maybe_done && !decided ? Status(Code::kUnknownOutcome, last.message()) : last;
@@ -151,8 +155,9 @@ struct HttpClient::State {
     connection->set_hope(hope);
     const bool reused = connection->usable();
     Attempt attempt = connection->attempt(call, timeout);
-    // The server had closed a kept connection. The request is repeated at once if it is safe to
-    // repeat. A write without a key must not risk it.
+    // If a reused connection fails, the server has probably closed it while it was idle. An
+    // idempotent request is then repeated at once on a new connection. Any other write might be
+    // executed twice.
     const bool lost = attempt.reached != Reached::kAnswered;
     if (lost) {
       connection.reset();
@@ -184,8 +189,9 @@ struct HttpClient::State {
     identity().learn(options, node, attempt.answer.header(kIdentityHeader).value_or(""));
   }
 
-  // A suspended node, or a machine that failed suddenly, leaves its connections open. So the node
-  // is probed.
+  // Returns false if the node of a waiting call seems to be dead. A suspended node, or a machine
+  // that failed suddenly, leaves its connections open, so this probes the node on a second
+  // connection.
   bool gives_hope() {
     if (now() - probed_at < kBetweenProbes) {
       return true;
@@ -196,7 +202,7 @@ struct HttpClient::State {
     }
     if (probe->attempt({.target = "/healthz"}, kProbeTimeout).reached == Reached::kAnswered) {
       silences = 0;
-      learn_nodes();  // the call may wait for long
+      learn_nodes();  // the call may wait for long, so keep the list of nodes current
     } else if (++silences == kSilencesMax) {
       return false;
     }
@@ -204,8 +210,9 @@ struct HttpClient::State {
     return true;
   }
 
-  // An address that a node advertises may lead to another program from here. Only a certificate
-  // proves that it does not, before a password or token is sent there.
+  // Returns true if the client may use addresses that it learned from the cluster. From the
+  // client's network, such an address may lead to another program. So a password or token is only
+  // sent there with TLS, where the certificate proves that it is a node.
   [[nodiscard]] bool may_go_anywhere() const {
     return options.tls || (options.token.empty() && options.user.empty());
   }
@@ -233,9 +240,10 @@ struct HttpClient::State {
     }
   }
 
-  // Sleeps for the backoff with jitter, so that clients do not retry in lockstep. Returns whether
-  // there is time for another attempt. If all attempts of a write were rejected, one more with too
-  // little time would turn that certain failure into an unknown outcome.
+  // Sleeps for the backoff with jitter, so that clients do not retry in lockstep. Returns true if
+  // there is time for another attempt. A write whose attempts were all rejected (`was_refused`)
+  // gives up earlier: a last attempt with too little time would turn a certain failure into an
+  // unknown outcome.
   [[nodiscard]] bool pause(const Call& call, Instant deadline, bool was_refused) {
     if (was_refused && !changes_nothing(call)) {
       deadline = deadline - std::min(options.timeout / 5, kPauseMax);
@@ -259,7 +267,7 @@ struct HttpClient::State {
   std::string connected_to;
   std::unique_ptr<Connection> connection;
   std::unique_ptr<Connection> probe;  // to the node of a waiting call
-  bool is_wait_cut = false;           // by a node, in the last call
+  bool is_wait_cut = false;           // see HttpClient::is_wait_cut()
   int silences = 0;                   // consecutive probes without a response
   Instant probed_at;
   Duration next_pause = kPauseFirst;

@@ -30,8 +30,8 @@ namespace quorate::client {
 
 class OtherNodes;
 
-// True if a node has cancelled a wait for a lock. An owner that was created for the wait ends with
-// it.
+// Returns true if the error means that a node has cancelled a wait for a lock. That includes "owner
+// ended", because an owner that was created only for the wait ends together with it.
 [[nodiscard]] inline bool is_wait_given_up(const Status& status) {
   return status.reason() == Reason::kWaitCancelled || status.reason() == Reason::kOwnerEnded;
 }
@@ -47,11 +47,11 @@ struct Options {
   std::string token = {};  // with access control: a token, or a user and password
   std::string user = {};
   std::string password = {};
-  // Optional: discovers the nodes that are not in `nodes`. They are used while none of `nodes`
-  // responds, but never receive a password or token without TLS.
+  // If set, it discovers the nodes that are not in `nodes`. They are used while none of `nodes`
+  // responds, unless that would send them a password or token without TLS.
   std::shared_ptr<OtherNodes> others = {};
-  // Called before each pause, with the result of the last attempt and the time since the call
-  // began.
+  // Called before each pause between attempts, with the error of the last attempt and the time
+  // since the call began.
   std::function<void(const Status& last, Duration since)> on_retry = {};
 };
 
@@ -60,13 +60,15 @@ struct Call {
   std::string target = "/";
   std::string body = {};
   std::vector<std::pair<std::string, std::string>> headers = {};
-  bool idempotent = false;  // it may be sent twice, because it reads or has a key
-  bool reads = false;       // it changes nothing, though it is a POST
-  // If an earlier call had the same key: the time since then.
+  // It may be sent twice, because it only reads or has an Idempotency-Key.
+  bool idempotent = false;
+  bool reads = false;  // it changes nothing, though it is a POST
+  // If this call repeats an earlier one with the same idempotency key, the time since that one
+  // began.
   Duration age = {};
-  // For acquiring a lock: a timeout or a deadlock is the result of the call and is not retried. The
-  // call may take long, so its node is probed meanwhile. After about 9 s without a response, the
-  // connection counts as lost.
+  // True for a call that blocks in the cluster, such as acquiring a lock. A timeout or a deadlock
+  // is then the result of the call, and is not retried. The node is probed while the call waits;
+  // after about 9 s without a response, the connection counts as lost.
   bool waits = false;
   // Called between attempts, and periodically while the call waits. Returning true ends the call
   // like a timeout.

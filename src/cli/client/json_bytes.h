@@ -12,10 +12,10 @@
 namespace quorate::client {
 
 void put_bytes(boost::json::object& object, const std::string& name, std::string_view bytes);
-// Empty if there is no such field.
+// Returns the bytes of the field `name` or "`name`_base64", or an empty string if there is neither.
 [[nodiscard]] std::string get_bytes(const boost::json::object& object, const std::string& name);
-// Refuses an object that has a field twice, at any depth. The error's message lacks its subject:
-// "is not a JSON object".
+// Parses a JSON object that a user wrote, and rejects one that has a field twice, at any depth. The
+// caller must put a subject before the error's message, which is like "is not a JSON object".
 [[nodiscard]] Result<boost::json::object> parse_user_object(std::string_view text);
 
 }  // namespace quorate::client

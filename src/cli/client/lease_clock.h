@@ -32,7 +32,8 @@ struct LeaseClock {
   return std::chrono::nanoseconds(duration.nanos());
 }
 
-// Returns whole milliseconds, as requests use them, or zero if `end` has passed.
+// Returns the time until `end`, rounded down to the whole milliseconds that requests use. It is
+// zero if `end` has passed.
 [[nodiscard]] inline Duration left_until(LeaseClock::time_point end) {
   const auto left = std::chrono::duration_cast<std::chrono::milliseconds>(end - LeaseClock::now());
   return Duration::millis(left.count() > 0 ? left.count() : 0);

@@ -12,7 +12,8 @@ namespace quorate::client {
 namespace {
 
 constexpr std::chrono::minutes kBetweenLessons(1);
-// This is short, because the query blocks the caller.
+// The timeout for fetching the list of nodes. It is short, because that blocks the caller's own
+// request.
 constexpr Duration kStatusTimeout = Duration::seconds(1);
 
 struct ClusterNodes {
@@ -93,7 +94,8 @@ std::string OtherNodes::next(const Options& options) {
     address = addresses_[position_++ % addresses_.size()];
     cluster = cluster_;
   }
-  // An address like 127.0.0.1:8001 may lead to another cluster from here.
+  // Check the identity, because from the client's machine an advertised address such as
+  // 127.0.0.1:8001 may lead to another cluster.
   return ask_for_nodes(options, address).cluster == cluster ? address : std::string();
 }
 

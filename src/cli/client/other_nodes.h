@@ -22,9 +22,10 @@ namespace quorate::client {
 // switches to it.
 class Identity {
  public:
-  // The value of the header Quorate-Cluster for the next request.
+  // Returns the value of the header Quorate-Cluster for the next request: the pinned identity, or
+  // "any".
   [[nodiscard]] std::string wanted();
-  // `node` has responded with this value.
+  // Records that `node` has responded with `cluster` in that header.
   void learn(const Options& options, const std::string& node, std::string_view cluster);
 
  private:
@@ -40,8 +41,9 @@ class OtherNodes {
   // Asks `node`, which has just responded, for the addresses of all nodes. It does so at most once
   // a minute, and not in the first second, because most commands finish before that.
   void learn(const Options& options, const std::string& node);
-  // Returns another node that responds, or an empty text. Each call tries one address, because the
-  // addresses that nodes advertise may be unreachable from here.
+  // Returns the address of a discovered node that responds, or an empty string. Each call tries
+  // only one address, because the addresses that nodes advertise may be unreachable from the
+  // client.
   [[nodiscard]] std::string next(const Options& options);
 
  private:

@@ -11,7 +11,8 @@
 
 namespace quorate::client {
 
-// `options` names the PEM files. Fails if one of them cannot be read.
+// Creates a client's TLS context from the PEM files that `options` names. Fails if one cannot be
+// read.
 template <class AnyOptions>
 [[nodiscard]] Result<std::shared_ptr<boost::asio::ssl::context>> make_tls(
     const AnyOptions& options) {
@@ -36,7 +37,8 @@ template <class AnyOptions>
   return context;
 }
 
-// The certificate must be for this host: a name, or an address, which SNI must not contain.
+// Makes the handshake verify that the server's certificate is for `host`. A host name is also sent
+// as SNI; an IP address is not, because SNI does not allow it. Returns false on failure.
 [[nodiscard]] inline bool expect_host(SSL* tls, std::string host) {
   boost::system::error_code no_address;
   (void)boost::asio::ip::make_address(host, no_address);
@@ -47,8 +49,8 @@ template <class AnyOptions>
          SSL_set1_host(tls, host.c_str()) == 1;
 }
 
-// After a failed handshake, describes what is wrong with the node's certificate: ": it has
-// expired".
+// After a failed handshake, returns ": " and what is wrong with the node's certificate, or an empty
+// string if nothing is.
 [[nodiscard]] inline std::string verdict_on(const SSL* tls) {
   const long code = SSL_get_verify_result(tls);
   return code == X509_V_OK ? "" : std::string(": ") + X509_verify_cert_error_string(code);

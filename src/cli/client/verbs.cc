@@ -17,21 +17,23 @@ namespace {
 
 constexpr std::string_view kCoded = "_base64";
 
-// Given: a field of a request, or an item of a list.
+// Given is a node in the tree of a request's values: the request itself, a field, or an item of a
+// list.
 struct Given {
   enum class Kind : uint8_t { kText, kNumber, kMillis, kFlag, kList, kStruct, kPairs };
   Kind kind = Kind::kStruct;
   std::string_view name = {};
   const verb::Rule* rule = &verb::kAnyValue;
   std::string text = {};
-  uint64_t number = 0;  // also of a duration and of a flag
+  uint64_t number = 0;  // also holds a duration in milliseconds, or a flag
   std::vector<Given> parts = {};
   bool is_required = false;
   bool is_optional = false;
 };
 using Kind = Given::Kind;
 
-// Collects the fields of a struct. In an example, each list has one item with default values.
+// Builds the tree of Given from a struct. With `is_example`, each list gets one item with default
+// values, from which drop_defaults() learns the defaults of items.
 class GivenSink final : public verb::FieldSink {
  public:
   static Given collect(const verb::Printable& fields, bool is_example) {
@@ -55,7 +57,8 @@ class GivenSink final : public verb::FieldSink {
     open_.push_back(&add(field, Kind::kList));
   }
   void end_list() override { open_.pop_back(); }
-  // Only an item of a list is an object: FieldInput reads other structs among the outer fields.
+  // Only a struct that is an item of a list (it has no name) becomes a nested object. The fields of
+  // other structs are added to the outer object, which is where the server's FieldInput reads them.
   void begin_object(const Field& field) override {
     open_.push_back(field.name.empty() ? &add(field, Kind::kStruct) : open_.back());
   }
@@ -84,7 +87,8 @@ void drop_defaults(Given& given, const Given& defaults) {
   for (Given& field : given.parts) {
     const auto usual = std::ranges::find(defaults.parts, field.name, &Given::name);
     field.is_optional = usual == defaults.parts.end();
-    // A duration with a preset does not mean its default value if it is left out.
+    // A field with a preset is always sent: if it were left out, the node would use the preset and
+    // not the struct's default value.
     if (!field.is_optional && field.rule->preset == 0) {
       field.is_required =
           usual->number + usual->text.size() < field.rule->min && !field.rule->or_zero;
@@ -110,7 +114,7 @@ Given given_of(const Fields& fields, const Texts& more = {}) {
   drop_defaults(given, defaults);
   for (const auto& [name, text] : more) {
     std::erase_if(given.parts, [&name = name](const Given& field) { return field.name == name; });
-    // A fence is not a field of the verb. Like a scope, it goes into the query string.
+    // The fence parameters are not fields of the verb. Their rule sends them in the query string.
     const auto known = std::ranges::find(defaults.parts, name, &Given::name);
     const verb::Rule* const other = name.starts_with("fence") ? &kInQuery : &verb::kAnyValue;
     given.parts.push_back(
@@ -119,7 +123,7 @@ Given given_of(const Fields& fields, const Texts& more = {}) {
   return given;
 }
 
-// Returns the value as a query string has it.
+// Returns the value of a field as text, in the form used in a query string.
 std::string query_text(const Given& field) {
   switch (field.kind) {
     case Kind::kNumber: return std::to_string(field.number);
@@ -278,8 +282,8 @@ Result<std::shared_ptr<Body>> parse_body(std::string text, const std::string& or
 
 namespace {
 
-// The visitor that fills an answer from a part of a response. A field that the response lacks, or
-// has with another type, keeps its value.
+// AnswerInput fills an answer struct from one JSON value of a response, `part`. A field that the
+// response lacks, or has with another type, keeps its value.
 class AnswerInput final : public verb::MutableVisitor {
  public:
   AnswerInput(const json::value& part, Body& body) : part_(part), body_(body) {}
@@ -289,7 +293,7 @@ class AnswerInput final : public verb::MutableVisitor {
  private:
   using Pairs = std::vector<std::pair<std::string_view, std::string_view>>;
 
-  // In all of these, an empty name means the part itself.
+  // These read the field `name` of `part_`. An empty name means `part_` itself.
   [[nodiscard]] const json::value* find(std::string_view name) const;
   [[nodiscard]] const json::value* object(std::string_view name) const;
   [[nodiscard]] std::span<const json::value> items(std::string_view name) const;
@@ -413,7 +417,7 @@ std::optional<uint64_t> AnswerInput::number(std::string_view name) const {
   }
 }
 
-// Reads the form of a response, "lease_ms": 12, and that of json_of(), "lease": "12ms".
+// Reads a duration in the form of a response ("lease_ms": 12) or of json_of() ("lease": "12ms").
 std::optional<Duration> AnswerInput::duration(std::string_view name) const {
   std::optional<uint64_t> millis = number(std::string(name) + "_ms");
   const std::string_view word = millis ? "" : text(name).value_or("");
@@ -433,7 +437,8 @@ std::optional<Stamp> AnswerInput::stamp(std::string_view name, const verb::Rule&
     return find(key) == nullptr ? std::nullopt : std::optional(Stamp::never());
   }
   const Stamp stamp = Stamp::from_millis(static_cast<int64_t>(*millis));
-  // The age of a stamp in the future is zero, which says nothing about the clock.
+  // Derive the node's clock from the timestamp and its age. An age of zero says nothing about the
+  // clock, because a timestamp in the future has that age too.
   const std::optional<Duration> age = rule.age.empty() ? std::nullopt : duration(rule.age);
   if (age && *age > Duration()) {
     body_.now = stamp + *age;

@@ -34,7 +34,8 @@ namespace quorate::client {
 
 // ---- requests -----------------------------------------------------------------------------------
 
-// Fields: a verb or record of any type. It is valid as long as that struct is.
+// Fields is a type-erased view of a request struct, together with the default values of its type.
+// It is valid as long as that struct is.
 struct Fields {
   template <verb::FieldsValue T>
   explicit Fields(const T& value) : given(value), defaults(default_of<T>()) {}
@@ -50,42 +51,51 @@ struct Fields {
   }
 };
 
-// Fields as strings that the node parses, such as `wait` or the flags of a command line. They
-// override those of the verb. In a JSON body, only texts and durations can be given in this way.
+// Pairs of a field's name and its value as text, which the node parses. They are for `wait` and for
+// command-line flags, and override the fields of the request struct. In a JSON body, only texts and
+// durations can be given in this way.
 using Texts = std::vector<std::pair<std::string, std::string>>;
 [[nodiscard]] Texts waiting_for(Duration wait);
 
-// Returns `how` with the method, target and body of the verb, which must name its route.
+// Builds the HTTP request for a verb: returns `how` with the method, target and body filled in. The
+// verb must declare its route (Verb::http).
 [[nodiscard]] Call call_of(const verb::Verb& verb, const Fields& fields, Call how,
                            const Texts& more = {});
-// Returns the `how` of a write that takes effect once, even if it is sent several times.
+// Returns a Call with an idempotency key, to be passed as `how`. The write then takes effect once,
+// even if it is sent several times.
 [[nodiscard]] Call with_key(std::string key = new_idempotency_key());
 // Returns the fields as a JSON request body.
 [[nodiscard]] std::string json_of(const Fields& fields);
-// The Redis command of the verb, in the form that resp/protocol/words_source.h describes.
+// Returns the words of the Redis command for a verb, in the form that resp/protocol/words_source.h
+// describes.
 [[nodiscard]] std::vector<std::string> words_of(std::string_view service, const verb::Verb& verb,
                                                 const Fields& fields);
 
 // ---- responses ----------------------------------------------------------------------------------
 
-// Body: a response. The strings of its answer are views of it.
+// Body holds a parsed response. The strings in the answer struct that is read from it point into
+// it.
 struct Body {
   boost::json::value tree = {};
   std::string text = {};                 // as it arrived over HTTP
-  std::deque<std::string> decoded = {};  // from base64
-  Stamp now = {};                        // the node's time, if a stamp in the answer reveals it
+  std::deque<std::string> decoded = {};  // owns the strings that were decoded from base64
+  Stamp now = {};                        // the node's clock, if the response reveals it
 };
 
-// Received: an answer with the response that it views. Copies share the response.
+// Received is an answer struct together with the response that its strings point into. Copies share
+// the response.
 template <class T>
 struct Received : T {
   std::shared_ptr<const Body> body = {};
 
-  // Tells a missing field from one with its default value.
+  // Returns true if the response has the field. The struct alone cannot tell a missing field from
+  // one with its default value.
   [[nodiscard]] bool has(std::string_view field) const {
     return body->tree.is_object() && body->tree.get_object().contains(field);
   }
-  // The time from a stamp with Rule::age to the response, and from there to one with Rule::left.
+  // These return the time since and the time until a timestamp of the answer, by the node's clock
+  // when it responded. That is known only if a timestamp field of the answer has Rule::age or
+  // Rule::left.
   [[nodiscard]] Duration age_of(Stamp stamp) const {
     return std::max(body->now - stamp, Duration());
   }
@@ -94,8 +104,10 @@ struct Received : T {
   }
 };
 
-// Clients receive the form `Shown` of an answer that has one. If that form only refers to the
-// answer, the client reads the fields that both have in common.
+// FormOf is the type into which a client reads an answer. If the answer has a nested type `Shown`,
+// nodes send that form instead, so the client reads it too. If `Shown` only refers to the answer
+// (it has no default constructor), the client uses the answer's own type, and gets the fields that
+// both have.
 template <class T>
 struct FormOf : std::type_identity<T> {};
 template <class T>
@@ -107,7 +119,7 @@ using AnswerOf = typename FormOf<typename V::Answer>::type;
 template <class V>
 using Answered = Result<Received<AnswerOf<V>>>;
 
-// The word for a value of an enumeration, as responses have it.
+// Returns the word by which responses name a value of an enumeration.
 template <class Enum>
 [[nodiscard]] std::string word_for(Enum value) {
   return std::string(verb::kNamesOf<Enum>[static_cast<size_t>(value)]);
@@ -116,9 +128,10 @@ template <class Enum>
 // Fills a struct from the response. Its strings refer to `body`.
 void read_response(verb::MutableValue answer, Body& body);
 
-// Returns the error of the call, or kInternal if the response is no JSON object.
+// Parses the response of a call. Returns the call's error, or kInternal if the body is no JSON
+// object.
 [[nodiscard]] Result<std::shared_ptr<Body>> body_of(Result<Answer> answer);
-// The same for a text of any origin, which the error names.
+// Parses a text as a JSON object. `origin` names its source in the error message.
 [[nodiscard]] Result<std::shared_ptr<Body>> parse_body(std::string text, const std::string& origin);
 
 template <class T>
@@ -132,7 +145,7 @@ template <class T>
 
 // ---- both ---------------------------------------------------------------------------------------
 
-// `http` is an HttpClient, or anything else that has its call().
+// Sends a verb and reads its answer. `http` is an HttpClient, or any object with the same call().
 template <verb::Declared V, class Http>
 [[nodiscard]] Answered<V> ask(Http& http, const V& verb, Call how = {}, const Texts& more = {}) {
   static_assert(!V::kVerb.http.empty(), "the verb must name its route");
