@@ -43,9 +43,9 @@ struct Parameter {
   std::string_view text;
 };
 
-// Who may use a route if access control is on: any authenticated client, anyone, or only
-// administrators of the cluster. In addition, a service checks the caller's rights for each key or
-// object that a request names.
+// The clients that may use a route if access control is on: any authenticated client, anyone, or
+// only administrators of the cluster. In addition, a service checks the caller's rights for each
+// key or object that a request names.
 enum class Access : uint8_t { kKnown, kAnyone, kAdmin };
 
 enum class Body : uint8_t { kNone, kRaw, kJson };

@@ -272,8 +272,7 @@ Result<Ran> RedisPart::perform(const Run& run, redis::Session& session) {
     return Status(Code::kTooLarge, "the conditions compare more than 64 MiB of compressed values");
   }
   session.steps += decompressed_bytes / kWorkPerStep;
-  // The history is not replicated, so a decision that depends on it could differ between replicas.
-  // Only use it if this replica alone runs the commands: in a read, or in speculative execution.
+  // The history is not replicated, so use it only in a read or in speculative execution.
   const bool is_only_here = session.store == nullptr || session.effects != nullptr;
   Ran ran{.held = conditions_hold(run, session.now) &&
                   !(is_only_here && may_have_come_and_gone(run, keys_.log().history()))};
@@ -292,8 +291,7 @@ Result<Ran> RedisPart::perform(const Run& run, redis::Session& session) {
           keys_.table().bytes() > bytes_max) {
         break;
       }
-      // Give each pipelined command a full budget, so that its result does not depend on which
-      // commands happen to share its Run.
+      // Give each pipelined command a full budget, so that batching cannot change its result.
       session.steps_max = session.steps + budget_.steps;
       session.changed_bytes = 0;
     }

@@ -175,7 +175,7 @@ class BlockedPop : public std::enable_shared_from_this<BlockedPop> {
   [[nodiscard]] redis::Type awaited_type() const { return awaited_type_; }
 
  private:
-  // Whether the wait was told to end. An attempt that is in flight cannot be cancelled, so the
+  // Records a request to end the wait. An attempt that is in flight cannot be cancelled, so the
   // request is remembered until that attempt has been answered.
   enum class Stop : uint8_t { kNone, kUnblocked, kAbandoned };
 

@@ -254,7 +254,7 @@ void run_client_no_touch(Client& client, Arguments arguments, Reply& reply) {
   run_switch(client.attributes.no_touch, arguments, reply);
 }
 
-// Of the three modes, only CLIENT REPLY ON sends a reply. The parameter `reply` discards its output
+// CLIENT REPLY ON sends a reply; OFF and SKIP do not. The parameter `reply` discards its output
 // if the connection was muted, so the OK is written to a new Reply after unmuting.
 void run_client_reply(Client& client, Arguments arguments, Reply& reply) {
   Connection& connection = client.connection();

@@ -34,7 +34,7 @@ class Parser {
     size_t request_bytes = limits::kRequestBytesMax;
     size_t inline_bytes = limits::kRespInlineBytesMax;
     int64_t arguments = limits::kRespArgumentsMax;
-    // Whether the client has logged in; as in Redis, it affects the error texts.
+    // True if the client has logged in. As in Redis, this affects the error texts.
     bool is_known = true;
   };
   enum class Outcome : uint8_t {
