@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// The responses of the cache service. Their views are valid while `done` runs.
+// The responses of the cache service. Their string views are valid only while the `done` callback
+// runs.
 #pragma once
 
 #include <array>
@@ -14,7 +15,7 @@
 
 namespace quorate::service::cache {
 
-// The backing store of a region, which holds its values besides the memory of the nodes.
+// The store that holds the values of a region (a named cache), besides the memory of the nodes.
 enum class BackingKind : uint8_t {
   kKeyspace = 0,  // the keyspace of the same name
   kNone = 1,
@@ -40,8 +41,9 @@ using LoadNumber = Strong<struct LoadTag, uint64_t>;
 inline constexpr const char* kLoadAgain =
     "the key has changed since load, or the lease is over: load again";
 
-// While a client loads a value, the key holds this marker, until the client's lease expires. So any
-// other write to the key revokes the right to store the loaded value.
+// While a client loads a missing value, the key holds this placeholder, with the client's lease as
+// its TTL. The loaded value is stored only if the placeholder is still there, so any other write to
+// the key revokes the client's right to store it.
 inline constexpr std::string_view kLoadingMark("\x00\xffload!\x01", 8);
 
 inline constexpr Rule kExpires = {.left = "ttl"};
@@ -94,13 +96,13 @@ struct Written {
   bool operator==(const Written&) const = default;
 };
 
-// The response to `load`: the value, or the right to load it, or neither if another client is
-// loading it.
+// The response to Load. If `found` is set, it has the value. If `load` is set, the caller must
+// fetch the value itself. If neither is set, another client is fetching it.
 struct Loaded {
   bool found = false;
   std::string_view value = {};
   uint64_t version = 0;
-  LoadNumber load = {};  // if set, the caller must load the value and store it with this
+  LoadNumber load = {};  // the number that the caller must pass to Store with the value
   static void fields(auto& self, auto& io) {
     io("found", self.found);
     io("value", self.value);
@@ -145,7 +147,7 @@ struct Removed {
   bool operator==(const Removed&) const = default;
 };
 
-// The activity of all nodes, or of one node, for a region.
+// The cache statistics of a region, for one node or summed over all nodes.
 struct Usage {
   uint64_t node = 0;  // 0 for the sum over all nodes
   uint64_t entries = 0;
@@ -154,11 +156,11 @@ struct Usage {
   uint64_t misses = 0;
   uint64_t evictions = 0;
   uint64_t invalidations = 0;
-  uint64_t messages = 0;   // coherence messages to and from the leaders
-  uint64_t modified = 0;   // values that only this node has, not saved yet
-  uint64_t exclusive = 0;  // values that only this node has
-  uint64_t shared = 0;     // values that other nodes may have, too
-  uint64_t invalid = 0;    // values that wait for a lease, or to be dropped
+  uint64_t messages = 0;   // cache coherence messages exchanged with the group leaders
+  uint64_t modified = 0;   // values that are not yet saved to the backing store
+  uint64_t exclusive = 0;  // values that no other node has cached
+  uint64_t shared = 0;     // values that other nodes may have cached too
+  uint64_t invalid = 0;    // cached values that cannot be served, e.g. for lack of a lease
   static void fields(auto& self, auto& io) {
     io("node", self.node, kShownIfSet);
     io("entries", self.entries);
@@ -184,7 +186,7 @@ struct RegionSettings {
   coherence::Eviction eviction = coherence::Eviction::kS3Fifo;
   Duration ttl = {};
   BackingKind backing = BackingKind::kKeyspace;
-  std::string_view redis = {};  // includes the password
+  std::string_view redis = {};  // the URL of the Redis server, including its password
   Duration write_back = {};
   static void fields(auto& self, auto& io) {
     io("region", self.region);

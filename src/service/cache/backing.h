@@ -1,10 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
-// Backing: the backing store of a region whose values live in the memory of their home nodes.
+// Backing: the backing store of a cache region whose values are not in the Raft log, but in the
+// memory of their group's leader (their "home").
 //
-// The home gives each access a fencing number, larger than those of all earlier accesses to the
-// key. Once the store has seen a number, it rejects smaller ones for that key. So a delayed write
-// cannot overwrite what was written or read after it. A store may share one fence among several
-// keys. So a node that is rejected but still has its claim takes a new number and retries.
+// The home gives each access a fencing number that is larger than those of all earlier accesses to
+// the key. Once the store has seen a number, it rejects smaller ones for that key, so a delayed
+// write cannot overwrite what was written or read after it. A store may keep one number for several
+// keys, and may then reject an access because of another key. If the rejected node still has its
+// claim (a short lock on the key at the home), it takes a new number and retries.
 #pragma once
 
 #include <cstdint>
@@ -42,7 +44,7 @@ class Backing {
   virtual ~Backing() = default;
   // Returns an error if the store is known to be unusable, without contacting it.
   [[nodiscard]] virtual Status ready(const Region& region) = 0;
-  // Both fail with kPreconditionFailed if the store has seen a larger number.
+  // load() and save() fail with kPreconditionFailed if the store has seen a larger fencing number.
   virtual void load(const Access& access, Loaded done) = 0;
   // Removes the stored value if `value.found` is false.
   virtual void save(const Access& access, const Value& value, Saved done) = 0;
@@ -50,8 +52,9 @@ class Backing {
 
 // KeyspaceBacking: the backing store of a write-back region whose values go to a Quorate keyspace.
 //
-// A fence rejects late saves of an earlier home. Its token is the home's term, which is the prefix
-// of all numbers of that home. The first load of a new home raises the fence.
+// A fence on the keyspace rejects late saves from a previous group leader. The fencing token is the
+// leader's Raft term, which forms the upper bits of all its access numbers. The first load under a
+// new leader raises the fence.
 
 class KeyspaceBacking final : public Backing {
  public:

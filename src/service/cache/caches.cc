@@ -20,7 +20,7 @@ Routing to_log(kv::KeyspaceId keyspace) { return Region{.keyspace = keyspace}.ro
 
 kv::ReadOptions reading(const Region& region, const CallOptions& options) {
   ReadMode mode = options.mode;
-  mode.allows_minority = false;  // a cache promises the newest value
+  mode.allows_minority = false;  // a cache must never return a stale value
   return {.mode = mode,
           .timeout = options.timeout,
           .caller = options.caller,
@@ -47,8 +47,8 @@ Entry entry_of(std::string_view key, const kv::Item& item) {
              : Entry{key, item.value, item.modified.value(), item.expires};
 }
 
-// Derives the idempotency key of item `at` from that of the call. It keeps the call's age, so that
-// a retry of the call is a retry of each item.
+// Derives the idempotency key for item `at` of a batch from the key of the whole call. It keeps the
+// key's age, so that each item of a retried call also counts as a retry.
 CommandKey key_of_item(const CommandKey& key, size_t at) {
   if (key.none()) {
     return key;
@@ -59,7 +59,7 @@ CommandKey key_of_item(const CommandKey& key, size_t at) {
   return CommandKey::from_bytes(bytes);
 }
 
-// Adapts `done` to a kv response that has a count.
+// Adapts `done` so that it can receive a key-value response, of which it gets the `count`.
 template <class T>
 auto counting(Caches::Done<Delete> done) {
   return [done = std::move(done)](const Result<T>& answer, const Origin& origin) mutable {
@@ -156,8 +156,9 @@ uint64_t Caches::run(const Cas& verb, const Region& region, const CallOptions& o
   return 0;
 }
 
-// Fails as a whole if any swap fails with an error. If others were written, the outcome is reported
-// as unknown, and the client may retry with its idempotency key.
+// Runs one compare-and-swap per item. If any of them fails with an error, the whole call fails. If
+// other items were written, the outcome is reported as unknown, and the client may retry with its
+// idempotency key.
 uint64_t Caches::run(const CasMany& verb, const Region& region, const CallOptions& options,
                      Done<CasMany> done) {
   struct All {
@@ -229,8 +230,8 @@ struct Caches::Loading {
   HomeRegions::PlaceRef place = {};             // null if the value is in the log
 };
 
-// The region is looked up as part of the first attempt, so that the client can cancel the call from
-// the start.
+// The region is looked up inside the first attempt, not before it. The call thus has an id at once,
+// with which the client can cancel it.
 uint64_t Caches::load(const Load& verb, const CallOptions& options, Done<Load> done) {
   if (waiters_.is_full()) {
     done(Result<Loaded>(
@@ -242,8 +243,8 @@ uint64_t Caches::load(const Load& verb, const CallOptions& options, Done<Load> d
       Loading{OwnedVerb<Load>(verb), options.timeout,
               options.caller == nullptr ? nullptr : std::make_unique<Caller>(*options.caller),
               std::move(done)});
-  // No state machine signals that the value was stored, so a waiting load polls, and its group does
-  // not matter.
+  // No state machine signals that another client has stored the value. A waiting load therefore
+  // polls, and `group` is only given because Waiters needs one.
   return waiters_.add({.group = keys_.group_of(verb.key),
                        .subject = std::string(verb.key),
                        .until = options.until,
@@ -366,7 +367,8 @@ void Caches::end_attempt(uint64_t id, const std::shared_ptr<Loading>& loading,
   if (next == Waiters::Next::kAnswer) {
     loading->done(answer, origin);
   } else if (next == Waiters::Next::kUndo && answer.ok() && !answer->load.none()) {
-    // The client has gone. Release its claim, so that the next one need not wait for the lease.
+    // The client has disconnected. Give up its right to load the value, so that the next client
+    // need not wait for the lease to expire.
     if (loading->place != nullptr) {
       return homes_.release(loading->place, answer->load.value());
     }
@@ -397,7 +399,7 @@ uint64_t Caches::run(const Store& verb, const Region& region, const CallOptions&
   return 0;
 }
 
-// The range is deleted in steps, one log entry each.
+// Deletes all keys with the prefix. Each log entry deletes a limited number, so `step` repeats.
 uint64_t Caches::run(const Invalidate& verb, const Region& region, const CallOptions& options,
                      Done<Invalidate> done) {
   struct Sweep {
@@ -494,7 +496,8 @@ Duration home_ttl(Duration ttl, const Region& region) {
   return ttl == Duration() ? region.settings.ttl : ttl;
 }
 
-// Identifies the write of a call with an idempotency key. A batch must also number its items.
+// Returns the id by which the group leader recognizes a retry of this write. It is empty if the
+// call has no idempotency key. For a batch, the caller must also set WriteId::item.
 template <class V>
 coherence::WriteId write_id_of(const V& verb, const CallOptions& options) {
   if (options.key.none()) {
@@ -502,7 +505,7 @@ coherence::WriteId write_id_of(const V& verb, const CallOptions& options) {
   }
   std::string bytes;
   write_verb<Command>(verb, bytes);
-  // The name leaves out the age, which differs between retries.
+  // name() is the key without its age, which differs between retries.
   return {.key = CommandKey::of(options.key.name()), .fingerprint = hash64(bytes, 0)};
 }
 

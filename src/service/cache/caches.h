@@ -1,11 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
 // Caches: the typed interface to the caches of a cluster, for protocols and embedded nodes. It
-// converts the verbs (verbs.h) to commands and queries on keys:
+// converts the cache requests (verbs.h) to commands and queries on keys:
 //
 //   get, get_many --> kv::Api --> Reader --> this node's memory, or the leader of the key's group
 //   the others    --> kv::Api -------------> the log of the key's group
 //
-// Regions with unlogged or write-back values use HomeRegions instead.
+// Regions whose values are not written to the log at once (no backing store, a Redis server, or
+// write-back) go through HomeRegions instead.
 //
 //   caches.call(cache::Get{"sessions", "user-7"}, {.caller = caller},
 //               [](const Result<cache::Entry>& entry, const Origin& origin) { ... });
@@ -40,11 +41,11 @@
 
 namespace quorate::service::cache {
 
-// KeyNeeds: checks that the caller has the rights to the keys that a verb accesses.
+// KeyNeeds: checks that the caller has the rights to the keys that a request accesses.
 
 class KeyNeeds {
  public:
-  // Succeeds if `caller` is null.
+  // Returns an error if the caller lacks a right. A null `caller` means no access control.
   template <class V>
   [[nodiscard]] static Status permit(const Caller* caller, kv::KeyspaceId keyspace, const V& verb) {
     if (caller == nullptr) {
@@ -83,8 +84,8 @@ class KeyNeeds {
 
 class Caches;
 
-// Describes the service's verbs to generic code. They are never logged; the commands that a group's
-// log has for this service are those of coherence::State.
+// Describes the cache's commands and queries to the generic code, in place of a state machine. They
+// are never logged. The only log commands under ServiceId::kCache are those of coherence::State.
 struct Verbs {
   using Command = cache::Command;
   using Query = cache::Query;
@@ -95,7 +96,7 @@ struct Verbs {
                                         "cache"};
 };
 
-// The memory that a node uses for a region, and its activity.
+// Returns this node's cache statistics for a region.
 [[nodiscard]] Usage usage_of(const coherence::Front& front, kv::KeyspaceId region);
 
 class Caches final : public AnyCalls {
@@ -152,7 +153,8 @@ class Caches final : public AnyCalls {
 
   // Without a Gather function, a node reports only its own usage.
   void set_gather(Gather gather) { gather_ = std::move(gather); }
-  // From now on, unsaved values of regions with write-back are saved at once.
+  // Makes write-back regions save their values without the usual delay, because the node is
+  // stopping.
   void save_all() { savings_.hurry(); }
   [[nodiscard]] bool is_saved() const { return savings_.is_done(); }
   // Finds a region by name, for peek().
@@ -195,7 +197,8 @@ class Caches final : public AnyCalls {
     }
     return Checked<V>::of(verb);
   }
-  // Wraps `done` so that regions_ learns of a request that was routed by stale settings.
+  // Wraps `done` so that, if a group rejects the request because this node's copy of the region's
+  // settings is stale, regions_ fetches the settings again.
   template <class V, class F>
   Done<V> heeded(const Region& region, F done) {
     return [this, keyspace = region.keyspace, alive = waiters_.alive(), done = std::move(done)](
@@ -229,7 +232,8 @@ class Caches final : public AnyCalls {
     return 0;
   }
 
-  // Dispatches to run_at_home() for regions with unlogged values, and to run() for the others.
+  // Calls run_at_home() if the region's values live in the memory of the group leaders, and run()
+  // if they are in the log.
   template <class V>
   uint64_t serve(const V& verb, const Region& region, const CallOptions& options, Done<V> done) {
     if constexpr (kIsAlternative<V, HomeVerb>) {

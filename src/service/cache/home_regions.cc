@@ -14,22 +14,25 @@ using coherence::HomeRequest;
 using Known = HomeAnswer::State;
 using Step = HomeRequest::Verb;
 
-// The duration of a claim for one access to the backing store. Afterwards another node may access
-// the key, and the store rejects late requests of this one.
+// How long a node may keep a key locked (claimed) for one access to the backing store. After that,
+// another node may access the key, and the store then rejects late requests of the first node.
 constexpr Duration kAccessLease = Duration::seconds(5);
 
-// How often an access is retried when accesses to other keys have raised a shared fence.
+// The maximum number of retries when the backing store rejects a fencing number. The store may keep
+// one number for several keys, so an access to another key can cause that.
 constexpr int kOvertakenMax = 10;
 
 bool is_late(const Status& status, int overtaken) {
   return status.code() == Code::kPreconditionFailed && overtaken < kOvertakenMax;
 }
-// A load changes nothing, so a fenced one is reported as safe to retry.
+// Turns the rejection of a load's fencing number into kUnavailable. A load changes nothing, so the
+// client can safely retry.
 Status outcome_of_load(const Status& status) {
   return status.code() == Code::kPreconditionFailed ? recoded(status, Code::kUnavailable) : status;
 }
 
-// True if a write ends after its first step, because it was rejected or is a duplicate.
+// Returns true if a write must stop after asking for its claim on the key: the request failed, its
+// condition did not hold, or it repeats a write that was already applied.
 bool is_over(const Status& status, const HomeAnswer& answer) {
   return !status.ok() || !answer.is_done || answer.state == Known::kRepeated;
 }
@@ -91,8 +94,8 @@ void HomeRegions::get(const PlaceRef& place, Done done) {
       });
 }
 
-// Loads the value from the backing store under a claim, so that no other node reads or writes the
-// key there meanwhile.
+// Loads the value from the backing store. The key is first claimed (locked) at the group leader, so
+// that no other node reads or writes it in the store meanwhile.
 void HomeRegions::load(const PlaceRef& place, int overtaken, Done done) {
   if (const Status status = backing_of(place->region)->ready(place->region); !status.ok()) {
     done(status, {}, Origin{place->group, {}, {}, {}});
@@ -106,7 +109,8 @@ void HomeRegions::load(const PlaceRef& place, int overtaken, Done done) {
           return;
         }
         const uint64_t claim = answer.number;
-        if (answer.state == Known::kAbsent) {  // a removal that is not saved yet
+        // The key was deleted; the store still has the old value.
+        if (answer.state == Known::kAbsent) {
           release(place, claim);
           done(status, {.state = Known::kAbsent}, origin);
           return;
@@ -141,8 +145,9 @@ void HomeRegions::load(const PlaceRef& place, int overtaken, Done done) {
       });
 }
 
-// Caches a value that the backing store has. The call succeeds even if the home rejects the value,
-// unless the region has moved: readers may then no longer use this store.
+// Puts a value that the backing store already has into the leader's memory, which ends the claim.
+// The call succeeds even if the leader rejects the value. The exception is that the region's
+// settings have changed, because readers may then no longer use this store.
 void HomeRegions::keep(const PlaceRef& place, const Write& write, uint64_t claim, Done done) {
   ask(place,
       {.verb = Step::kPut,
@@ -205,8 +210,9 @@ void HomeRegions::write_home(const PlaceRef& place, const Write& write, Done don
       std::move(done));
 }
 
-// Writes only if the key has no value, at the home or in the backing store. The claim keeps other
-// nodes from writing one in between.
+// Writes only if the key has no value, neither at the group leader nor in the backing store. The
+// key is claimed (locked) first, so that no other node can write it between the check and the
+// write.
 void HomeRegions::create(const PlaceRef& place, const Write& write, Done done) {
   ask(place, {.verb = Step::kClaim, .ttl = kAccessLease, .waits = true, .once = write.once},
       [this, place, write = write, value = std::string(write.value), done = std::move(done)](
@@ -218,7 +224,8 @@ void HomeRegions::create(const PlaceRef& place, const Write& write, Done done) {
         write.condition = HomeRequest::Condition::kNumber;
         write.number = answer.number;
         write.value = value;
-        if (answer.state == Known::kAbsent) {  // a removal that is not saved yet
+        // The key was deleted, so there is no need to ask the store.
+        if (answer.state == Known::kAbsent) {
           this->write(place, write, std::move(done));
         } else {
           create_claimed(place, write, std::move(done));
@@ -256,7 +263,8 @@ void HomeRegions::create_claimed(const PlaceRef& place, const Write& write, Done
 }
 
 void HomeRegions::save(const PlaceRef& place, const Write& write, Done done) {
-  // Check the store first, so that the nodes do not drop their cached copies for nothing.
+  // Fail early if the store is unreachable. The claim below makes all nodes drop their cached
+  // copies, which would be wasted.
   if (const Status status = backing_of(place->region)->ready(place->region); !status.ok()) {
     done(status, {}, Origin{place->group, {}, {}, {}});
     return;
@@ -299,8 +307,8 @@ void HomeRegions::save_claimed(const PlaceRef& place, const Write& write, uint64
                  ++write.overtaken;
                  return save_again(place, write, claim, std::move(done));
                }
-               // After kUnavailable the store is unchanged, so the old value is still valid.
-               // Otherwise the home forgets the key, and the next read loads it.
+               // After kUnavailable the store is unchanged, so the leader restores the old value.
+               // Otherwise it forgets the key, and the next read loads it.
                const bool is_unchanged = status.code() == Code::kUnavailable;
                end_claim(place, is_unchanged ? Step::kRestore : Step::kRemove, claim,
                          status.ok() ? write.once : coherence::WriteId());
@@ -310,8 +318,9 @@ void HomeRegions::save_claimed(const PlaceRef& place, const Write& write, uint64
              });
 }
 
-// Retries with a new number if this node still has the claim. Otherwise a later access has
-// superseded the write.
+// Called when the store has rejected the fencing number of a write. If this node still has its
+// claim on the key, it gets a new number and retries. Otherwise a later access has superseded the
+// write.
 void HomeRegions::save_again(const PlaceRef& place, const Write& write, uint64_t claim, Done done) {
   ask(place,
       {.verb = Step::kSeize,
@@ -325,7 +334,7 @@ void HomeRegions::save_again(const PlaceRef& place, const Write& write, uint64_t
         if (!is_over(status, answer)) {
           return save_claimed(place, write, answer.number, std::move(done));
         }
-        // Nothing was written.
+        // The backing store has rejected the write, so it certainly had no effect.
         done(status.ok() ? Status(Code::kPreconditionFailed,
                                   "a later access to the key has superseded this write")
                          : recoded(status, Code::kUnavailable),

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// HomeRegions: reads and writes regions with unlogged values. These live in the memory of the
-// leader of the key's group (the home), and possibly in a backing store (backing.h).
+// HomeRegions: reads and writes the cache regions whose values are not in the Raft log. Such a
+// value lives in the memory of its group's leader (its "home"), and possibly in a backing store
+// (backing.h).
 //
 //   read    memory of this node --> home --> the store, by one node at a time for each key
 //   write   without a store                  home
@@ -65,16 +66,16 @@ class HomeRegions {
     HomeRequest::Condition condition = HomeRequest::Condition::kNone;
     uint64_t number = 0;
     coherence::WriteId once = {};
-    bool is_loaded = false;  // the value comes from the store
-    int overtaken = 0;       // how often the store has rejected it for a larger number
+    bool is_loaded = false;  // the value was read from the backing store, not written by a client
+    int overtaken = 0;       // retries so far because the store had seen a larger fencing number
   };
-  // `is_done` in the response says whether the condition held.
+  // Writes or removes a value. `is_done` in the response says whether the condition held.
   void write(const PlaceRef& place, const Write& write, Done done);
-  // Requests the right to load a missing value. It is denied while another client has it.
+  // Asks for the exclusive right to load a missing value. It is denied while another client has it.
   void claim(const PlaceRef& place, Duration lease, Done done);
   void release(const PlaceRef& place, uint64_t claim);
-  // Sends kSweep or kDrain to each home, repeatedly, until the home has dropped all values whose
-  // keys begin with `request.key`. The backing store keeps them.
+  // Makes every group leader drop the values whose keys begin with `request.key`, by repeating
+  // `request` (kSweep or kDrain) until the leader is done. The backing store keeps its copies.
   void sweep(const Region& region, const HomeRequest& request, Duration timeout, Done done);
 
  private:
@@ -93,7 +94,8 @@ class HomeRegions {
   kv::Api& keys_;
   coherence::Front* front_ = nullptr;
   std::array<Backing*, kBackingKinds> backings_ = {};
-  // A node that shuts down completes its open requests after this object is destroyed.
+  // Callbacks check this flag, because a node that shuts down completes its open requests after
+  // this object has been destroyed.
   std::shared_ptr<bool> alive_ = std::make_shared<bool>(true);
 };
 

@@ -18,7 +18,8 @@ class TouchedKeys {
   explicit TouchedKeys(TouchedLines& out) : out_(out) {}
 
   void operator()(const kv::Put& command) { add(command.keyspace, command.key); }
-  // Commands on other Redis databases count too, because a key may move from there to database 0.
+  // kv::Run carries Redis commands. Those for other Redis databases count too, because a key may be
+  // moved from there to database 0.
   void operator()(const kv::Run& run) {
     std::vector<std::string_view> words;
     std::string error;
@@ -52,13 +53,14 @@ class TouchedKeys {
     }
   }
   void operator()(const kv::Fenced& command) { std::visit(*this, command.op); }
-  // The keys that these remove are unknown until they are applied.
+  // The keys that these commands remove are unknown until they are applied, so all cached values of
+  // the group are invalidated.
   void operator()(const kv::DeleteRange&) { out_.everything = true; }
   void operator()(const kv::DropKeyspace&) { out_.everything = true; }
   void operator()(const kv::Cleanup&) { out_.everything = true; }
-  // Expiry needs no invalidation, because keepable() limits each line to the TTL of its key.
+  // Expiry needs no invalidation, because keepable() never lets a value be cached beyond its TTL.
   void operator()(const kv::ExpireDue&) {}
-  // These change no value.
+  // These commands change no value.
   void operator()(const kv::Sweep&) {}
   void operator()(const kv::Forget&) {}
   void operator()(const kv::RateLimit&) {}

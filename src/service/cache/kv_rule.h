@@ -11,7 +11,7 @@
 
 namespace quorate::service::cache {
 
-// The cache line of a key.
+// Returns the id under which nodes cache the value of a key.
 [[nodiscard]] inline coherence::LineId line_of(kv::KeyspaceId keyspace, std::string_view key) {
   return coherence::line_of_key(keyspace.value(), key);
 }

@@ -10,7 +10,8 @@ namespace {
 
 using Stage = coherence::Place::Stage;
 
-// Shorter than a client's timeout, so that the client learns the reason for a failure.
+// How long close() waits for unsaved values to be saved. It is shorter than a client's timeout, so
+// that the client learns the reason for a failure.
 constexpr Duration kDrainTimeout = Duration::seconds(3);
 
 }  // namespace
@@ -38,8 +39,9 @@ void Moves::drain(const Region& region, bool force, Done done) {
         if (!*alive) {
           return;
         }
-        // A misrouted drain means that another node has already drained all groups and closed this
-        // one. kPreconditionFailed means that leases are off, so the home has no values.
+        // Two errors count as success. "Misrouted" means that another node has already drained all
+        // groups and closed this one. kPreconditionFailed means that leader leases are turned off,
+        // so the leader keeps no values in memory.
         if (status.ok() || is_misrouted(status) || status.code() == Code::kPreconditionFailed) {
           return tell_groups(region, Stage::kClosed, std::move(done));
         }

@@ -1,11 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
-// Moves: tells the groups of a region where its values are (coherence/state.h).
+// Moves: records in each group of a cache region whether the region's values are in the log or in
+// the memory of the group leaders (coherence/state.h). open() moves them to memory, close() back:
 //
 //   open    every group: open
 //   close   every group: closing --> every home: save, then forget --> every group: closed
 //
-// A group rejects requests for any other place. So a node with stale settings neither reads an old
-// value nor writes where nobody reads. Every step is idempotent, and any node may repeat it.
+// A group rejects requests that assume another location. So a node with stale settings neither
+// reads an old value nor writes where nobody reads. Every step is idempotent, and any node may
+// repeat it.
 #pragma once
 
 #include <memory>
@@ -21,14 +23,14 @@ class Moves {
  public:
   using Done = UniqueFunction<void(const Status&)>;
 
-  // Both must outlive this object. No `done` is called after its destruction.
+  // `keys` and `homes` must outlive this object. No `done` is called after its destruction.
   Moves(kv::Api& keys, HomeRegions& homes) : keys_(keys), homes_(homes) {}
   ~Moves() { *alive_ = false; }
   Moves(const Moves&) = delete;
   Moves& operator=(const Moves&) = delete;
 
   void open(const Region& region, Done done);
-  // With `force`, unsaved values are discarded.
+  // Saves the region's unsaved values and then closes it. With `force`, they are discarded instead.
   void close(const Region& region, bool force, Done done);
 
  private:

@@ -100,7 +100,7 @@ namespace {
 
 using coherence::HomeAnswer;
 
-// Strips the encoded response down to the value in it.
+// Replaces the encoded HomeAnswer in `answer` with just the value that it contains.
 Peeked value_at_home(std::string& answer) {
   const Result<HomeAnswer> found = coherence::decode_home_answer(answer);
   if (!found.ok()) {
@@ -116,7 +116,7 @@ Peeked value_of_key(std::string& answer) {
   const auto* const found = std::get_if<kv::Found>(&decoded);
   const auto* const refusal = std::get_if<Status>(&decoded);
   if (refusal != nullptr && refusal->code() != Code::kNotFound) {
-    return Peeked::kNothing;  // a collection, for example; a normal read reports the error
+    return Peeked::kNothing;  // e.g. the key is a hash; a normal read reports the error
   }
   if (found == nullptr || !found->item.found() || found->item.value == kLoadingMark) {
     return Peeked::kAbsent;

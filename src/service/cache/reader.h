@@ -34,7 +34,8 @@ class ManyReads {
   ManyReads(const ManyReads&) = delete;
   ManyReads& operator=(const ManyReads&) = delete;
 
-  // Starts reads up to the concurrency limit. A read may complete before start() returns.
+  // Starts reads up to the concurrency limit. A read may complete inside start() and call this
+  // function again; is_starting_ prevents that recursion.
   void go_on() {
     if (std::exchange(is_starting_, true)) {
       return;
@@ -117,8 +118,8 @@ class Reader final : public Proposer {
   coherence::Front* front_ = nullptr;
 };
 
-// The result of peek(), which reads only this node's cache and may be called on any thread of a
-// program that embeds the node. A value that it finds is current, like every response of Caches.
+// The result of peek(). That function reads only this node's cache, and may be called on any thread
+// of a program that embeds the node. A value that it finds is never stale.
 
 enum class Peeked : uint8_t {
   kNothing,  // not cached: ask Caches instead

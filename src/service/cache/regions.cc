@@ -36,7 +36,8 @@ meta::ChangeObject change_of(const Region& region) {
           .options = {}};
 }
 
-// The user and the password may change, because the values stay where they are.
+// Returns true if both URLs name the same Redis database. The user and the password are ignored,
+// because changing them does not move the values.
 bool is_same_server(std::string_view left, std::string_view right) {
   const Result<RedisAddress> one = parse_redis(left);
   const Result<RedisAddress> other = parse_redis(right);
@@ -44,8 +45,8 @@ bool is_same_server(std::string_view left, std::string_view right) {
          (one->host == other->host && one->port == other->port && one->database == other->database);
 }
 
-// The backing cannot change, because one settings object has one epoch, and so one place for its
-// values.
+// Validates a change of settings. The backing store of an existing region must not change, because
+// groups identify where the values are by the id of the settings, which stays the same.
 Status check_backing(const Configure& wishes, const Settings& before, bool is_new) {
   if (before.is_leaving) {
     return Status(Code::kPreconditionFailed,
@@ -162,8 +163,8 @@ void Regions::find(std::string_view name, Found found) {
     if (!status.ok()) {
       return found(status, {});
     }
-    // If the local catalogue has no settings for the region, it may just be stale, so ask the
-    // leader.
+    // The local catalogue may lag. If it has no settings for the region, or they are being removed,
+    // or a group has rejected them, ask the meta group's leader.
     const Region region = here(text, keyspace);
     if (region.object != 0 && !region.settings.is_leaving && !doubted_.contains(keyspace)) {
       keep(region);
@@ -177,7 +178,8 @@ void Regions::find(std::string_view name, Found found) {
   });
 }
 
-// Reads the settings from the meta group's leader, and completes an interrupted removal or opening.
+// Reads the settings from the meta group's leader. If their creation or removal was interrupted,
+// for example by a crash, this node completes it.
 void Regions::refresh(const std::string& name, kv::KeyspaceId keyspace) {
   fetch(name, keyspace, [this, name](const Status& status, const Region& region) {
     if (status.ok() && region.settings.is_leaving) {
@@ -245,7 +247,8 @@ void Regions::configure(const Configure& verb, Configured done) {
     keyspaces_.create({.name = name, .partitions = cluster_.groups()},
                       [this, wishes, done = std::move(done)](const Status& created,
                                                              const kv::Keyspace& made) mutable {
-                        if (created.code() == Code::kAlreadyExists) {  // by another client
+                        // Another client created it first.
+                        if (created.code() == Code::kAlreadyExists) {
                           return configure(**wishes, std::move(done));
                         }
                         if (created.ok()) {
@@ -355,7 +358,8 @@ void Regions::drop(const Drop& verb, Configured done) {
   });
 }
 
-// REQUIRES: the values are in the log, or the settings are marked as leaving.
+// Deletes the settings of a region. REQUIRES: the region's values are in the log, or the settings
+// are already marked with `is_leaving`.
 void Regions::remove(const Region& region, bool force, Configured done) {
   auto forget = [this, region, done = std::move(done)](const Status& closed) mutable {
     if (!closed.ok()) {

@@ -5,9 +5,9 @@
 // region without such an object has the default settings, so every keyspace is a region. When a
 // node uses a region whose settings have changed, it first passes them to its cache.
 //
-// The local replica may lag, so the data groups are the authority on where the values are
-// (moves.h). A node whose request was rejected asks the meta group, and completes any change that
-// is half done.
+// The local replica may lag, so each data group checks that a request was routed by the current
+// settings (moves.h). A node whose request is rejected asks the meta group's leader for the
+// settings, and completes any change to them that was interrupted.
 #pragma once
 
 #include <map>
@@ -29,7 +29,7 @@
 
 namespace quorate::service::cache {
 
-// The settings of a region in the catalogue.
+// The settings of a cache region, as stored in the catalogue of the meta group.
 struct Settings {
   uint64_t entries_max = coherence::RegionOptions().entries_max;
   uint64_t bytes_max = coherence::RegionOptions().bytes_max;
@@ -40,7 +40,8 @@ struct Settings {
   Duration write_back = {};  // zero: write-through
   bool is_leaving = false;   // the settings are being removed, and never change again
 
-  // True if the values live in the memory of their groups' leaders, and reach a log later or never.
+  // Returns true if the values live in the memory of their group's leader (their "home"), and are
+  // written to a Raft log only later or never.
   [[nodiscard]] bool is_at_home() const {
     return backing != BackingKind::kKeyspace || write_back != Duration();
   }
@@ -66,7 +67,8 @@ struct Region {
   uint64_t birth = 0;   // creation time of its settings, in microseconds
   uint64_t object = 0;  // the id of its settings in the catalogue; never reused
 
-  // Zero if the values are in the log.
+  // Returns the number that requests carry so that groups can detect stale settings. It is the id
+  // of the settings, or zero if the values are in the log.
   [[nodiscard]] uint64_t epoch() const { return settings.is_at_home() ? object : 0; }
   [[nodiscard]] Routing routing() const { return {ServiceId::kCache, keyspace.value(), epoch()}; }
 };
@@ -78,14 +80,14 @@ class Regions {
   using Found = UniqueFunction<void(const Status&, const Region&)>;
   using Configured = UniqueFunction<void(const Status&, bool created)>;
 
-  // All of them must outlive this object and every call.
+  // `cluster`, `keyspaces` and `moves` must outlive this object and every call.
   Regions(Proposer& cluster, kv::Keyspaces& keyspaces, Moves& moves)
       : cluster_(cluster), keyspaces_(keyspaces), moves_(moves), meta_(cluster) {}
   ~Regions() { *alive_ = false; }
   Regions(const Regions&) = delete;
   Regions& operator=(const Regions&) = delete;
 
-  // Sets the cache that receives the settings.
+  // Sets this node's cache, to which the size limits of each region are passed.
   void set_front(coherence::Front& front) { front_ = &front; }
 
   // Calls `found` with the region, at once if it is already known, or with kNotFound if there is no
@@ -93,9 +95,11 @@ class Regions {
   void find(std::string_view name, Found found);
   // Returns the region at once, or null if only find() can get it.
   [[nodiscard]] const Region* find_here(std::string_view name);
-  // Returns the region with settings at least as new as `epoch`, also while they are being removed.
+  // Finds the region with settings that are at least as new as `epoch` (see Region::epoch()).
+  // Unlike find(), it also returns settings that are being removed.
   void find_since(const std::string& name, uint64_t epoch, Found found);
-  // Must be called with the outcome of each request that was routed by a region of this keyspace.
+  // Must be called with the outcome of each request for this region. If a group has rejected the
+  // settings as stale, the next lookup fetches them from the meta group's leader.
   void learn(kv::KeyspaceId keyspace, const Status& outcome) {
     if (!outcome.ok() && is_misrouted(outcome)) {
       doubted_.insert(keyspace);
@@ -138,10 +142,10 @@ class Regions {
   kv::Keyspaces& keyspaces_;
   Moves& moves_;
   meta::Api meta_;
-  // The regions according to the catalogue at index known_at_.
+  // A cache of regions by name. It is cleared when the local catalogue moves past index known_at_.
   std::unordered_map<std::string, Region, Hash, std::equal_to<>> known_;
   Index known_at_;
-  std::set<kv::KeyspaceId> doubted_;  // a group has rejected their settings as stale
+  std::set<kv::KeyspaceId> doubted_;  // regions whose settings a group has rejected as stale
   std::map<std::string, std::vector<Found>> asking_;  // callers that wait for refresh()
   std::shared_ptr<bool> alive_ = std::make_shared<bool>(true);
 };

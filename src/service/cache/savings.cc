@@ -9,12 +9,13 @@ namespace quorate::service::cache {
 namespace {
 
 constexpr Duration kSaveCheckInterval = Duration::millis(20);
-// The most writes of one region that a poll sends.
+// The maximum number of saves that one poll starts for one region.
 constexpr size_t kSavedTogether = 500;
-// The most writes of one region that wait for its store. Each holds a copy of its value.
+// The maximum number of running saves for one region. Each holds a copy of its value in memory.
 constexpr size_t kSavesInFlightMax = 4 * kSavedTogether;
 constexpr int kOrphanTries = 3;
-// A rejection, such as an exceeded quota, usually lasts until an operator acts.
+// The pause after the backing store has rejected a value. Such a rejection, for example for an
+// exceeded quota, usually lasts until an operator acts, so a fast retry would not help.
 constexpr Duration kPauseAfterRefusal = Duration::seconds(1);
 
 constexpr std::string_view kSavingWork = "cache_save";
@@ -92,7 +93,8 @@ void Savings::note(const Unsaved& write, const Status& status) {
   if (status.ok()) {
     return front_->store().saved(write, Saving::kSaved);
   }
-  // kPreconditionFailed only means that another access raised the fence. The next attempt succeeds.
+  // kPreconditionFailed is not a lasting rejection. It only means that the store has seen a larger
+  // fencing number, and the next attempt uses a new number.
   const bool is_refused =
       status.code() == Code::kResourceExhausted ||
       (row_of(status.code()).retry == Retry::kNo && status.code() != Code::kPreconditionFailed);
@@ -104,8 +106,8 @@ void Savings::note(const Unsaved& write, const Status& status) {
   front_->store().saved(write, is_refused ? Saving::kRefused : Saving::kFailed, status.message());
 }
 
-// Saves a write of a group that this node has lost. The next home waits for one lease before it
-// accesses the store; after that, the fence rejects this write.
+// Saves a write of a group that this node no longer leads. The new leader waits for one lease
+// before it accesses the store. After that, the store's fence rejects this write, and it is lost.
 void Savings::save_orphan(const Unsaved& write, int tries_left) {
   regions_.find_since(
       write.region_name, write.epoch,
@@ -130,7 +132,8 @@ void Savings::save_orphan(const Unsaved& write, int tries_left) {
 }
 
 void Savings::save(const Region& region, const Unsaved& write, Backing::Saved done) {
-  // Only a deposed leader that has not noticed yet can have writes from earlier settings.
+  // The write was made under earlier settings of the region, and must not reach the current store.
+  // This happens only on a leader that has been deposed and has not noticed yet.
   if (write.epoch != region.epoch()) {
     return done(Status(Reason::kSettingsChanged), false);
   }

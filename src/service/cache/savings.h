@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// Savings: writes the dirty values of write-back regions to their backing stores. Each node does
-// this for the groups that it leads, and makes a last attempt for groups that it has lost.
+// Savings: writes the unsaved (dirty) values of write-back cache regions to their backing stores.
+// Each node does this for the groups that it leads. When it loses the leadership of a group, it
+// makes a last attempt to save that group's values.
 #pragma once
 
 #include <cstddef>
@@ -49,7 +50,7 @@ class Savings final : public Polled {
   Instant next_ = Instant::never();
   Instant now_;                               // the time of the last poll
   std::map<uint32_t, Instant> paused_until_;  // regions whose store has rejected a value
-  std::map<uint32_t, size_t> in_flight_;      // saves by region; no count is zero
+  std::map<uint32_t, size_t> in_flight_;      // number of running saves by region; no entry is zero
   bool hurries_ = false;
   std::shared_ptr<bool> alive_ = std::make_shared<bool>(true);
 };

@@ -4,7 +4,7 @@
 //
 // A region is a keyspace that every node reads through its own cache. Its values are keys of that
 // keyspace, so the rights to those keys apply, and writes through any other API invalidate them.
-// The verbs are never logged: caches.h translates each into key-value commands and queries.
+// These requests are never logged: caches.h translates each into key-value commands and queries.
 #pragma once
 
 #include <cstdint>
@@ -20,7 +20,7 @@
 
 namespace quorate::service::cache {
 
-// The verbs that read and write values.
+// The fields of the requests that read and write values.
 
 inline constexpr Rule kRegion = {.min = 1,
                                  .max = limits::kNameBytesMax,
@@ -35,8 +35,9 @@ inline constexpr Rule kValue = {
 inline constexpr Rule kTtl = {
     .text = "How long the value is valid. Default: the TTL of the region.", .example = R"("10m")"};
 
-// The rights to a value are those to its key in the region's keyspace, so they can be checked only
-// once the region is found. Only then does `needs` have key() and prefix().
+// The rights to a value are those to its key in the region's keyspace, which is known only after
+// the region has been looked up. So need() is called twice. The first `needs` has no key() or
+// prefix(), and these functions do nothing. The second is a KeyNeeds, which does the check.
 inline void need_key(auto& needs, int wanted, std::string_view key) {
   if constexpr (requires { needs.key(wanted, key); }) {
     needs.key(wanted, key);
@@ -120,7 +121,8 @@ struct Cas {
   bool operator==(const Cas&) const = default;
 };
 
-// Each key has its own condition, and its own result.
+// Several independent compare-and-swap operations. Each key has its own condition and its own
+// result.
 struct CasMany {
   using Answer = SwappedMany;
   static constexpr Verb kVerb = {.name = "cas_many",
@@ -192,7 +194,8 @@ struct PutMany {
   bool operator==(const PutMany&) const = default;
 };
 
-// get_or_load: returns the value, or makes the caller the only one in the cluster who loads it.
+// Returns the cached value. On a miss, gives the caller the exclusive right to fetch the value from
+// its source and to Store it, which prevents a cache stampede.
 struct Load {
   using Answer = Loaded;
   static constexpr Verb kVerb = {
@@ -213,7 +216,7 @@ struct Load {
     io("key", self.key, kKey);
     io("lease", self.lease, kLease);
   }
-  // True if another client loads the value.
+  // Returns true if another client is loading the value, so that the caller has to wait.
   [[nodiscard]] static bool is_empty(const Loaded& answer) {
     return !answer.found && answer.load.none();
   }
@@ -309,7 +312,7 @@ struct GetMany {
   bool operator==(const GetMany&) const = default;
 };
 
-// The verbs about whole regions: settings and usage.
+// The requests about whole regions: their settings and statistics.
 
 inline constexpr Rule kOwnRegion = {.min = 1,
                                     .max = limits::kNameBytesMax,
@@ -318,8 +321,8 @@ inline constexpr Rule kOwnRegion = {.min = 1,
                                     .resource = Resource::kName};
 
 // Settings decide where the values of a whole keyspace come from, and make nodes connect to other
-// servers. So they need the admin right to all names, and not just to a prefix of the region's
-// name. Only that right covers the empty name.
+// servers. Changing them therefore needs the admin right to all names, not just to a prefix of the
+// region's name. Asking for the empty name checks this, because no narrower right covers it.
 inline void need_all_regions(auto& needs) { needs.name(rights::kAdmin, ""); }
 
 struct Configure {
@@ -416,7 +419,8 @@ struct Info {
   bool operator==(const Info&) const = default;
 };
 
-// For backups. The response includes the passwords of Redis servers.
+// Lists the settings of all regions, for backups. The response includes the passwords of Redis
+// servers.
 struct ListSettings {
   using Answer = SettingsPage;
   static constexpr Verb kVerb = {

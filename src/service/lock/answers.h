@@ -29,20 +29,22 @@ enum class WaitState : uint8_t {
   kGranted = 2,
   kTimedOut = 3,
   kCancelled = 4,
-  kBroken = 5,    // a lock that the owner held and also waited for was broken
+  // An operator broke (force-released) a lock that the owner held and was also waiting for.
+  kBroken = 5,
   kDeadlock = 6,  // chosen as the victim of a deadlock across domains
 };
 
-// Clients see lease expiry times and deadlines together with the remaining time.
+// These rules add a field with the remaining time to each lease expiry and deadline that a client
+// receives, so that the client does not depend on its own wall clock.
 inline constexpr Rule kLeaseEnd = {.left = "lease_left"};
 inline constexpr Rule kDeadline = {.left = "wait_left"};
 inline constexpr Rule kIfAny = {.omit_default = true};
 
-struct Owned {              // open, renew
-  OwnerNumber number = {};  // identifies this incarnation of the owner
+struct Owned {              // the result of Open and Renew
+  OwnerNumber number = {};  // changes if the owner expires and is opened again
   bool opened = false;      // true if the command created the owner
   Stamp lease_end = {};
-  uint64_t broken = 0;  // number of locks that this incarnation has lost to Break
+  uint64_t broken = 0;  // how many locks have been force-released from this owner by Break
   static void fields(auto& self, auto& io) {
     io("number", self.number);
     io("opened", self.opened);
@@ -52,19 +54,19 @@ struct Owned {              // open, renew
   bool operator==(const Owned&) const = default;
 };
 
-struct Closed {           // close
-  uint64_t released = 0;  // number of locks
+struct Closed {           // the result of Close
+  uint64_t released = 0;  // number of locks that the owner still held
   static void fields(auto& self, auto& io) { io("released", self.released); }
   bool operator==(const Closed&) const = default;
 };
 
-// The result of acquire, upgrade and downgrade. A request that is not granted has been queued;
-// WaitOf reports its outcome.
+// The result of Acquire, Upgrade and Downgrade. If `granted` is false, the request has been queued,
+// and the query WaitOf reports its outcome later.
 struct Acquired {
   bool granted = false;
-  Token token = {};    // the largest token of the items; all newly held items have this one
+  Token token = {};    // the largest fencing token of the requested locks
   Ticket ticket = {};  // `ticket`, `ahead` and `deadline` are set only if queued
-  uint64_t ahead = 0;  // waiters ahead of this one, in the queue that has the most
+  uint64_t ahead = 0;  // waiters ahead of this request; with several locks, the maximum
   Stamp deadline = {};
   Stamp lease_end = {};
   static void fields(auto& self, auto& io) {
@@ -82,25 +84,25 @@ struct Acquired {
   bool operator==(const Acquired&) const = default;
 };
 
-struct Released {     // release
-  uint64_t left = 0;  // levels of re-entrance, or permits, that are still held
+struct Released {     // the result of Release
+  uint64_t left = 0;  // how many re-entrant holds, or semaphore permits, the owner still has
   static void fields(auto& self, auto& io) { io("left", self.left); }
   bool operator==(const Released&) const = default;
 };
 
-struct Cancelled {         // cancel
+struct Cancelled {         // the result of Cancel
   bool cancelled = false;  // false if the wait had already ended
   static void fields(auto& self, auto& io) { io("cancelled", self.cancelled); }
   bool operator==(const Cancelled&) const = default;
 };
 
-struct Broken {        // break
+struct Broken {        // the result of Break
   uint64_t count = 0;  // number of holders that lost the lock
   static void fields(auto& self, auto& io) { io("count", self.count); }
   bool operator==(const Broken&) const = default;
 };
 
-struct Expired {  // expire
+struct Expired {  // the result of ExpireDue: how many owners and waits expired
   uint64_t owners = 0;
   uint64_t waits = 0;
   static void fields(auto& self, auto& io) {
@@ -110,11 +112,11 @@ struct Expired {  // expire
   bool operator==(const Expired&) const = default;
 };
 
-struct WaitStatus {  // WaitOf
+struct WaitStatus {  // the result of the query WaitOf
   WaitState state = WaitState::kNone;
-  Ticket ticket = {};  // of the last wait
-  Token token = {};    // if granted
-  uint64_t ahead = 0;  // if waiting
+  Ticket ticket = {};  // identifies the owner's most recent wait
+  Token token = {};    // the fencing token, if the state is kGranted
+  uint64_t ahead = 0;  // number of waiters ahead in the queue, if the state is kWaiting
   Stamp deadline = {};
   Stamp lease_end = {};
   std::string_view cycle = {};  // describes the cycle, if the state is kDeadlock
@@ -157,11 +159,11 @@ struct WaitStatus::Shown {
 };
 inline WaitStatus::Shown WaitStatus::shown() const { return {*this}; }
 
-struct Alive {  // heartbeat
+struct Alive {  // the result of Heartbeat
   struct Life {
     OwnerNumber number = {};  // none if the owner does not exist or has expired
     Stamp lease_end = {};     // expiry time if no further heartbeat arrives
-    uint64_t broken = 0;      // see Owned; if it grows, the client checks its locks
+    uint64_t broken = 0;      // locks lost to Break; if it grows, the client must check its locks
     static void fields(auto& self, auto& io) {
       io("number", self.number);
       io("lease_end", self.lease_end);
@@ -189,7 +191,7 @@ namespace quorate::service::lock {
 struct Holder {
   std::string_view owner = {};
   Mode mode = Mode::kShared;
-  uint64_t count = 0;  // levels of re-entrance, or permits
+  uint64_t count = 0;  // how often the owner has acquired the lock, or its semaphore permits
   Token token = {};
   Stamp since = {};
   static void fields(auto& self, auto& io) {
@@ -222,14 +224,16 @@ struct Waiter {
   bool operator==(const Waiter&) const = default;
 };
 
-struct LockDetails {          // info
-  uint64_t limit = 0;         // total permits of a semaphore; 0 for a lock
-  uint64_t used = 0;          // permits in use
-  uint64_t holder_count = 0;  // the totals; the lists below may be truncated
+struct LockDetails {   // the result of the query Info
+  uint64_t limit = 0;  // total permits of a semaphore; 0 for a lock
+  uint64_t used = 0;   // permits in use
+  // `holder_count` and `waiter_count` are exact even if the lists are truncated.
+  uint64_t holder_count = 0;
   uint64_t waiter_count = 0;
   std::vector<Holder> holders = {};  // oldest owner first
   std::vector<Waiter> waiters = {};  // in queue order
-  Duration held_p50 = {};            // hold times of locks with this prefix (HoldTimes)
+  // Median and 99th percentile of how long similarly named locks were held (see HoldTimes).
+  Duration held_p50 = {};
   Duration held_p99 = {};
   static void fields(auto& self, auto& io) {
     io("limit", self.limit, kIfAny);
@@ -266,7 +270,7 @@ struct LockSummary {
   bool operator==(const LockSummary&) const = default;
 };
 
-struct LockPage {  // list
+struct LockPage {  // the result of the query List
   std::vector<LockSummary> locks = {};
   bool more = false;  // true if more locks follow the last one in this page
   static void fields(auto& self, auto& io) {
@@ -290,7 +294,7 @@ struct Held {
   bool operator==(const Held&) const = default;
 };
 
-struct OwnerDetails {  // OwnerOf
+struct OwnerDetails {  // the result of the query OwnerOf
   OwnerNumber number = {};
   Duration lease = {};
   bool is_transient = false;  // the owner is removed when it releases its last lock
@@ -298,7 +302,7 @@ struct OwnerDetails {  // OwnerOf
   std::vector<Held> held = {};  // sorted by name; may be truncated
   WaitStatus wait = {};
   std::vector<std::string_view> waits_for = {};
-  uint64_t broken = 0;  // as in Owned
+  uint64_t broken = 0;  // how many locks have been force-released from this owner by Break
   static void fields(auto& self, auto& io) {
     io("number", self.number);
     io("lease", self.lease);
@@ -352,7 +356,7 @@ inline OwnerDetails::Shown OwnerDetails::shown() const {
   return shown;
 }
 
-struct Usage {  // stats
+struct Usage {  // the result of the query Stats
   static constexpr Rule kLocks = {.text = "Locks in use.", .metric = "locks"};
   static constexpr Rule kHolds = {.text = "Holds of locks.", .metric = "holds"};
   static constexpr Rule kWaits = {.text = "Owners that wait.", .metric = "waits"};
@@ -401,12 +405,12 @@ struct Usage {  // stats
 
 // ---- the wait-for graph, as groups send it to the deadlock detector (detector.h)
 
-// Blocker: an owner that prevents an item of a wait from being granted. The item can be granted
-// once all blockers with a count of zero are gone, and the permits of the remaining blockers plus
-// the requested permits are within the limit.
+// Blocker: an owner that keeps a waiter from getting one of its locks. A blocker with count 0 (a
+// lock holder or an earlier waiter) must be gone before the waiter can continue. A blocker with a
+// count holds semaphore permits, and may stay if enough permits remain for the waiter.
 struct Blocker {
   std::string_view owner = {};
-  uint64_t count = 0;  // permits that it holds
+  uint64_t count = 0;  // semaphore permits that the blocker holds
   static void fields(auto& self, auto& io) {
     io("owner", self.owner);
     io("count", self.count);
@@ -449,7 +453,7 @@ struct WaitEdges {
   }
 };
 
-struct Graph {  // edges
+struct Graph {  // the result of the query Edges
   std::vector<WaitEdges> waits = {};
   bool cut = false;  // true if waits were omitted because of the size limit
   static void fields(auto& self, auto& io) {

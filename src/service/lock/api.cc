@@ -16,17 +16,19 @@ constexpr Duration kWaitAskPause = Duration::millis(20);
 // All waits are checked at this interval, because they may be overdue, the replica may have been
 // replaced, or a notification may have been lost.
 constexpr Duration kWaitCheckInterval = Duration::seconds(1);
-// This is short because a lost heartbeat delays the next batch, and a lease may be only one second.
+// The timeout of a heartbeat. It is short because the next batch of heartbeats is not sent until
+// this one has ended, and a lease may be as short as one second.
 constexpr Duration kHeartbeatTimeout = Duration::millis(300);
-// Round trips added to the timeout: to the leader, to its quorum, and a margin for late packets.
+// Network round trips that are added to kHeartbeatTimeout: to the leader, from the leader to its
+// quorum, and a margin for late packets.
 constexpr int kHeartbeatTrips = 4;
 
 Status lost() {
   return Status(Code::kLeaseLost, "there is no such owner, or its lease has expired");
 }
 
-// A transient owner is removed when its wait is cancelled, so a cancelled wait can produce this
-// error, too.
+// The error for a waiter whose owner no longer exists. The lease may have expired, or the wait may
+// have been cancelled: that also removes an owner that the acquire itself had created.
 Status lost_while_waiting() { return Status(Reason::kOwnerEnded); }
 
 // The error for a client whose wait is over without a grant.
@@ -119,7 +121,8 @@ void Api::begin(uint64_t id, const Result<Acquired>& answer, const Origin& origi
   groups_[group].ids.emplace(answer->ticket, id);
   groups_[group].unseen.push_back(id);
   wake();
-  check_waits(group, false);  // the wait may have ended already, with no further entry to follow
+  // The wait may have ended already, and no further log entry may come to trigger a check.
+  check_waits(group, false);
 }
 
 void Api::give_up(uint64_t wait) {
@@ -134,8 +137,8 @@ void Api::give_up(uint64_t wait) {
   }
 }
 
-// Handles the result of a command whose client has left. If the result was lost, too, a granted
-// lock stays held until the owner's lease expires.
+// Undoes an acquire whose client disconnected before the group responded. If the response is an
+// error, the outcome may be unknown, and a granted lock stays held until the owner's lease expires.
 void Api::leave(const Kept& waiting, const Result<Acquired>& answer) {
   if (!answer.ok()) {
     return;
@@ -175,9 +178,9 @@ void Api::leave_ended(const Kept& waiting) {
        });
 }
 
-// A lock that the owner already held was only re-entered by the grant and kept its older token. A
-// release must name a token, so the tokens are queried first. A hold with a token larger than
-// `granted` was acquired later and is left alone.
+// Release needs the token of each hold, so the owner's holds are queried first: a lock that the
+// owner held before was only re-entered, and kept its older token. A hold with a token larger than
+// `granted` comes from a later acquire and is not released.
 void Api::give_back(const Kept& waiting, Token granted, std::string_view after) {
   if (waiting->takes.empty()) {
     return;
@@ -188,7 +191,7 @@ void Api::give_back(const Kept& waiting, Token granted, std::string_view after) 
            return;
          }
          const std::string last(owner->held.back().name);
-         std::map<std::string_view, Token> tokens;  // copied: a release invalidates `owner`
+         std::map<std::string_view, Token> tokens;  // a copy, because a Release invalidates `owner`
          for (const Held& each : owner->held) {
            const auto taken = waiting->takes.find(each.name);
            if (taken != waiting->takes.end() && each.token <= granted) {
@@ -258,7 +261,9 @@ void Api::on_applied(GroupId group) {
   }
 }
 
-// The outcome of a wait is final, so it is safe to read it from a replica that lags behind.
+// Completes the calls whose waits have ended, by reading the local replica. The outcome of a wait
+// is final, so the replica may lag behind. With `at_all`, every wait is checked, not only new waits
+// and those that the state machine reports as ended.
 void Api::check_waits(GroupId group, bool at_all) {
   const auto found = groups_.find(group);
   if (found == groups_.end() || found->second.ids.empty()) {
@@ -352,7 +357,7 @@ void Api::ask_leader(GroupWaits& waits) {
     }
     const Kept waiting = found->second;
     if (std::exchange(waiting->asked, true)) {
-      waits.unseen.push_back(id);  // the response in flight may be stale
+      waits.unseen.push_back(id);  // ask again later: the query in flight may miss the change
       continue;
     }
     call(WaitOf{waiting->who()}, {.mode = kWithNotification},
@@ -367,7 +372,8 @@ void Api::ask_leader(GroupWaits& waits) {
 void Api::on_leader(uint64_t id, const Result<WaitStatus>& answer, const Origin& origin) {
   waits_.at(id)->asked = false;
   if (answer.ok()) {
-    handle_status(id, *answer, origin, {});  // fresh from the leader: no check of the lease
+    // The status comes straight from the leader, so pass no time and skip the lease check.
+    handle_status(id, *answer, origin, {});
   } else if (answer.status().code() == Code::kLeaseLost) {
     end(id, lost_while_waiting(), origin);
   } else {

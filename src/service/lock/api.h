@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Api: the typed interface to the locks of a cluster. It works like that of any other service
-// (verb/api.h), except for three verbs:
+// (verb/api.h), except for three commands:
 //
 //   Acquire, Upgrade   `done` is called when the wait is over, unless `background` is set
 //   Renew              is sent as a heartbeat and does not create a log entry
@@ -45,10 +45,10 @@ class Api final : public verb::Api<State>, private AppliedListener {
   template <class V>
   uint64_t call(const V& verb, const CallOptions& options, DoneOf<V> done);
 
-  // Cancels the wait because its client has left. A lock that was granted but not yet reported is
-  // released; locks that the owner held before are kept. If the acquire can be retried (it has an
-  // idempotency key or a session), the grant is kept for the retry. An unreported upgrade is kept
-  // as well; see docs/decisions/locks.md.
+  // Cancels a wait whose client has disconnected. If the locks were granted but the client was not
+  // told yet, they are released; locks that the owner held before are kept. If the acquire can be
+  // retried (it has an idempotency key or a session), the grant is kept for the retry. A granted
+  // upgrade is kept as well; see docs/decisions/locks.md.
   void give_up(uint64_t wait) override;
   void poll(Instant now) override;
   [[nodiscard]] Instant next_poll() const override;
@@ -56,7 +56,7 @@ class Api final : public verb::Api<State>, private AppliedListener {
   [[nodiscard]] size_t waiting() const override { return waits_.size(); }
 
   using verb::Api<State>::proposer;
-  // A domain belongs to the same group as the key that is its number in decimal.
+  // Returns the Raft group that stores a lock domain. Domain 7 is placed like the key "7".
   [[nodiscard]] GroupId group_of(DomainId domain) const {
     return verb::Api<State>::group_of(std::to_string(domain.value()));
   }
@@ -69,25 +69,31 @@ class Api final : public verb::Api<State>, private AppliedListener {
     DomainId domain = {};
     std::string owner;
     WaitDone done;
-    Ticket ticket = {};  // none while the command is in flight
-    Index index = {};    // log index at which it was queued; a replica must reach it first
-                         // counts to release by name; empty if the call can be retried
+    Ticket ticket = {};  // unset until the group has queued the request
+    // Log index at which the request was queued. A replica that has not applied this index yet
+    // knows nothing about the wait.
+    Index index = {};
+    // For each lock name, the count to release if the client disconnects after the grant. Empty if
+    // the call has an idempotency key, because a retry must find the locks still held.
     std::map<std::string, uint64_t, std::less<>> takes;
     Duration timeout = {};  // wait time plus call timeout
-    Stamp overdue = {};     // first periodic check + timeout
-    bool asked = false;     // a query to the leader is in flight
+    // The call fails after this time. The first periodic check sets it to now + `timeout`.
+    Stamp overdue = {};
+    bool asked = false;  // a query to the leader is in flight
     [[nodiscard]] OwnerRef who() const { return {domain, owner}; }
   };
   using Kept = std::shared_ptr<Waiting>;
 
-  // The waits in one group, except those whose command is still in flight.
+  // The calls that wait for locks in one group. A call is added once the group has queued its
+  // request.
   struct GroupWaits {
-    std::multimap<Ticket, uint64_t> ids;  // retries under one idempotency key share a ticket
-    std::vector<uint64_t> unseen;         // not checked since they began or may have ended
-    uint64_t wake_count = 0;              // State::wake_count() at the last check
-    bool is_remote = false;               // the last check found no local replica
-    bool is_stale = false;                // any wait may have ended; used only if is_remote
-    Instant ask_at = {};                  // earliest time of the next query to the leader
+    // Call ids by ticket. Retries with the same idempotency key share a ticket.
+    std::multimap<Ticket, uint64_t> ids;
+    std::vector<uint64_t> unseen;  // ids of the calls whose state must be read at the next check
+    uint64_t wake_count = 0;       // State::wake_count() at the last check
+    bool is_remote = false;        // the last check found no local replica
+    bool is_stale = false;  // the group has applied entries, so ask its leader about all waits
+    Instant ask_at = {};    // earliest time of the next query to the leader
   };
   struct Beat {
     DomainId domain = {};
@@ -115,8 +121,8 @@ class Api final : public verb::Api<State>, private AppliedListener {
   void leave(const Kept& waiting, const Result<Acquired>& answer);
   void cancel(const Kept& waiting);
   void leave_ended(const Kept& waiting);
-  // Releases what an unreported grant added. Reads the owner's locks page by page, starting after
-  // the name `after`.
+  // Releases the locks of a grant that never reached its client. Reads the owner's locks page by
+  // page, starting after the name `after`.
   void give_back(const Kept& waiting, Token granted, std::string_view after = {});
   void check_waits(GroupId group, bool at_all);
   void check_wait(uint64_t id, const State& state, const LocalRead& here);
@@ -138,7 +144,7 @@ class Api final : public verb::Api<State>, private AppliedListener {
 
   UniqueFunction<void()> wake_;
   std::map<uint64_t, Kept> waits_;
-  std::map<uint64_t, Kept> leaving_;  // abandoned while the command was in flight
+  std::map<uint64_t, Kept> leaving_;  // calls abandoned before the group had responded to them
   std::map<GroupId, GroupWaits> groups_;
   std::map<GroupId, Beats> beats_;
   std::shared_ptr<bool> alive_ = std::make_shared<bool>(true);

@@ -32,17 +32,18 @@ namespace quorate::service::lock {
 struct Lock;
 struct Owner;
 
-// The position in a queue. An upgrade comes first, since no other waiter can be served before it.
+// The sort key of a waiter in a lock's queue. An upgrade sorts first: its owner still holds the
+// lock shared, so a writer ahead of it could never be granted.
 struct QueueKey {
-  uint8_t rank = 1;    // 0: an upgrade
-  Ticket ticket = {};  // Wait::place, which stays the same when the request is repeated
+  uint8_t rank = 1;    // 0 for an upgrade, 1 for any other request
+  Ticket ticket = {};  // Wait::place, the ticket of the owner's first request
   auto operator<=>(const QueueKey&) const = default;
 };
 
 struct Hold {
   Owner* owner = nullptr;
   Mode mode = Mode::kShared;
-  uint64_t count = 0;  // levels of re-entrance, or permits; never 0
+  uint64_t count = 0;  // how often the owner has acquired the lock, or its permits; never 0
   Token token = {};
   Stamp since = {};
 };
@@ -74,7 +75,9 @@ struct Wait {
   WaitState state = WaitState::kNone;
   bool is_upgrade = false;
   Ticket ticket = {};  // ticket of the most recent request
-  Ticket place = {};   // ticket of the first request; at most `ticket`
+  // Ticket of the first request. It determines the position in the queue, so a client that repeats
+  // its request does not lose its place.
+  Ticket place = {};
   Token token = {};
   Stamp since = {};
   Stamp deadline = {};
@@ -91,12 +94,13 @@ struct Owner {
   Duration lease = {};
   Stamp lease_end = {};
   bool is_transient = false;
-  uint64_t broken = 0;  // number of holds lost to Break
+  uint64_t broken = 0;  // how many locks have been force-released from this owner by Break
   Wait wait = {};
   std::map<std::string_view, Lock*> held = {};
 
-  // Marks of WaitGraph: the numbers of the last searches that visited this owner and that found it
-  // able to finish.
+  // Scratch marks of the deadlock search (WaitGraph), so that no visited set has to be cleared: the
+  // number of the last search that visited this owner, and of the last search that found the owner
+  // not to be deadlocked.
   mutable uint64_t seen_in = 0;
   mutable uint64_t finished_in = 0;
 };
@@ -118,9 +122,9 @@ using NameView = std::pair<DomainId, std::string_view>;
 using Owners = std::map<NameKey, Owner, NameOrder>;
 using Locks = std::map<NameKey, Lock, NameOrder>;
 
-// Hold-time statistics for diagnostics. Many locks are used only once, so locks whose names are
-// equal up to the last '/' or ':' count as one kind. The statistics are local to this process and
-// not replicated.
+// Statistics on how long locks are held, for diagnostics. Many lock names are used only once, so
+// names are grouped by their prefix up to the last '/' or ':'. For example, "accounts/7" and
+// "accounts/9" are of the same kind. The statistics are local to this process and not replicated.
 class HoldTimes {
  public:
   struct Typical {
@@ -136,14 +140,14 @@ class HoldTimes {
   struct Kind {
     std::vector<uint32_t> millis = {};
     uint64_t count = 0;
-    uint64_t last = 0;  // value of added_ at its newest hold
+    uint64_t last = 0;  // value of added_ at the newest sample, for LRU eviction
   };
   std::map<NameKey, Kind, NameOrder> kinds_;
   uint64_t added_ = 0;
 };
 
-// Returns true if the owner already holds the lock, so that this item of its wait is only a
-// re-entry.
+// Returns true if the owner already holds the lock and only wants to acquire it again
+// (re-entrance). Such a request never has to wait. Semaphores and upgrades do not count.
 [[nodiscard]] inline bool is_entered(const Owner& owner, const Lock& lock, bool is_upgrade) {
   return lock.limit == 0 && !is_upgrade && lock.holds.contains(owner.number);
 }

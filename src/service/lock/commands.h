@@ -28,7 +28,7 @@ namespace quorate::service::lock {
 // owners, so two threads that must exclude each other need two owners.
 
 using verb::DomainId;
-// See answers.h.
+// The result types are defined in answers.h.
 struct Owned;
 struct Closed;
 struct Acquired;
@@ -52,7 +52,7 @@ using OwnerNumber = Strong<struct OwnerNumberTag>;
 enum class Mode : uint8_t {
   kShared = 0,
   kExclusive = 1,
-  kPermits = 2,  // of a semaphore
+  kPermits = 2,  // some permits of a semaphore
 };
 
 inline constexpr Rule kDomain = {
@@ -126,7 +126,7 @@ struct Open {
   bool operator==(const Open&) const = default;
 };
 
-// Fails with lease_lost if the owner does not exist or has expired.
+// Renews the lease of an owner. Fails with lease_lost if the owner does not exist or has expired.
 struct Renew {
   using Answer = lock::Owned;
   static constexpr Verb kVerb = {
@@ -188,9 +188,9 @@ namespace quorate::service::lock {
 
 // ---- commands that acquire and release locks
 
-// Acquires all items or none. A lock that the owner already holds is re-entered, and permits are
-// added to those that it holds; in both cases the token stays the same. If an item is not free, the
-// request is queued, or rejected if `wait` is zero.
+// Acquires all the locks in `items`, or none of them. Locks are re-entrant: if the owner already
+// holds one, its count (or its number of permits) grows, and its fencing token stays the same. If a
+// lock is not free, the request is queued, or rejected if `wait` is zero.
 struct Acquire {
   using Answer = lock::Acquired;
   static constexpr bool kMayGrow = true;
@@ -257,8 +257,9 @@ struct Acquire {
   // created keeps the longer of the two leases.
   Duration lease = {};
   bool background = false;
-  // The ticket of a wait whose outcome the client may have missed. Without it, an owner that
-  // repeats its request after the grant would enter the lock a second time.
+  // Set by a client that repeats its request after a lost connection: the ticket of its earlier
+  // wait. If that wait has been granted meanwhile, the grant is reported. Without the ticket, the
+  // owner would acquire the lock a second time.
   Ticket ticket = {};
   static constexpr void fields(auto& self, auto& io) {
     io("", self.who);
@@ -283,8 +284,8 @@ struct Acquire {
   bool operator==(const Acquire&) const = default;
 };
 
-// Input: the item as clients write it. A client that gives permits or their limit means a
-// semaphore.
+// Input: an Item as clients write it, with optional fields. If a client gives `permits` or `limit`
+// but no mode, the item is a semaphore.
 struct Acquire::Item::Input {
   std::string_view name = {};
   std::optional<Mode> mode = {};
@@ -365,8 +366,10 @@ struct Release {
       .text = "Only if this is the token of the hold.", .example = "17", .no_zero = kNoToken};
   OwnerRef who = {};
   std::string_view name = {};
-  uint64_t count = 1;  // levels of re-entrance, or permits; 0: all
-  Token token = {};    // if set, it must have been issued, and must not be older than the hold
+  uint64_t count = 1;  // how many re-entrant holds, or permits, to release; 0: all
+  // If set, the release fails unless this token has been issued and is at least as new as the token
+  // of the hold. A delayed release thus cannot end a later hold.
+  Token token = {};
   static constexpr void fields(auto& self, auto& io) {
     io("", self.who);
     io("name", self.name, kLockName);
@@ -393,7 +396,7 @@ struct Break {
       .max = limits::kNameBytesMax, .text = "Only from this holder.", .example = R"("worker-7")"};
   DomainId domain = {};
   std::string_view name = {};
-  std::string_view owner = {};  // empty: from all of them
+  std::string_view owner = {};  // the holder to remove; empty: all holders
   static constexpr void fields(auto& self, auto& io) {
     io("domain", self.domain, kDomain);
     io("name", self.name, kLockName);
@@ -403,8 +406,9 @@ struct Break {
 };
 
 // Proposed by the leader. Expires the leases and waits that are due at or before `through`, at most
-// `limit` in total. Heartbeats are not logged, so `heard` lists the owners from which the leader
-// has received one. Their leases are extended, counting from the last heartbeat.
+// `limit` in total. Heartbeats are not logged, so only the leader knows which owners are alive, and
+// it lists them in `heard`. Their leases are extended from their last heartbeat instead of
+// expiring.
 struct ExpireDue {
   using Answer = lock::Expired;
   static constexpr Rule kHeard = {.max = limits::kLockOwnersMax};

@@ -89,7 +89,7 @@ bool Knot::is_served(const KnotWait& wait, const std::set<std::string>& stuck) {
 // Starts with all waiting owners marked as stuck, then frees those that can continue until it
 // reaches a fixed point.
 std::set<std::string> Knot::stuck() const {
-  std::map<std::string_view, size_t> left;  // per owner: waits not yet found grantable
+  std::map<std::string_view, size_t> left;  // per owner: how many of its waits are still blocked
   std::set<std::string> stuck;
   for (const auto& [key, wait] : waits_) {
     ++left[key.first];
@@ -168,8 +168,8 @@ Knot Knot::both(const Knot& other) const {
   return both;
 }
 
-// The other fields decide between waits with equal stamps, so that every search chooses the same
-// victim.
+// If two waits began at the same time, domain, ticket and owner break the tie, so that the
+// detectors of all nodes choose the same victim.
 const KnotWait& victim_of(const std::vector<Knot::Link>& cycle) {
   ASSERT(!cycle.empty());
   return *std::max_element(cycle.begin(), cycle.end(),
@@ -198,11 +198,11 @@ namespace {
 
 // The maximum number of waits that start one search. The rest start the next search.
 constexpr size_t kOriginsMax = 256;
-// The maximum number of owners that one search queries. The confirmation may name all of them plus
-// the origins, and must fit into one query.
+// The maximum number of owners that one search queries. The confirming query may name all of these
+// plus the owners that started the search, and must stay within kLockGraphOwnersMax.
 constexpr size_t kAskedMax = limits::kLockGraphOwnersMax - kOriginsMax;
 // The maximum number of query rounds between two polls. If this node leads all groups, queries
-// complete synchronously, and a long queue would block the loop for thousands of rounds.
+// complete synchronously, and following a long chain of waiters would block the event loop.
 constexpr size_t kRoundsAtOnce = 4;
 // The minimum interval between polls, and thus the resolution of a search's deadlines.
 constexpr Duration kDetectorStep = Duration::millis(5);
@@ -219,8 +219,8 @@ Detector::~Detector() {
   proposer_.remove_listener(*this);
 }
 
-// A new leader always applies an entry of its own, so this also picks up the waits that began under
-// its predecessor.
+// Requests a poll if a wait has begun or ended in a group that this node leads. A new leader always
+// applies an entry of its own, so this also finds the waits that began under the previous leader.
 void Detector::on_applied(GroupId group) {
   if (has_changes_) {
     return;
@@ -248,7 +248,8 @@ void Detector::note_change() {
   }
 }
 
-// The detector learns the time only from polls, so they continue while any query is being timed.
+// The detector has no clock and learns the time only from poll(). It therefore asks for regular
+// polls while a query is in flight, to measure the response time.
 Instant Detector::next_poll() const {
   Instant next = has_changes_ || search_ != nullptr || questions_ > 0 ? now_ : Instant::never();
   for (const auto& [group, watched] : watched_) {
@@ -272,7 +273,7 @@ void Detector::poll(Instant now) {
   if (search_ != nullptr && now >= search_->enough) {
     search_->is_late = true;
   }
-  // Resume a search that end_round() paused.
+  // Resume a search that end_round() paused after kRoundsAtOnce rounds.
   if (search_ != nullptr && std::exchange(search_->rounds, 0) == kRoundsAtOnce) {
     follow();
   }
@@ -501,8 +502,9 @@ void Detector::confirm(const std::set<std::string>& stuck) {
   ask(stuck);
 }
 
-// A victim frees others, so the stuck owners are computed again after each. A wait may have closed
-// several cycles at once, and a victim only breaks those that it is in.
+// Aborts one wait in each confirmed cycle. Aborting a wait may unblock other owners, so the stuck
+// owners are computed again after each victim. One wait can be part of several cycles, so the loop
+// repeats until no cycle passes through the origin (the wait that started the search).
 void Detector::resolve() {
   const std::unique_ptr<Search> search = std::move(search_);
   const std::set<std::string> seemed = search->first.stuck();
@@ -519,9 +521,10 @@ void Detector::resolve() {
       stuck = knot.stuck();
       cycle = knot.cycle_through(origin.owner, stuck);
     }
-    // The origin seemed stuck, but no cycle through it was confirmed. An unrelated change between
-    // the two passes may have hidden the cycle, or the origin may be blocked by a cycle that
-    // another search resolves. Retry at once, unless the search was incomplete: it would be again.
+    // The first pass found this owner stuck, but the second confirmed no cycle through it. An
+    // unrelated change between the passes may have hidden the cycle, or the owner may wait behind a
+    // cycle that another search resolves. Search again at once, unless this search was incomplete,
+    // because the next one would be incomplete too.
     if (!search->is_cut && counts_.found == found_before && seemed.contains(origin.owner)) {
       search_again(origin);
     }

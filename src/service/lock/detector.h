@@ -57,8 +57,8 @@
 
 namespace quorate::service::lock {
 
-// Knot: a copy of waits from several domains and groups, from which the deadlocked owners are
-// computed. It performs no I/O.
+// Knot: a partial copy of the wait-for graph, collected from several domains and groups, from which
+// the deadlocked owners are computed. It performs no I/O.
 //
 // It does across domains what wait_graph.h does within one. Owners with the same name count as one
 // client in all domains. An owner that does not wait is free. A waiting owner is free if all its
@@ -92,8 +92,8 @@ struct KnotWait {
 
 class Knot {
  public:
-  // One edge of a cycle: `wait` is blocked on the lock `item`, which the next owner holds or is
-  // queued for earlier.
+  // One edge of a cycle: `wait` is blocked on the lock named `item`. The owner of the next link
+  // holds that lock, or is ahead in its queue.
   struct Link {
     const KnotWait* wait = nullptr;
     std::string_view item = {};
@@ -102,14 +102,14 @@ class Knot {
   // Adds a wait. It replaces any earlier wait of the same owner in the same domain.
   void add(KnotWait wait);
   void remove(const KnotWait& wait);
-  // The owners that block others.
+  // Returns the names of all owners that block one of the waits.
   [[nodiscard]] std::set<std::string> blockers() const;
-  // Chooses at most `max` of `names`, preferring owners that block an item with few other blockers.
-  // This keeps a lock with thousands of holders from using up the limit.
+  // Chooses at most `max` of `names` for the search to follow. It prefers owners that block a lock
+  // with few other blockers, so that one lock with thousands of holders does not use up the limit.
   [[nodiscard]] std::set<std::string> nearest(const std::set<std::string>& names, size_t max) const;
   [[nodiscard]] size_t edges() const { return edges_; }
 
-  // The owners that can never continue.
+  // Returns the deadlocked owners, including those that only wait for a deadlocked owner.
   [[nodiscard]] std::set<std::string> stuck() const;
   // Returns the shortest cycle through the owner, in which each wait is blocked by the next. The
   // result is empty if the owner is not in a cycle, even if it is stuck behind one.
@@ -120,7 +120,7 @@ class Knot {
 
  private:
   using Key = std::pair<std::string, DomainId>;
-  // The stuck owners that block this owner, and the locks by which they do.
+  // Returns the edges from `owner` to the owners in `stuck` that block it.
   [[nodiscard]] std::vector<std::pair<std::string_view, Link>> links_of(
       std::string_view owner, const std::set<std::string>& stuck) const;
   [[nodiscard]] static bool is_served(const KnotWait& wait, const std::set<std::string>& stuck);
@@ -131,7 +131,8 @@ class Knot {
 
 // Returns the wait to abort: the youngest of the cycle, by the timestamps of the groups.
 [[nodiscard]] const KnotWait& victim_of(const std::vector<Knot::Link>& cycle);
-// "a waits for x of b, b waits for y of a", with the domains if there are several.
+// Formats a cycle as "a waits for x of b, b waits for y of a". If the cycle spans several domains,
+// each lock is followed by its domain.
 [[nodiscard]] std::string text_of(const std::vector<Knot::Link>& cycle);
 
 class Detector final : public Companion, private AppliedListener {
@@ -145,7 +146,8 @@ class Detector final : public Companion, private AppliedListener {
     Duration quick_recheck = Duration::millis(40);
     // The timeout of a query to a group.
     Duration answer = Duration::millis(250);
-    // A group is skipped if it needs this much more than twice its last response time.
+    // A search stops waiting for a slow group after twice the group's last response time (at least
+    // question_time()) plus this margin.
     Duration prompt = Duration::millis(25);
     // After this time, a search stops following edges and decides on the data that it has.
     Duration asking = Duration::millis(400);
@@ -185,20 +187,21 @@ class Detector final : public Companion, private AppliedListener {
   [[nodiscard]] const Counts& counts() const { return counts_; }
 
  private:
-  // The waits of a group that this node leads, in the order in which they are due for a search.
+  // The waits of a group that this node leads. `young` (not searched yet) and `old` list the ticket
+  // of each wait with the time at which its next search is due.
   struct Watched {
     Ticket seen = {};
     uint64_t wake_count = 0;  // State::wake_count(), as of the last poll
     std::deque<std::pair<Instant, Ticket>> young;
     std::deque<std::pair<Instant, Ticket>> old;  // already searched at least once
-    std::vector<Ticket> again;                   // to be searched again at once
+    std::vector<Ticket> again;                   // waits to search again at the next poll
   };
   struct Begun {
     GroupId group = {};
     Ticket ticket = {};
     std::string owner;
   };
-  // The response time of a group.
+  // Tracks how fast a group responds, so that searches can skip a group that is unusually slow.
   struct Pace {
     Instant asked = {};
     Duration took = {};           // duration of the last query
@@ -210,20 +213,20 @@ class Detector final : public Companion, private AppliedListener {
     Instant enough = {};
     Instant give_up = {};
     Pass pass = Pass::kAsk;
-    std::vector<Begun> origins;  // the waits that it began with
+    std::vector<Begun> origins;  // the waits that started this search
     std::set<std::string> asked;
     Knot first;
     Knot second;
     std::set<GroupId> silent;   // groups that this search no longer queries
     std::set<GroupId> awaited;  // groups that have not responded in this round
     size_t edges = 0;           // edges received in this pass
-    size_t rounds = 0;          // since the last poll
-    bool is_late = false;       // it is time to decide on the data so far
-    bool is_cut = false;        // the data is incomplete
+    size_t rounds = 0;          // query rounds since the last poll; see kRoundsAtOnce
+    bool is_late = false;       // `enough` has passed: follow no more edges
+    bool is_cut = false;        // a group was skipped or a limit was reached
   };
 
-  // The allowance for network latency in one query: a round trip to the leader, one for its quorum
-  // check, and one for jitter.
+  // The allowance for network latency in one query: one round trip to the leader, one for the
+  // leader to confirm its leadership with a quorum, and one for jitter.
   [[nodiscard]] Duration question_time() const { return proposer_.round_trip() * 3; }
   void on_applied(GroupId group) override;
   void note_change();
@@ -242,7 +245,7 @@ class Detector final : public Companion, private AppliedListener {
   void confirm(const std::set<std::string>& stuck);
   void resolve();
   void refuse(const std::vector<Knot::Link>& cycle, const Begun& origin);
-  // The next poll starts again with this wait, if it still exists.
+  // Schedules another search from this wait for the next poll, unless the wait has ended by then.
   void search_again(const Begun& origin);
 
   Proposer& proposer_;

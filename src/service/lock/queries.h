@@ -103,14 +103,14 @@ struct Stats {
                                   .text = kDomain.text,
                                   .is_local = true,
                                   .resource = Resource::kScope};
-  DomainId domain = {};  // only selects the group
+  DomainId domain = {};  // selects the group to ask; the statistics cover all its domains
   static void fields(auto& self, auto& io) { io("domain", self.domain, kWhere); }
   void need(auto&) const {}  // no rights needed: any caller may read metrics
   bool operator==(const Stats&) const = default;
 };
 
-// Renews the leases of the listed owners. It is sent as a heartbeat (proposer.h), so it creates no
-// log entry.
+// Renews the leases of the listed owners. Although it is a query, the leader notes in memory that
+// these owners are alive (a heartbeat, see proposer.h). A renewal thus needs no log entry.
 struct Heartbeat {
   using Answer = lock::Alive;
   static constexpr Rule kOwners = {.max = limits::kLockHeartbeatOwnersMax,

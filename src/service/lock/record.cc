@@ -4,10 +4,10 @@
 namespace quorate::service::lock {
 namespace {
 
-// Flags of an owner.
+// Bits in the `flags` byte of an owner record.
 constexpr uint8_t kTransient = 1;
 constexpr uint8_t kBroken = 2;
-// Kinds of a wait.
+// Bits in the `kind` byte of a stored wait.
 constexpr uint8_t kUpgrade = 1;
 constexpr uint8_t kAskedAgain = 2;
 
@@ -21,7 +21,8 @@ bool is_lock_name(std::string_view name) {
   return !name.empty() && name.size() <= limits::kLockNameBytesMax;
 }
 
-// Only a semaphore has permits, and an owner may have at most `limit` of them.
+// Returns true if the numbers are valid for the mode. Only a semaphore has a limit, and an owner
+// may have at most `limit` of its permits.
 bool fits(Mode mode, uint64_t permits, uint64_t limit) {
   if (mode == Mode::kPermits) {
     return permits > 0 && permits <= limit && limit <= limits::kLockPermitsMax;

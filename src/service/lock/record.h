@@ -36,7 +36,7 @@ class TableKey {
     varint(uint64_t{domain.value()} << 1);
     raw(owner);
   }
-  // The key of a hold.
+  // Builds the key of the record which says that `owner` holds the lock `name`.
   TableKey(DomainId domain, std::string_view owner, std::string_view name) {
     varint(uint64_t{domain.value()} << 1 | 1);
     varint(owner.size());
@@ -45,7 +45,7 @@ class TableKey {
   }
 
   [[nodiscard]] std::string_view view() const { return {bytes_ + 1, size_ - 1}; }
-  // Returns the key prefixed with `kind`, as an item for Due.
+  // Returns the key prefixed with `kind` (lease or wait), which names a timer in the Due queue.
   [[nodiscard]] std::string_view due_item(char kind) {
     bytes_[0] = kind;
     return {bytes_, size_};
@@ -94,7 +94,7 @@ struct OwnerRecord {
   Stamp lease_end = {};
   bool is_transient = false;
   uint64_t broken = 0;
-  Wait wait = {};  // complete except for its items
+  Wait wait = {};  // `wait.items` is empty; `items` below names the locks instead
   std::vector<ItemRecord> items = {};
 };
 

@@ -120,7 +120,8 @@ Answer State::run(const Acquire& command, const ApplyContext& context) {
     return not_free();
   }
   RETURN_IF_ERROR(is_granted ? Status() : check_queues());
-  // All checks that could reject a new owner have passed: it holds nothing, so it cannot deadlock.
+  // Creating the owner here is safe, because the command can no longer be rejected: the only check
+  // left is for a deadlock, and a new owner holds nothing that others could wait for.
   if (owner == nullptr) {
     owner = &open_owner(command.who, command.lease, context.at);
     owner->is_transient = true;
@@ -137,8 +138,9 @@ Answer State::run(const Acquire& command, const ApplyContext& context) {
   return begin_wait(*owner, std::move(wait), command.lease);
 }
 
-// Returns true if the wait that the command continues has been granted, and its locks have not been
-// released or broken since. A later hold would have a larger token.
+// Returns true if the command repeats a wait (same ticket) that has been granted, and the owner
+// still has the locks from that grant. A lock that was released and acquired again has a larger
+// token.
 bool State::is_granted_since(const Acquire& command, const Owner& owner) const {
   return owner.wait.state == WaitState::kGranted && !command.ticket.none() &&
          owner.wait.ticket == command.ticket &&
@@ -231,8 +233,9 @@ Answer State::grant(Owner& owner, const Acquire& command, Stamp at) {
   return Acquired{.granted = true, .token = token, .lease_end = owner.lease_end};
 }
 
-// The wait is queued before the deadlock check and removed again if the check fails, so the graph
-// only has to handle real waits. The check is skipped if no lock of this owner has waiters.
+// The wait is added to the queues before the deadlock check, and removed again if it would
+// deadlock, so that WaitGraph needs no special case for a tentative wait. The check is skipped if
+// nobody waits for a lock that this owner holds, because the owner then cannot be in a cycle.
 Answer State::begin_wait(Owner& owner, Wait wait, Duration lease) {
   wait.state = WaitState::kWaiting;
   wait.place = wait.ticket = Ticket(numbers_.last_number + 1);
@@ -263,8 +266,9 @@ Answer State::begin_wait(Owner& owner, Wait wait, Duration lease) {
   return go_on_waiting(owner, lease, owner.wait.since);
 }
 
-// Handles a repeated request. The wait gets a new ticket, so it belongs to the newest call. The
-// earlier call fails, and a later cancel with its old ticket has no effect.
+// Handles a request that a waiting owner sends again, for example after reconnecting. The wait
+// keeps its place but gets a new ticket, so it now belongs to the new call. The earlier call fails,
+// and a cancel with the old ticket has no effect.
 Answer State::ask_again(Owner& owner, Duration wait, Duration lease, Stamp at) {
   if (wait == Duration()) {
     return not_free();
@@ -274,7 +278,7 @@ Answer State::ask_again(Owner& owner, Duration wait, Duration lease, Stamp at) {
   owner.wait.ticket = Ticket(++numbers_.last_number);
   owner.wait.deadline = at + wait;
   if (owner.is_transient) {
-    begin_lease(owner, at);  // the old lease was extended to the old deadline
+    begin_lease(owner, at);  // drop the extension that covered the old deadline
   }
   return go_on_waiting(owner, lease, at);
 }
@@ -584,8 +588,8 @@ void State::note_ended(const Owner& owner) {
   }
 }
 
-// The lease of a transient owner was extended to cover the wait, so it restarts now. Otherwise a
-// dead client would keep its locks until the original deadline.
+// A transient owner (one that an acquire created) had its lease extended beyond the deadline of the
+// wait. The lease restarts now; otherwise a dead client would keep its locks until that deadline.
 void State::end_wait(Owner& owner, WaitState state, Stamp at) {
   ASSERT(owner.wait.is_waiting());
   dequeue(owner);
@@ -603,8 +607,8 @@ void State::end_wait(Owner& owner, WaitState state, Stamp at) {
   save(owner);
 }
 
-// Returns true if the item can be granted now. An earlier waiter blocks it even if that waiter is
-// itself blocked only by another lock.
+// Returns true if this lock of the wait can be granted now. Queues are strictly fair: a conflicting
+// earlier waiter blocks the request, even if that waiter is only held up by a different lock.
 bool State::is_served(const Owner& owner, const WaitItem& item) {
   const Lock& lock = *item.lock;
   if (owner.wait.is_upgrade) {
@@ -650,7 +654,8 @@ void State::touch(Lock& lock) {
   }
 }
 
-// touched_ can grow during the loop, because a grant also removes its owner from other queues.
+// Grants the waits that the current command has unblocked. touched_ can grow during the loop,
+// because a grant also removes its owner from the queues of other locks.
 void State::grant_waiters(Stamp at) {
   for (size_t next = 0; next < touched_.size(); ++next) {
     Lock& lock = *touched_[next];
@@ -737,9 +742,9 @@ HoldTimes::Typical HoldTimes::typical(DomainId domain, std::string_view name) co
 // ---- owners and their leases
 namespace {
 
-// A lease always lasts at least 20% longer than requested, because timestamps may advance 12.5%
-// faster than real time, and the leader's clock may be fast as well. A restarted lease gets 25%, so
-// that a busy owner is moved in due_ only occasionally, not by every command.
+// A lease always lasts at least 20% longer than requested, because log timestamps may advance 12.5%
+// faster than real time, and the leader's clock may be fast as well. A restarted lease gets 25%.
+// The spare 5% let renew() skip updating the timer in due_ for most commands of a busy owner.
 Duration lease_at_least(const Owner& owner) { return owner.lease + owner.lease / 5; }
 Duration lease_with_slack(const Owner& owner) { return owner.lease + owner.lease / 4; }
 Stamp end_with_slack(const Owner& owner, Stamp at) { return at + lease_with_slack(owner); }
@@ -793,8 +798,8 @@ void State::close_owner(Owner& owner, Stamp at) {
   owners_.erase(owners_.find(NameView(owner.domain, owner.name)));
 }
 
-// Removes a transient owner that neither holds nor awaits a lock. An owner whose wait was broken is
-// kept, so that its client can still read the outcome.
+// Removes a transient owner (one that an acquire created) once it neither holds nor awaits a lock.
+// An owner whose wait was ended by Break is kept, so that its client can still read the outcome.
 void State::close_if_idle(Owner& owner, Stamp at) {
   if (owner.is_transient && owner.held.empty() && !owner.wait.is_waiting() &&
       owner.wait.state != WaitState::kBroken) {
@@ -802,14 +807,15 @@ void State::close_if_idle(Owner& owner, Stamp at) {
   }
 }
 
-// Only a transient owner takes its lease from acquires. An opened owner keeps the lease from Open.
+// Lets an acquire increase the lease of an owner that an acquire created. An owner created by Open
+// keeps the lease that Open gave it.
 void State::lengthen(Owner& owner, Duration lease) {
   if (owner.is_transient) {
     owner.lease = std::max(owner.lease, lease);
   }
 }
 
-// The caller must save() the owner.
+// Restarts the lease unless enough of it remains. The caller must save() the owner.
 void State::renew(Owner& owner, Stamp at) {
   if (owner.lease_end < at + lease_at_least(owner)) {
     begin_lease(owner, at);
@@ -822,7 +828,8 @@ void State::begin_lease(Owner& owner, Stamp at) {
   move_lease_end(owner, end_with_slack(owner, at));
 }
 
-// A transient owner sends no heartbeats while it waits, so its lease is extended past the deadline.
+// Extends the lease beyond the deadline of a wait, because a transient owner sends no heartbeats
+// while it waits.
 void State::cover(Owner& owner, Stamp deadline) {
   if (owner.lease_end < deadline + lease_at_least(owner)) {
     move_lease_end(owner, deadline + lease_at_least(owner));
@@ -847,10 +854,11 @@ std::string State::due_command(Stamp now) const {
   return bytes;
 }
 
-// Heartbeats do not move lease ends in the replicated state, so live owners accumulate at the front
-// of due_. They need no log entry until there are too many to scan; then one command moves their
-// lease ends. `through` stops at the last item visited, because the command would expire any live
-// owner that it does not list.
+// Called on the leader to decide whether to propose ExpireDue. Heartbeats are not logged, so the
+// stored lease of a live owner looks expired, and its timer stays at the front of due_. Such timers
+// are skipped until there are kHeardPerStep of them; then one command extends all these leases.
+// `through` stops at the last timer visited, because the command would expire any live owner that
+// it does not list.
 DueStep State::due_step(Stamp now, const Heard& heard) const {
   constexpr size_t kHeardPerStep = 64;
   ExpireDue command{.through = now, .limit = limits::kExpireItemsMax};
@@ -1097,7 +1105,7 @@ Answer State::answer(const Stats&) const {
                .deadlocks_resolved = numbers_.deadlocks};
 }
 
-// The leader that answers this records the heartbeats in its memory.
+// This only reports the leases. The leader records the heartbeats separately, using subjects().
 Answer State::answer(const Heartbeat& query, Stamp now) const {
   Alive alive;
   for (const OwnerRef& who : query.owners) {
@@ -1199,7 +1207,8 @@ void State::restore_begin() {
   waiting_.clear();
   waiting_names_.clear();
   ended_.clear();
-  // With ended_ empty, this makes ended_since() fail, so that callers recheck all their waits.
+  // ended_ is empty now, so a changed count makes ended_since() return false, and callers recheck
+  // all their waits.
   ++wake_count_;
   numbers_ = {};
 }
@@ -1361,7 +1370,7 @@ void State::check_lock(const Lock& lock) const {
   ASSERT(exclusives == lock.exclusives.size());
 }
 
-// The overhead per map node is an estimate.
+// Returns an estimate; kNodeBytes is the assumed overhead of one std::map node.
 size_t State::memory_bytes() const {
   constexpr size_t kNodeBytes = 64;
   return table_.memory_bytes() + due_.memory_bytes() +

@@ -45,13 +45,13 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
  public:
   static constexpr ServiceId kService = ServiceId::kLock;
   static constexpr ServiceName kName = {"lock", "locks", "Locks", "run a command under a lock"};
-  static constexpr bool kScopesLiveTogether = true;  // all of a domain is in one group
+  static constexpr bool kScopesLiveTogether = true;  // all locks of a domain are in one group
   using Api = lock::Api;
   using Companion = lock::Detector;
   using Stats = lock::Stats;
 
   struct Options {
-    uint64_t hash_seed = 0;  // of the table; see Table
+    uint64_t hash_seed = 0;  // seeds the hash function of the Table
   };
   State() : State(Options{}) {}
   explicit State(const Options& options) : table_(options.hash_seed) {}
@@ -60,7 +60,8 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   [[nodiscard]] Answer apply(const Command& command, const ApplyContext& context);
   // REQUIRES: the query passed check(). Views in the result are valid until the next apply().
   [[nodiscard]] Answer query(const Query& query, Stamp now) const;
-  // The hot path for waiting clients, without a variant; returns false if there is no such owner.
+  // Does the same as the query WaitOf, but faster: it builds no Answer variant and leaves `ahead`
+  // at 0. Returns false if there is no such owner.
   [[nodiscard]] bool wait_of(const OwnerRef& who, WaitStatus& status) const;
   // A counter that increases whenever a wait ends. Callers need not call wait_of() while it is
   // unchanged. It is local to this process and not replicated.
@@ -76,7 +77,8 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   [[nodiscard]] bool has_waits() const { return !waiting_.empty(); }
   // Appends the tickets of all current waits that are larger than `ticket`, in ascending order.
   void tickets_after(Ticket ticket, std::vector<Ticket>& tickets) const;
-  // The edges of the wait with this ticket; false if there is none.
+  // Fills `edges` with the owners that block the wait with this ticket. Returns false if the wait
+  // has ended.
   [[nodiscard]] bool edges_of(Ticket ticket, WaitEdges& edges) const;
 
   [[nodiscard]] Stamp next_due() const { return due_.next(); }
@@ -205,19 +207,21 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
 
   Table table_;
   Numbers numbers_;
-  Due due_;  // this and all following members are derived or local
+  // The members from here on are not in snapshots: they are rebuilt from the table, or are local.
+  Due due_;
   Owners owners_;
   Locks locks_;
   size_t holds_ = 0;
   std::map<Ticket, Owner*> waiting_;
-  std::multimap<std::string_view, Owner*> waiting_names_;  // of all domains
+  std::multimap<std::string_view, Owner*> waiting_names_;  // waiting owners by name, across domains
   uint64_t wake_count_ = 0;
   std::string last_deadlock_;
   HoldTimes hold_times_;
   std::deque<Ticket> ended_;    // tickets of the most recently ended waits
   std::vector<Lock*> touched_;  // locks whose waiters the current command may have unblocked
-  std::vector<Lock*> asked_;    // the lock for each item of the current acquire; null if unused
-  std::string record_;          // scratch buffer for encoding
+  // The lock of each item of the acquire being applied; null if that lock does not exist yet.
+  std::vector<Lock*> asked_;
+  std::string record_;  // scratch buffer for encoding
   mutable WaitGraph graph_;
 };
 

@@ -70,7 +70,8 @@ const Owner* queued_before(const Lock& lock, const QueueKey& key) {
   return at == lock.queue.begin() ? nullptr : std::prev(at)->second.owner;
 }
 
-// The owner blocks itself only if its request would not fit even after all other holders release.
+// An owner that already holds permits counts as its own blocker if the old and the new permits
+// together exceed the limit, because that request can never be granted.
 void add_for_permits(const WaitItem& item, const Owner& owner, Blockers& blockers) {
   const Lock& lock = *item.lock;
   if (const Owner* const before = queued_before(lock, owner.wait.key())) {
@@ -188,7 +189,8 @@ bool WaitGraph::reaches_itself(const Owner& owner) {
   return is_found;
 }
 
-// Visits the owners in reverse order of discovery, so that a simple chain is freed in one pass.
+// Marks every owner that can eventually continue, repeating until nothing changes. The owners are
+// visited in reverse order of discovery, so that a simple chain of waiters needs only one pass.
 void WaitGraph::set_free() {
   for (bool moved = true; moved;) {
     moved = false;
@@ -226,8 +228,8 @@ bool WaitGraph::is_served(const Owner& owner, const WaitItem& item) const {
   return kept + item.permits <= lock.limit;
 }
 
-// Only searches the owners that are not free. There must be a cycle through the owner, because
-// without its wait all of them were free.
+// A breadth-first search among the deadlocked owners. It must find a cycle through `owner`, because
+// there was no deadlock before this owner began to wait.
 std::vector<const Owner*> WaitGraph::shortest_cycle(const Owner& owner) {
   const uint64_t finished = search_++;
   std::map<OwnerNumber, const Owner*> waits_for_it;  // predecessors in the search

@@ -62,8 +62,9 @@ class WaitGraph {
   [[nodiscard]] bool is_finished(const Owner& owner) const { return owner.finished_in == search_; }
   [[nodiscard]] std::vector<const Owner*> shortest_cycle(const Owner& owner);
 
-  uint64_t search_ = 0;             // the number of the current search
-  std::vector<const Owner*> seen_;  // in the order in which they were found
+  uint64_t search_ = 0;  // the number of the current search
+  // The owners that this search has reached, in order of discovery.
+  std::vector<const Owner*> seen_;
 };
 
 }  // namespace quorate::service::lock

@@ -75,18 +75,18 @@ struct Counts {
       .metric = "dropped",
       .counter = true};
 
-  uint64_t waiting = 0;  // includes messages blocked by an earlier one with the same key
+  uint64_t waiting = 0;  // includes messages held back by an earlier one with the same key
   uint64_t delayed = 0;
   uint64_t in_flight = 0;
   uint64_t dead = 0;
   uint64_t bytes = 0;  // total size of all messages, including dead ones
   uint64_t produced = 0;
   uint64_t delivered = 0;
-  uint64_t redelivered = 0;  // the part of `delivered` that was not a first delivery
+  uint64_t redelivered = 0;  // deliveries that were not the first one of their message
   uint64_t acknowledged = 0;
-  uint64_t expired = 0;  // their TTL ran out
-  uint64_t died = 0;     // they reached the delivery limit
-  uint64_t dropped = 0;  // evicted from a full queue, or purged
+  uint64_t expired = 0;  // messages whose TTL ran out
+  uint64_t died = 0;     // messages that reached the delivery limit (dead letters)
+  uint64_t dropped = 0;  // messages evicted from a full queue, or purged
   static void fields(auto& self, auto& io) {
     io("waiting", self.waiting, kWaiting);
     io("delayed", self.delayed, kDelayed);
@@ -113,7 +113,7 @@ struct Configured {
 struct Produced {
   struct Place {
     MessageId id = {};
-    bool is_new = false;  // false for a duplicate; `id` then refers to the original
+    bool is_new = false;  // false if deduplicated; `id` is then that of the original message
     static void fields(auto& self, auto& io) {
       io("id", self.id);
       io("is_new", self.is_new);
@@ -202,7 +202,7 @@ struct Delivered {
 
 struct Settled {
   uint64_t done = 0;
-  Stamp lease_end = {};  // set only by extend
+  Stamp lease_end = {};  // the new end of the lease; set only by Extend
   std::vector<Receipt> stale = {};
   static void fields(auto& self, auto& io) {
     io("done", self.done);
@@ -215,7 +215,7 @@ struct Settled {
 struct Moved {
   uint64_t count = 0;
   bool more = false;
-  MessageId through = {};  // pass this to the next step
+  MessageId through = {};  // the id limit of the operation; pass it to the next Purge or Redrive
   static void fields(auto& self, auto& io) {
     io("count", self.count);
     io("more", self.more, kInternal);
@@ -321,7 +321,8 @@ struct Copied {
   };
   std::vector<Message> messages = {};
   std::vector<Id> ids = {};
-  MessageId through = {};  // the newest message id; none while more messages follow
+  // Zero while more messages follow. After the last page of messages, the newest id in the queue.
+  MessageId through = {};
   bool more = false;
   static void fields(auto& self, auto& io) {
     io("messages", self.messages);
@@ -332,8 +333,8 @@ struct Copied {
   bool operator==(const Copied&) const = default;
 };
 
-// The command was rejected, without any effect, because its sender assumed the wrong number of
-// partitions.
+// The result of a command that was rejected, without any effect, because its sender assumed the
+// wrong number of partitions. It carries the actual number, so that the sender can route again.
 struct Repartitioned {
   std::string_view queue = {};
   uint64_t partitions = 0;  // 0 if the queue does not exist in this group
@@ -341,7 +342,8 @@ struct Repartitioned {
     io("queue", self.queue);
     io("partitions", self.partitions);
   }
-  // This error is transient, so the group must not store it as the result for an idempotency key.
+  // The error that the client receives. It is transient, so the group must not store it as the
+  // result for an idempotency key.
   [[nodiscard]] static Status refusal() {
     return Status(Code::kUnavailable,
                   "the partitions of the queue have just changed: repeat the request");

@@ -44,13 +44,13 @@ class TurnSet {
     const auto bit = static_cast<uint64_t>(std::countr_zero(bits));
     return {place.rank, MessageId(place.run * kRun + bit)};
   }
-  // Does nothing if the turn is already in the set.
+  // Adds a message to the set; does nothing if it is there already.
   void insert(const Turn& turn) {
     uint64_t& bits = runs_[place_of(turn)];
     size_ += (bits & bit_of(turn)) == 0 ? 1 : 0;
     bits |= bit_of(turn);
   }
-  // Does nothing if the turn is not in the set.
+  // Removes a message from the set; does nothing if it is not there.
   void erase(const Turn& turn) {
     const auto found = runs_.find(place_of(turn));
     if (found == runs_.end() || (found->second & bit_of(turn)) == 0) {
@@ -62,7 +62,7 @@ class TurnSet {
       runs_.erase(found);
     }
   }
-  // The overhead per map node is an estimate.
+  // Returns an estimate, which assumes 48 bytes of overhead per std::map node.
   [[nodiscard]] size_t memory_bytes() const { return runs_.size() * (sizeof(Place) + 48); }
   bool operator==(const TurnSet&) const = default;
 
@@ -92,7 +92,7 @@ struct Queue {
   std::string_view name = {};  // points into the key of the map
   QueueRecord record = {};
   TurnSet turns = {};
-  // The live messages of each key, in order.
+  // For each ordering key, the ids of its live messages. Only the first one may be delivered.
   std::map<std::string, std::set<MessageId>, std::less<>> lines = {};
   uint64_t living_bytes = 0;  // size of the records and bodies of live messages
   bool is_touched = false;    // the record has changed and must be saved

@@ -63,7 +63,7 @@ struct Restore {
                                      "numbers if the queue has not used those yet.",
                                  .rights = rights::kAdmin,
                                  .word = "-"};
-  // The maximum leaves enough room that later message ids cannot overflow.
+  // The maximum is half the range of an id, so that ids assigned after a restore cannot overflow.
   static constexpr Rule kNumber = {.max = INT64_MAX, .text = "Its number in the backup."};
 
   struct Message {
@@ -78,7 +78,7 @@ struct Restore {
     std::vector<Header> headers = {};
     uint64_t priority = 0;
     Duration delay = {};
-    Duration ttl = {};  // zero: it does not expire
+    Duration ttl = {};  // zero: the message does not expire
     uint64_t deliveries = 0;
     Duration age = {};
     std::optional<Duration> dead_for = {};

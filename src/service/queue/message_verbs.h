@@ -131,9 +131,10 @@ struct Produce {
   bool operator==(const Produce&) const = default;
 };
 
-// Produces messages that carry consecutive sequence numbers of one writer. The queue remembers only
-// the writer's last number, for a week, so the writer can safely resend its last batch even after a
-// long outage. The writer must send in order: any number up to the last one counts as a duplicate.
+// Produces messages that carry consecutive sequence numbers of one writer, like an idempotent
+// producer in Kafka. The queue remembers only the writer's last number, for a week, so the writer
+// can safely resend its last batch even after a long outage. The writer must send in order: any
+// number up to the last one counts as a duplicate.
 struct Append {
   using Answer = Produced;
   static constexpr bool kMayGrow = true;
@@ -180,9 +181,9 @@ struct Append {
   bool operator==(const Append&) const = default;
 };
 
-// Encodes the subject that a consumer waits for: the queue, and the number of partitions that the
-// consumer assumes. If that number is wrong, State::ready() wakes the consumer, and the rejection
-// of its command tells it the right number.
+// Returns the key under which a blocked consumer waits (see Waiters): the number of partitions that
+// the consumer assumes, and the name of the queue. If the number is wrong, State::ready() wakes the
+// consumer. Its command is then rejected, and the rejection carries the right number.
 [[nodiscard]] inline std::string awaited(std::string_view queue, uint64_t partitions) {
   std::string subject;
   Writer(subject).varint(partitions);
@@ -192,8 +193,8 @@ struct Append {
 
 struct Nack;
 
-// Delivers at most `limit` of the messages that are available now. If there are none, the Api does
-// the waiting.
+// Delivers at most `limit` of the messages that are available now. The state machine never blocks.
+// If a client wants to wait, the Api proposes the command again when messages have arrived.
 struct Consume {
   using Answer = Delivered;
   static constexpr Verb kVerb = {
@@ -263,7 +264,9 @@ struct Nack {
   std::string_view queue = {};
   std::vector<Receipt> receipts = {};
   Duration delay = {};
-  bool unheard = false;  // the consumer never got them, so the delivery does not count
+  // Set by the node if the consumer disconnected before it got the messages. The delivery then does
+  // not count towards the delivery limit.
+  bool unheard = false;
   static constexpr void fields(auto& self, auto& io) {
     io("queue", self.queue, kQueueName);
     io("receipts", self.receipts, kReceipts);
@@ -301,8 +304,8 @@ struct Extend {
   bool operator==(const Extend&) const = default;
 };
 
-// A command with a fence (fence.h). It fails with precondition_failed if the queue has already seen
-// a larger token of the same lock.
+// A queue command guarded by the fencing token of a lock (fence.h). It fails with
+// precondition_failed if the queue has already seen a larger token of the same lock.
 struct Fenced {
   using Op = std::variant<Produce, Consume, Ack, Nack, Extend>;
   Fence fence = {};

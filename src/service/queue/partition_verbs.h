@@ -80,8 +80,8 @@ struct Partitions {
                                                std::to_string(dead) + " dead messages first");
 }
 
-// The part of a verb that goes to one partition. `places` has the indexes of its items in the
-// original verb.
+// The part of a batch command that goes to one partition. `places` holds the index that each item
+// had in the original command, so that the results can be put back in order.
 template <class V>
 struct Share {
   uint64_t partition = 0;
@@ -89,8 +89,8 @@ struct Share {
   std::vector<size_t> places = {};
 };
 
-// Splits the items into one share per partition, as chosen by `choose(item)`. Each share starts as
-// a copy of `rest`, which is the verb without its items.
+// Splits a batch command into one Share per partition; `choose(item)` returns the partition of an
+// item. `rest` is the command without its items, and `list` is the member that receives them.
 template <class V, class Item, class Choose>
 [[nodiscard]] std::vector<Share<V>> split(const V& rest, std::vector<Item> V::*list,
                                           const std::vector<Item>& items, Choose choose) {

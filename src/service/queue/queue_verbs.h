@@ -90,8 +90,9 @@ struct Configure {
 
 inline constexpr Rule kThrough = {.internal = true};
 
-// Removes the messages up to `through`, a limited number per step. If `through` is none, the first
-// step sets it to the newest message.
+// Removes the messages with ids up to `through`. One command removes a limited number, and is
+// repeated until all are gone. If `through` is unset, the first command sets it to the newest id,
+// so messages that arrive during the purge are kept.
 struct Purge {
   using Answer = Moved;
   static constexpr Verb kVerb = {.name = "purge",
@@ -117,7 +118,7 @@ struct Purge {
   bool operator==(const Purge&) const = default;
 };
 
-// Runs in steps, like Purge.
+// Moves dead messages back into the queue. Like Purge, it is repeated in limited batches.
 struct Redrive {
   using Answer = Moved;
   static constexpr Verb kVerb = {.name = "redrive",
@@ -153,8 +154,8 @@ struct Drop {
   static constexpr Rule kPrepares = {.internal = true};
 
   std::string_view queue = {};
-  // The first phase of dropping a partitioned queue: the partition remains, but rejects other
-  // commands until it is dropped or configured again.
+  // Set in the first of the two phases that drop a partitioned queue. The partition then still
+  // exists, but rejects all commands until a second Drop removes it or a Configure reopens it.
   bool prepares = false;
   static constexpr void fields(auto& self, auto& io) {
     io("queue", self.queue, kQueueName);
@@ -163,7 +164,8 @@ struct Drop {
   bool operator==(const Drop&) const = default;
 };
 
-// Processes at most `limit` timers that are due at or before `through`. The leader proposes it.
+// Ends the delays, leases and TTLs that are due at or before `through`, at most `limit` of them.
+// The leader proposes this command.
 struct RunDue {
   using Answer = Ran;
   Stamp through = {};
@@ -211,8 +213,9 @@ struct List {
     io("limit", self.limit, kLimit);
   }
   [[nodiscard]] uint64_t page_size() const { return bounded(limit, limits::kScanItemsMax); }
-  // Each group returns up to a full page, so the first page of the merged list is complete. A
-  // partitioned queue appears in several groups; its counts are summed.
+  // Merges the pages of all groups into one. Each group returns up to a full page, so no queue can
+  // be missing from the first page_size() merged names. A partitioned queue appears in several
+  // groups, and its counts are summed.
   [[nodiscard]] QueuePage merge(const std::vector<QueuePage>& pages) const {
     std::map<std::string_view, QueuePage::Summary> queues;
     QueuePage merged;
@@ -262,7 +265,7 @@ struct Peek {
   bool operator==(const Peek&) const = default;
 };
 
-// Sums over the whole group, for metrics.
+// Returns the counts summed over all queues of a group, for metrics.
 struct Stats {
   using Answer = Usage;
   static void fields(auto&, auto&) {}

@@ -15,8 +15,9 @@
 //   fence mark      6, queue varint, name (fence.h)    -> mark (fence.h)
 //   writer mark     7, queue varint, name of writer    -> last sequence number, as a mark (fence.h)
 //
-// A spilled message has address varint, size varint and crc32c u32 in place of the body. Its
-// produced stamp is stored in the spill, in front of the body.
+// A long body is "spilled": it is stored outside the table (spill.h). The record then has address
+// varint, size varint and crc32c u32 in place of the body. The produced stamp is stored in the
+// spill, in front of the body.
 //
 // A message record is written once. Its delivery state is a separate record, the course, which
 // exists only after the message has been delayed or delivered. The messages of a queue are adjacent
@@ -48,18 +49,19 @@ enum class Kind : char {
   kWriter = 7,
 };
 
-// Returns true for records that expire on their own, independently of any message.
+// Returns true for records that only remember something for a while (a deduplication id, a fencing
+// token, a writer's sequence number). They expire by their own timer, not with a message.
 [[nodiscard]] constexpr bool is_memory(Kind kind) {
   return kind == Kind::kDedup || kind == Kind::kMark || kind == Kind::kWriter;
 }
 
 [[nodiscard]] std::string numbers_key();
 [[nodiscard]] std::string queue_key(std::string_view name);
-// The key of a message, of its course, or of a dead message.
+// Returns the table key of a message, of its delivery state (kCourse), or of a dead message.
 [[nodiscard]] std::string key_of(Kind kind, QueueNumber queue, MessageId id);
-// The key of a deduplication id or of a mark.
+// Returns the table key of a deduplication id, a fence mark or a writer's sequence number.
 [[nodiscard]] std::string key_of(Kind kind, QueueNumber queue, std::string_view name);
-// The prefix of all keys of a kind and a queue.
+// Returns the common prefix of the table keys of one kind of record in one queue.
 [[nodiscard]] std::string prefix_of(Kind kind, QueueNumber queue);
 
 struct KeyParts {
@@ -71,7 +73,8 @@ struct KeyParts {
 // Returns false if the key is malformed.
 [[nodiscard]] bool parse_key(std::string_view key, KeyParts& parts);
 
-// Longer bodies are spilled. The reference to a spilled body takes about 15 bytes.
+// A longer body is stored outside the table, in the Spill, which can move it to disk. The record
+// then holds a reference of about 15 bytes.
 inline constexpr size_t kInlineBytesMax = 64;
 
 // The immutable part of a message.
@@ -81,12 +84,12 @@ struct Stored {
   Stamp expires_at = Stamp::never();
   std::string_view key = {};
   std::string_view headers = {};  // an encoded list (verb/bytes.h); empty if there are none
-  std::string_view body = {};     // empty if it is spilled
+  std::string_view body = {};     // empty if the body is in the Spill
   Spilled spilled = {};
   [[nodiscard]] size_t body_bytes() const { return body.size() + spilled.bytes; }
 };
 
-// Encodes the part of a message that is stored in the spill.
+// Encodes what the Spill stores for a message with a long body: its timestamp and the body.
 [[nodiscard]] std::string encode_spilled(const Stored& message);
 void decode_spilled(std::string_view bytes, Stored& message);
 
@@ -96,7 +99,7 @@ struct Course {
   uint64_t deliveries = 0;
   DeliveryNumber delivery = {};
   Stamp until = {};
-  // Returns true for the initial state, which needs no record.
+  // Returns true for a message that was never delayed or delivered. No record stores this state.
   [[nodiscard]] bool is_fresh() const { return *this == Course(); }
   static void fields(auto& self, auto& io) {
     io("state", self.state);
@@ -115,7 +118,8 @@ struct QueueRecord {
   Counts counts = {};
   uint64_t partition = 0;   // the index of this partition
   bool is_leaving = false;  // being dropped; accepts no more messages (Drop::prepares)
-                            // Allocates the next message id. See partition_verbs.h for the stride.
+                            // Allocates the next message id. Ids grow by the number of partitions,
+                            // so that id % partitions always identifies this partition.
   MessageId take_number() {
     last_message = last_message + settings.partitions;
     return last_message;
@@ -135,7 +139,7 @@ struct QueueRecord {
 struct DedupRecord {
   MessageId message = {};
   Stamp end = {};
-  Duration leapt = {};  // ApplyContext::leapt when `end` was computed
+  Duration leapt = {};  // total of the clock jumps (ApplyContext::leapt) when `end` was set
 
   // Returns the end of the deduplication window. Clock jumps since the record was written postpone
   // it, so that the id is remembered for the whole window in real time.
@@ -151,7 +155,7 @@ struct DedupRecord {
 };
 
 [[nodiscard]] std::string encode_headers(const std::vector<Header>& headers);
-// REQUIRES: are_headers().
+// REQUIRES: are_headers(bytes) is true.
 [[nodiscard]] std::vector<Header> decode_headers(std::string_view bytes);
 [[nodiscard]] bool are_headers(std::string_view bytes);
 
@@ -166,7 +170,7 @@ struct DedupRecord {
 [[nodiscard]] bool parse(std::string_view record, Course& course);
 [[nodiscard]] bool parse(std::string_view record, QueueRecord& queue);
 [[nodiscard]] bool parse(std::string_view record, DedupRecord& dedup);
-// Sets `course.until` to the time at which the message died.
+// Parses the record of a dead message. `course.until` receives the time at which it died.
 [[nodiscard]] bool parse_dead(std::string_view record, Course& course, Stored& message);
 
 [[nodiscard]] MessageView view_of(MessageId id, const Stored& message, const Course& course);

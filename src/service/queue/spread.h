@@ -62,17 +62,20 @@ class Spread {
  public:
   Spread(Api& api, Proposer& proposer) : api_(api), proposer_(proposer) {}
 
-  // Returns false if the call needs no routing. Otherwise consumes `done`, and sets `waiting` to
-  // the id for give_up() if the call waits.
+  // Sends the call to the right partitions, and takes over `done`. If the call blocks, `waiting`
+  // receives the id for give_up(). Returns false, leaving `done` alone, if the caller must send the
+  // call to the queue's own group as usual, for example because the queue is not partitioned.
   template <class V>
   [[nodiscard]] bool try_route(Checked<V> checked, const CallOptions& options, DoneOf<V>& done,
                                uint64_t& waiting);
-  // Called after an attempt of a waiting consumer has failed. Returns true if the number of
-  // partitions has changed since the wait began; the wait then moves to the new partitions.
+  // Called when the Consume of a blocked consumer has failed. If the number of partitions has
+  // changed since the consumer began to wait, moves the wait to the new partitions and returns
+  // true.
   template <class Kept>
   [[nodiscard]] bool change(uint64_t wait, const std::shared_ptr<Kept>& kept);
-  // Updates the cached number of partitions. Only the home group's number is authoritative, and a
-  // queue that does not exist there counts as having one partition.
+  // Updates the cached number of partitions after the group `from` has rejected a command. Only the
+  // group of partition 0 is authoritative; a rejection by another group just clears the cache
+  // entry. A queue that does not exist counts as having one partition.
   void learn(const Repartitioned& refusal, GroupId from) {
     if (from == api_.group_of(refusal.queue)) {
       learn(std::string(refusal.queue), std::max<uint64_t>(refusal.partitions, 1));
@@ -116,8 +119,8 @@ class Spread {
   [[nodiscard]] std::vector<Waiters::Wait> waits_of(const std::shared_ptr<Kept>& kept,
                                                     uint64_t partitions);
 
-  // Partitions are in consecutive groups, starting at the home group. There are at least as many
-  // groups as partitions.
+  // Returns the group of a partition. Partition 0 is in the group that the queue's name hashes to,
+  // and the others are in the following groups. There are at least as many groups as partitions.
   [[nodiscard]] GroupId group_of(std::string_view queue, uint64_t partition) const {
     const uint64_t home = api_.group_of(queue).value() - 1;
     return GroupId(static_cast<uint32_t>(1 + (home + partition) % proposer_.groups()));
@@ -125,8 +128,9 @@ class Spread {
 
   Api& api_;
   Proposer& proposer_;
-  // Round-robin counters, per queue and per direction. With a single counter, a client that
-  // alternates between two queues could always hit the same partition of each.
+  // Round-robin counters that choose the partition for producing (`sent`) and consuming
+  // (`received`). Each queue has its own: with a single counter, a client that alternates between
+  // two queues could always hit the same partition of each.
   struct Turns {
     uint64_t sent = 0;
     uint64_t received = 0;
@@ -134,7 +138,7 @@ class Spread {
   [[nodiscard]] Turns& turns_of(std::string_view queue);
 
   std::map<std::string, Turns, std::less<>> turns_;
-  std::map<std::string, uint64_t, std::less<>> learned_;  // partition counts; see learn()
+  std::map<std::string, uint64_t, std::less<>> learned_;  // cached partition counts, by queue
 };
 
 // ---- routing ------------------------------------------------------------------------------------
@@ -184,13 +188,15 @@ bool Spread<Api>::try_route(Checked<V> checked, const CallOptions& options, Done
     }
     const std::optional<uint64_t> partitions =
         may_spread ? known_partitions(verb.queue) : std::optional<uint64_t>(1);
-    // Groups do not check the number of partitions for queries. If a query relied on the local
-    // replica, which may lag, it could report one partition as the whole queue.
+    // A group rejects a command that assumes the wrong number of partitions, but not a query. So a
+    // query always asks for the number first. If it trusted the local replica, which may lag, it
+    // could report one partition as the whole queue.
     const bool asks_first =
         Api::template kIsQuery<V> && may_spread && !MUTANT(queue_queries_trust_the_copy);
     if (!partitions.has_value() || asks_first) {
-      // A consumer may give up its wait, which ask() does not support. So the call starts in the
-      // home group. If the queue is partitioned, that group rejects it and change() takes over.
+      // A blocked consumer must be able to cancel its wait, which ask() does not support. So the
+      // call is sent as if the queue had one partition. If it has more, the group rejects the call,
+      // and change() moves the wait to all partitions.
       if constexpr (std::same_as<V, Consume>) {
         return false;
       } else {
@@ -214,7 +220,7 @@ bool Spread<Api>::try_route(Checked<V> checked, const CallOptions& options, Done
   }
 }
 
-// Queries the home group for the number of partitions, then routes the call.
+// Asks the group of partition 0 for the number of partitions, then routes the call.
 template <class Api>
 template <class V>
 void Spread<Api>::ask(const V& verb, const CallOptions& options, DoneOf<V> done) {
@@ -279,7 +285,8 @@ struct Spread<Api>::Round {
         timeout(options.timeout),
         key(options.key),
         done(std::move(then)) {}
-  // Drop visits the partitions in reverse order, so that the home partition goes last.
+  // Returns the partition to visit now. Drop goes in reverse order: partition 0 records the number
+  // of partitions, so it must be removed last.
   [[nodiscard]] uint64_t partition() const {
     return std::same_as<V, Drop> ? partitions - 1 - at : at;
   }
@@ -289,9 +296,10 @@ struct Spread<Api>::Round {
   const Duration timeout;
   const CommandKey key;
   DoneOf<V> done;
-  std::optional<Settings> settings = {};  // to undo an aborted drop
+  std::optional<Settings> settings = {};  // to reopen the partitions if a Drop fails
   uint64_t at = 0;
-  bool is_first_step = true;  // only a partition's first step uses the idempotency key
+  // Purge and Redrive send several commands to a partition. Only the first has the idempotency key.
+  bool is_first_step = true;
   typename V::Answer total = {};
 };
 
@@ -352,7 +360,9 @@ void Spread<Api>::go_round(std::shared_ptr<Round<V>> round) {
   const uint64_t partition = round->partition();
   bool has_key = std::exchange(round->is_first_step, false);
   if constexpr (std::same_as<V, Drop>) {
-    has_key = round->verb->prepares;  // a reused key would replay the first phase's result
+    // Only the first phase has the idempotency key. With it, the second would get the stored result
+    // of the first.
+    has_key = round->verb->prepares;
   }
   const CommandKey key = has_key ? round->key : CommandKey();
   api_.template propose_to<V>(
@@ -367,7 +377,8 @@ void Spread<Api>::go_round(std::shared_ptr<Round<V>> round) {
         if constexpr (std::same_as<V, Drop>) {
           const bool is_refused =
               !answer.ok() && answer.status().code() == Code::kPreconditionFailed;
-          // This partition is not empty. Reopen those that were prepared, then report the error.
+          // This partition is not empty. Reopen the partitions that already stopped accepting
+          // messages, then report the error.
           if (is_refused && round->at > 0 && round->settings.has_value()) {
             const Configure again = configure_as(round->verb->queue, *round->settings);
             const auto tell = [round, refusal = answer.status()](const Result<Configured>&,
@@ -433,8 +444,9 @@ inline void join(const Places& part, const Origin& origin, Places& total) {
   }
 }
 
-// Sorts the merged messages by id and applies the limit. The page must not extend past the last
-// message of a partition that has more, because the next page would skip those messages.
+// Sorts the merged messages by id and applies the limit. If a partition has more messages than it
+// returned, the page ends at its last returned id. Otherwise the next page, which starts after the
+// last id of this one, would skip messages of that partition.
 inline void finish(const Peek& verb, const auto& parts, MessagePage& total) {
   MessageId last(UINT64_MAX);
   for (const auto& part : parts) {
@@ -453,7 +465,8 @@ inline void finish(const Peek& verb, const auto& parts, MessagePage& total) {
 template <class V, class Answer>
 void finish(const V&, const auto&, Answer&) {}
 
-// Only some partitions exist while a queue is being created or dropped, or after either has failed.
+// Turns not_found into a clearer error if other partitions of the queue do exist. That happens
+// while a queue is being created or dropped, or after one of these operations was interrupted.
 inline Status failure_of(const Status& failure, bool is_partly_there) {
   return failure.code() == Code::kNotFound && is_partly_there
              ? Status(Code::kPreconditionFailed,
@@ -529,7 +542,7 @@ std::vector<Share<V>> Spread<Api>::shares_of(const V& verb, uint64_t partitions,
           return message.key.empty() ? partition_of(message.number, partitions)
                                      : partition_of(message.key, partitions);
         });
-    // Deduplication ids and `through` go to the partition of their message id.
+    // A deduplication id goes to the partition of its message. `through` is a message id, too.
     for (uint64_t partition = 0; partition < partitions; ++partition) {
       V rest{.queue = verb.queue};
       std::copy_if(
@@ -556,7 +569,7 @@ std::vector<Share<V>> Spread<Api>::shares_of(const V& verb, uint64_t partitions,
     // All messages of a writer go to one partition, which tracks its last sequence number.
     return {{.partition = partition_of(verb.writer, partitions), .verb = verb}};
   } else {
-    V rest = verb;  // every share keeps the lease or delay
+    V rest = verb;  // the command for each partition keeps the lease or delay
     rest.receipts.clear();
     return split(rest, &V::receipts, verb.receipts,
                  [&](const Receipt& receipt) { return partition_of(receipt.message, partitions); });
@@ -673,7 +686,8 @@ template <class Api>
 template <class Kept>
 std::vector<Waiters::Wait> Spread<Api>::waits_of(const std::shared_ptr<Kept>& kept,
                                                  uint64_t partitions) {
-  // Long enough for an election; then the client tries the other groups.
+  // The timeout of one Consume on one partition. It is long enough for an election. If the group is
+  // still unavailable then, the consumer tries the other partitions.
   constexpr Duration kAttemptMax = Duration::seconds(2);
   kept->partitions = partitions;
   kept->options.timeout = std::min(kept->options.timeout, kAttemptMax);

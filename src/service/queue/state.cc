@@ -40,8 +40,8 @@ void set_if(const std::optional<T>& from, T& to) {
 
 }  // namespace
 
-// Returns the name of the queue if the command assumes that it has a single partition. Returns an
-// empty name for Partitioned and RunDue.
+// Returns the name of the queue for a command that assumes an unpartitioned queue. Returns an empty
+// name for Partitioned and RunDue, which make no such assumption.
 template <class Fields>
 std::string_view undivided(const Fields& fields) {
   if constexpr (std::same_as<Fields, Fenced>) {
@@ -64,7 +64,7 @@ Answer State::apply(const Command& command, const ApplyContext& context) {
       },
       command);
   save_touched();
-  if (spill_.is_damaged()) {  // this process will exit; other replicas continue
+  if (spill_.is_damaged()) {  // this node is about to exit; the other replicas continue
     return Status(Code::kUnknownOutcome,
                   "a message cannot be read because it is corrupted on disk");
   }
@@ -158,7 +158,7 @@ Answer State::run(const Partitioned& command, const ApplyContext& context) {
     return too_many_queues();
   }
   if (queue == nullptr && std::holds_alternative<Drop>(command.op)) {
-    return Dropped{};  // an earlier attempt has dropped it
+    return Dropped{};  // an earlier attempt has dropped this partition
   }
   if (configures) {
     RETURN_IF_ERROR(become_partition(*queue, command));
@@ -181,8 +181,8 @@ Status State::become_partition(Queue& queue, const Partitioned& command) {
   Settings& settings = queue.record.settings;
   const bool is_same =
       settings.partitions == command.partitions && queue.record.partition == command.partition;
-  // Partition 0 decides: if two clients choose different numbers, one of them is rejected there. A
-  // mismatch in any other group is left over from an incomplete drop, and is overwritten.
+  // If two clients choose different partition counts, partition 0 rejects the second. A mismatch in
+  // any other partition is left over from an incomplete drop, and is overwritten.
   if (!is_same && command.partition == 0 && settings.partitions != 1) {
     return has_partitions(settings.partitions);
   }
@@ -200,7 +200,7 @@ Status State::become_partition(Queue& queue, const Partitioned& command) {
   ++wake_count_;
   settings.partitions = command.partitions;
   queue.record.partition = command.partition;
-  // The next id must be larger than all earlier ones, and congruent to the partition index.
+  // The next id must be larger than all earlier ones, and id % partitions must be this partition.
   const uint64_t rounds = queue.record.last_message.value() / command.partitions;
   queue.record.last_message =
       MessageId((rounds + (rounds == 0 ? 0 : 1)) * command.partitions + command.partition);
@@ -226,7 +226,7 @@ Answer State::run(const Drop& command, const ApplyContext&) {
   table_.erase(queue_key(queue->name));
   numbers_.erase(queue->record.number);
   queues_.erase(queues_.find(command.queue));
-  return Dropped{};  // deduplication ids and marks expire on their own
+  return Dropped{};  // the queue's deduplication ids and fence marks expire by their timers
 }
 
 // ---- sending ------------------------------------------------------------------------------------
@@ -397,7 +397,7 @@ Answer State::run(const Consume& command, const ApplyContext& context) {
   queue->counts().expired += expired;
   if (!taken.empty() || expired != 0) {
     touch(*queue);
-    save_touched();  // now, because a later write would invalidate the views
+    save_touched();  // write now: a later write would invalidate the views built below
   }
   delivered.messages.reserve(taken.size());
   for (const auto& [id, course] : taken) {
@@ -458,7 +458,7 @@ Answer State::run(const Extend& command, const ApplyContext& context) {
   const Stamp end = context.at + lease;
   Answer answer =
       settle_all(command.queue, command.receipts, [&](Queue& queue, MessageId id, Course course) {
-        // If the lease has run out but the receipt is still valid, this takes the message back.
+        // If the lease has expired but nobody else got the message, it goes back in flight.
         course.state = MessageState::kInFlight;
         course.until = end;
         change(queue, id, course);
@@ -469,8 +469,9 @@ Answer State::run(const Extend& command, const ApplyContext& context) {
   return answer;
 }
 
-// The fence mark is raised before the command runs, because its sender is the newest holder even if
-// the command fails. The mark belongs to the queue, so the queue is created if necessary.
+// Runs a command that carries a fencing token. The queue records the token first, because the
+// sender is the newest lock holder even if its command fails. To store the token, the queue is
+// created if necessary.
 Answer State::run(const Fenced& command, const ApplyContext& context) {
   const std::string_view name =
       std::visit([](const auto& fields) { return fields.queue; }, command.op);
@@ -535,7 +536,7 @@ Answer State::run(const Redrive& command, const ApplyContext& context) {
     return no_such_queue();
   }
   Moved moved{.through = command.through};
-  size_t bytes = 0;  // bounds the I/O, which stalls all replicas at the same time
+  size_t bytes = 0;  // limits the disk reads, which would stall all replicas at the same time
   for (const MessageId id : first_of(*queue, Kind::kDead, moved.through, moved.more)) {
     if (bytes >= limits::kScanBytesMax) {
       moved.more = true;
@@ -681,8 +682,8 @@ void State::stand_in_line(Queue& queue, MessageId id, std::string_view key) {
   }
 }
 
-// Removes the message from the line of its key. The next message with that key may become
-// deliverable.
+// Removes the message from the list of messages with the same ordering key. The next message in
+// that list may become deliverable.
 void State::leave_line(Queue& queue, MessageId id, std::string_view key) {
   if (key.empty()) {
     return;
@@ -759,8 +760,8 @@ void State::bury(Queue& queue, MessageId id, Stamp at) {
   table_.put(table_.locate(key_of(Kind::kDead, queue.record.number, id)), {death, message});
 }
 
-// Returns a message to the queue, or buries it if it has reached the delivery limit. `course` is
-// its new state.
+// Returns a message to the queue with the delivery state `course`, or moves it to the dead messages
+// if it has reached the delivery limit.
 void State::give_back(Queue& queue, MessageId id, const Course& course, Stamp at) {
   const uint64_t max = queue.record.settings.deliveries_max;
   change(queue, id, course);
@@ -819,9 +820,9 @@ std::optional<Course> State::course_by(const Queue* queue, const Receipt& receip
 
 // ---- marks of fences and writers ----------------------------------------------------------------
 
-// Each new lock leaves a fence mark that is kept for days. Marks may exceed the size limit by an
-// eighth, so that consumers with a new lock can still drain a full queue. Beyond that, only an ack
-// may add a mark, because it also removes a message.
+// Checks that there is room for a fence mark, the record of a lock's largest token, which is kept
+// for days. Marks may exceed the size limit by an eighth, so that consumers with a new lock can
+// still drain a full queue. Beyond that, only an ack may add a mark, because it frees a message.
 Status State::check_mark(const Queue* queue, const Fenced& command) const {
   if (table_.bytes() <= bytes_max_ + bytes_max_ / 8) {
     return Status::success();
@@ -913,8 +914,8 @@ uint64_t State::ready(std::string_view subject) const {
   const uint64_t partitions = reader.varint();
   const std::string_view name = reader.rest();
   const Queue* const queue = find(name);
-  // A consumer that assumes the wrong number is woken, so that its command is rejected and
-  // rerouted.
+  // Wake a consumer that assumes the wrong number of partitions. Its command is then rejected, and
+  // is routed again with the right number.
   if (partitions_of(name) != partitions) {
     return std::numeric_limits<uint64_t>::max();
   }
@@ -1016,7 +1017,7 @@ class Walk {
       : prefix_(prefix_of(kind, queue)), at_(table.at_or_after(key_of(kind, queue, after.next()))) {
     parse_id();
   }
-  // Returns none at the end.
+  // Returns the id of the current message, or an unset id after the last one.
   [[nodiscard]] MessageId id() const { return id_; }
   [[nodiscard]] std::string_view record() const { return at_.record(); }
   void next() {
@@ -1130,7 +1131,7 @@ Answer State::run(const Restore& command, const ApplyContext& context) {
 
 void State::put_back(Queue& queue, const Restore::Message& message, Stamp at) {
   const uint64_t partitions = queue.record.settings.partitions;
-  // Keep the original id if it is still available: take_number() will return it next.
+  // Keep the id from the backup if the queue has not passed it: take_number() returns it next.
   if (message.number > queue.record.last_message &&
       partition_of(message.number, partitions) == queue.record.partition) {
     queue.record.last_message = message.number - partitions;
@@ -1202,8 +1203,8 @@ ImageEntry first_entry(std::string_view image) {
                      : ImageEntry();
 }
 
-// Adds the spilled bodies to a table snapshot. It pins the spill, because a body that is removed in
-// the meantime may still have to be written.
+// Adds the long message bodies, which are stored in the Spill, to a snapshot of the table. It pins
+// the Spill, because the body of a message that is deleted meanwhile may still have to be written.
 class WithBodies final : public SnapshotSource {
  public:
   WithBodies(Spill& spill, std::unique_ptr<SnapshotSource> table)
@@ -1344,7 +1345,7 @@ bool State::on_restored(std::string_view key, std::string_view record) {
   return false;
 }
 
-// The messages follow later in the snapshot, and are counted again as they are restored.
+// The counts are reset, because restore_message() counts each message of the snapshot again.
 bool State::restore_queue(std::string_view name, std::string_view record) {
   QueueRecord stored;
   if (!parse(record, stored) || numbers_.contains(stored.number)) {
@@ -1373,7 +1374,8 @@ bool State::restore_message(const KeyParts& parts, std::string_view record) {
     if (!table_.find(key_of(Kind::kMessage, parts.queue, parts.id)) || !parse(record, course)) {
       return false;
     }
-    // The message was restored earlier with the initial state. Move it to its real state.
+    // This record is the delivery state of a message that was already restored as waiting. Move the
+    // message to its real state in the counts and indexes.
     message = message_of(queue, parts.id);
     leave(queue, parts.id, message, {});
     enter(queue, parts.id, message, course);
@@ -1468,7 +1470,7 @@ void State::check_queue(const Queue& queue) const {
   ASSERT(in_lines == 0);
 }
 
-// The overhead per map or set node is an estimate.
+// Returns an estimate; kNodeBytes is the assumed overhead of one map or set node.
 size_t State::memory_bytes() const {
   constexpr size_t kNodeBytes = 48;
   size_t bytes = table_.memory_bytes() + due_.memory_bytes() + spill_.memory_bytes();

@@ -52,12 +52,13 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   using Stats = queue::Stats;
 
   struct Options {
-    uint64_t hash_seed = 0;  // of the table; see Table
-    // Receives spilled bodies when memory is short; if null, they stay in memory. It must outlive
-    // the machine.
+    uint64_t hash_seed = 0;  // seeds the hash function of the Table
+    // The storage for long message bodies when memory is short. If null, all bodies stay in memory.
+    // It must outlive the state machine.
     SpillDisk* disk = nullptr;
     uint64_t spill_block_bytes = Spill::kBlockBytes;  // must be equal on all replicas
-    uint64_t bytes_max = limits::kQueueBytesMax;      // table size limit; likewise
+    // Size limit of the table; must be equal on all replicas.
+    uint64_t bytes_max = limits::kQueueBytesMax;
   };
   State() : State(Options{}) {}
   explicit State(const Options& options)
@@ -76,11 +77,13 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   // Returns the number of partitions of the queue, as known to this group; 1 if there is no such
   // queue.
   [[nodiscard]] uint64_t partitions_of(std::string_view queue) const;
-  // Returns the number of messages available to consumers that wait for `subject` (see awaited()).
+  // Returns how many messages can be delivered now to the consumers that wait for `subject`, which
+  // encodes the queue and its number of partitions (see awaited()).
   [[nodiscard]] uint64_t ready(std::string_view subject) const;
 
-  // A counter that increases when a queue without deliverable messages gets one, or when the
-  // partitions of a queue change. It is local to this process and not replicated.
+  // A counter that tells blocked consumers when to check again. It increases when a queue without
+  // deliverable messages gets one, or when the partitions of a queue change. It is local to this
+  // process and not replicated.
   [[nodiscard]] uint64_t wake_count() const { return wake_count_; }
 
   [[nodiscard]] Stamp next_due() const { return due_.next(); }
@@ -110,7 +113,8 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   Answer run(const Restore& command, const ApplyContext& context);
   Answer run(const Partitioned& command, const ApplyContext& context);
   Answer run(const Append& command, const ApplyContext& context);
-  // Calls action(queue, id, course) for each message whose receipt is valid.
+  // The common part of Ack, Nack and Extend: calls action(queue, id, course) for each valid
+  // receipt, and lists the stale ones in the result. Fails if all receipts are stale.
   template <class Action>
   Answer settle_all(std::string_view queue, const std::vector<Receipt>& receipts, Action action);
 
@@ -121,10 +125,10 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   Answer answer(const Copy& query) const;
   Answer answer(const Partitions& query) const;
 
-  // Null if there is no such queue.
+  // Returns null if there is no such queue.
   [[nodiscard]] Queue* find(std::string_view name);
   [[nodiscard]] const Queue* find(std::string_view name) const;
-  // Also returns null if the queue is being dropped.
+  // Like find(), but also returns null if the queue is being dropped.
   [[nodiscard]] const Queue* find_staying(std::string_view name) const;
   // Creates the queue if necessary. Returns null if the group has reached its limit of queues.
   [[nodiscard]] Queue* find_or_make(std::string_view name);
@@ -142,21 +146,23 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   void stand_in_line(Queue& queue, MessageId id, std::string_view key);
   void leave_line(Queue& queue, MessageId id, std::string_view key);
   void change(Queue& queue, MessageId id, const Course& course);
-  // REQUIRES: `message` and `before` match the records in the table.
+  // Sets the delivery state of a message to `course`. REQUIRES: `message` and `before` match the
+  // records in the table.
   void change(Queue& queue, MessageId id, const Stored& message, const Course& before,
               const Course& course);
   void remove(Queue& queue, MessageId id) { remove(queue, id, course_of(queue, id)); }
   void remove(Queue& queue, MessageId id, const Course& course) {
     remove_body(take_out(queue, id, course));
   }
-  // Removes the message but not its spilled body, and returns the location of that body.
+  // Removes the message, but leaves a long body in the spill, and returns the location of that
+  // body.
   Spilled take_out(Queue& queue, MessageId id, const Course& course);
   // Removes a dead message from the table and returns its record.
   [[nodiscard]] std::string take_out_dead(Queue& queue, MessageId id);
   // Moves a long body to the spill, and stores its location in the message.
   void store_body(Stored& message);
   void remove_body(const Spilled& body);
-  // Loads the message body if it was spilled.
+  // Loads the message body from spill_, if it is too long to be stored in the table.
   void fetch(Stored& message) const;
   // Like view_of(), but loads a spilled body first.
   [[nodiscard]] MessageView view(MessageId id, Stored message, const Course& course) const;
@@ -184,11 +190,11 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   [[nodiscard]] Status pass_fence(const Queue& queue, const Fence& fence, Stamp at);
   // Backup and restore.
   void put_back(Queue& queue, const Restore::Message& message, Stamp at);
-  // These return false if the page is full and more items follow.
+  // These add items to a page of a backup. They return false if the page is full and more follow.
   [[nodiscard]] bool copy_messages(const Queue& queue, MessageId after, Copied& page) const;
   [[nodiscard]] bool copy_ids(const Queue& queue, std::string_view after, Copied& page) const;
-  // Returns the ids of the first kExpireItemsMax live or dead messages up to `through`. If
-  // `through` is none, it is set to the newest id.
+  // Returns the next batch for Purge or Redrive: up to kExpireItemsMax ids of live or dead messages
+  // (by `kind`) that are at most `through`. If `through` is unset, it is set to the newest id.
   [[nodiscard]] std::vector<MessageId> first_of(const Queue& queue, Kind kind, MessageId& through,
                                                 bool& more) const;
 
@@ -205,8 +211,9 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   uint64_t spill_end_ = 0;        // the address after the last spilled body; stored in the table
   std::string restoring_;         // an incomplete entry of the snapshot being restored
   bool has_new_numbers_ = false;  // last_number_ or spill_end_ must be saved
-  uint64_t spilled_bytes_ = 0;    // derived
-  Due due_;                       // derived, like all below; its items are keys of table_
+  uint64_t spilled_bytes_ = 0;    // total size of the bodies in spill_; derived from the table
+  // Timers; each item is a key of table_. This and the members below are rebuilt from the table.
+  Due due_;
   Queues queues_;
   std::map<QueueNumber, Queue*> numbers_;
   QueueNumber last_number_ = {};  // stored in the table

@@ -23,9 +23,9 @@
 namespace quorate::service::stream {
 
 enum class JobState : uint8_t {
-  kWaiting = 0,  // for a worker, or for the backoff after a failure
+  kWaiting = 0,  // the job waits for a worker, or backs off after a failure
   kRunning = 1,
-  kFinished = 2,  // its input has ended
+  kFinished = 2,  // the job has read all of its input
   kFailed = 3,    // a permanent error, or too many failures in a row
   kCancelled = 4,
 };
@@ -57,7 +57,7 @@ namespace quorate::service::stream {
 
 inline constexpr Rule kOmitted = {.omit_default = true};
 
-// A table that a job reads.
+// The number of rows that a job has read from one of its source tables.
 struct SourceRows {
   static constexpr Rule kTable = {.min = 1, .max = limits::kStreamScriptBytesMax};
   std::string_view name = {};
@@ -125,7 +125,7 @@ struct Load {
   return (load.busy >= 90 && load.lag > 0) || load.blocked >= 50;
 }
 
-// The progress of a job. It is stored in this form, so fields may only be appended.
+// The progress of a job. This struct is also the storage format, so fields may only be appended.
 struct Progress {
   static constexpr Rule kCheckpointAt = {.age = "checkpoint_age", .omit_default = true};
   static constexpr Rule kEventTime = {.age = "event_time_lag", .omit_default = true};
@@ -149,7 +149,8 @@ struct Progress {
   bool operator==(const Progress&) const = default;
 };
 
-// The life-cycle state of a job. It is stored in this form, too.
+// The life-cycle state of a job: its current attempt, worker and failures. This struct is also the
+// storage format, so fields may only be appended.
 struct Course {
   JobState state = JobState::kWaiting;
   uint64_t attempt = 0;  // number of times the job was assigned to a worker
@@ -210,15 +211,15 @@ struct Saved {
   bool operator==(const Saved&) const = default;
 };
 
-// A complete checkpoint. It contains either the state or the location (`place`) of a file with the
-// state.
+// A complete checkpoint of a job. A small state is stored inline in `state`. A large one is in a
+// file, and `place` is its path or URL.
 struct Checkpoint {
   static constexpr Rule kOwner = {.internal = true};
   uint64_t number = 0;  // 0: there is none
   std::string_view place = {};
   std::string_view state = {};
-  // The job whose workers wrote the file and will delete it. Empty if that is the job that has this
-  // checkpoint.
+  // If this job was started from the state of another job, the name of the job that wrote the file
+  // and will delete it. Empty if the file belongs to this job.
   std::string_view owner = {};
   static void fields(auto& self, auto& io) {
     io("number", self.number);
@@ -232,14 +233,14 @@ struct Checkpoint {
 // A job that a worker has to run.
 struct Assignment {
   std::string_view job = {};
-  Token token = {};  // log index of the assignment; larger for later attempts
+  Token token = {};  // the fencing token: the log index of this assignment
   uint64_t attempt = 0;
   std::string_view script = {};
   Duration interval = {};
   uint64_t parallel = 1;
   std::string_view runner = {};
   Checkpoint checkpoint = {};
-  Stamp submitted_at = {};  // distinguishes jobs that had the same name
+  Stamp submitted_at = {};  // tells this job apart from earlier jobs with the same name
   static void fields(auto& self, auto& io) {
     io("job", self.job);
     io("token", self.token);
@@ -261,7 +262,8 @@ struct Taken {
 };
 
 struct Completed {
-  std::vector<std::string_view> keep = {};  // files that are still needed; others may be deleted
+  // State files still needed; the worker may delete the others.
+  std::vector<std::string_view> keep = {};
   static void fields(auto& self, auto& io) { io("keep", self.keep); }
   bool operator==(const Completed&) const = default;
 };
@@ -272,8 +274,8 @@ struct Left {
   bool operator==(const Left&) const = default;
 };
 
-// The result of a heartbeat: the jobs that the worker should be running. The worker must stop all
-// other jobs, and return any listed job that it is not running.
+// The result of a heartbeat: the jobs that are assigned to the worker. The worker must stop all
+// other jobs. If a listed job is not running, the worker must hand it back with End (kReturned).
 struct Beaten {
   struct Job {
     std::string_view name = {};
@@ -357,7 +359,7 @@ struct WorkerPage {
   bool operator==(const WorkerPage&) const = default;
 };
 
-// Event counters since the group was created. They are stored in this form.
+// Event counters since the group was created. This struct is also their storage format.
 struct Totals {
   static constexpr Rule kCheckpoints = {
       .text = "Checkpoints completed.", .metric = "checkpoints", .counter = true};

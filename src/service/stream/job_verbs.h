@@ -33,8 +33,8 @@ inline constexpr Rule kParallel = {.min = 1,
                                    .text = "How many threads read the sources of the job (1).",
                                    .example = "4"};
 
-// The name of a job that has ended may be reused. The new job starts with empty state unless `from`
-// is set.
+// Submits a job. The name of a job that has ended may be reused. The new job starts with empty
+// state unless `from` names a job whose state it takes over.
 //
 // A script can do anything that the workers of the pool can do (docs/guide/streams.md), so
 // submitting requires the right to write to the pool. It also requires the right to read `from`,
@@ -118,7 +118,8 @@ struct Submit {
   bool operator==(const Submit&) const = default;
 };
 
-// A running job stops, and resumes from its last checkpoint, so its results do not change.
+// Changes the number of threads of a job. A running job stops and resumes from its last checkpoint,
+// so its results are not affected.
 struct Rescale {
   using Answer = Rescaled;
   static constexpr Verb kVerb = {.name = "rescale",
@@ -272,7 +273,7 @@ struct Workers {
   bool operator==(const Workers&) const = default;
 };
 
-// For metrics.
+// Returns the counts summed over all jobs and workers of a group, for metrics.
 struct Stats {
   using Answer = Usage;
   static void fields(auto&, auto&) {}

@@ -8,35 +8,42 @@
 
 namespace quorate::limits {
 
-// The SQL script of a job. It is sent with each assignment.
+// The maximum size of a job's SQL script. The script is sent with each assignment to a worker.
 inline constexpr size_t kStreamScriptBytesMax = 256 * 1024;
-// Checkpoint state that is stored in the log itself. A job writes it several times per second, so
-// larger state must go into files.
+// The maximum size of checkpoint state that is stored in the Raft log itself. A job writes its
+// state several times per second, so larger state must go into files.
 inline constexpr size_t kStreamStateBytesMax = 256 * 1024;
-// The location of a state file: a path or a URL.
+// The maximum length of the path or URL of a state file.
 inline constexpr size_t kStreamPlaceBytesMax = 1024;
-// The error message of a failed job, including the line of SQL.
+// The maximum length of the error message of a failed job, including the quoted line of SQL.
 inline constexpr size_t kStreamErrorBytesMax = 4 * 1024;
-// Jobs and workers per group. The full list must fit into one response.
+// The maximum numbers of jobs and workers in a group. The full lists must fit into one response.
 inline constexpr size_t kStreamJobsMax = 10'000;
 inline constexpr size_t kStreamWorkersMax = 1'000;
 inline constexpr size_t kStreamSlotsMax = 1'024;
-// Threads that read the sources of one job: more than the cores of a large machine.
+// The maximum number of threads that read the sources of one job. It is more than the number of
+// cores of a large machine.
 inline constexpr size_t kStreamParallelMax = 256;
-// Tables that one job reads: more than a script of the maximum size can declare.
+// The maximum number of tables that one job reads. The largest allowed script cannot declare so
+// many.
 inline constexpr size_t kStreamSourcesMax = 10'000;
-// The name of a step, a partition or a hot key in a worker's report.
+// The maximum length of the name of an operator, a partition or a hot key in the metrics that a
+// worker reports.
 inline constexpr size_t kStreamMetricBytesMax = 4 * 1024;
-// The steps of a report, its partitions, and the inputs or threads of one step.
+// The maximum length of each list in the metrics of a job: its operators, its partitions, and the
+// inputs or threads of one operator.
 inline constexpr size_t kStreamMetricsMax = 1'000;
-// The total size of one report. It fits into a table record, and is enough for 1,000 steps with the
-// maximum number of threads.
+// The maximum total size of the metrics that a worker reports for one job. It fits into a table
+// record, and is enough for 1,000 operators with the maximum number of threads.
 inline constexpr size_t kStreamReportBytesMax = 2 * 1024 * 1024;
-// Recent checkpoints that a report lists with their size and duration: enough to show a trend.
+// The number of recent checkpoints whose size and duration are kept per job: enough to show a
+// trend.
 inline constexpr size_t kStreamCheckpointsListedMax = 20;
-// The total state of the stream machine of a group, which must fit into memory and into a snapshot.
+// The maximum size of all stream records of a group, which must fit into memory and into a
+// snapshot.
 inline constexpr uint64_t kStreamBytesMax = uint64_t{1024} * 1024 * 1024;
-// Each savepoint may have as much state as the job.
+// The maximum number of savepoints of a job. It is small because each is a full copy of a
+// checkpoint.
 inline constexpr size_t kStreamSavepointsMax = 16;
 
 }  // namespace quorate::limits

@@ -55,8 +55,10 @@ struct KeyParts {
 struct JobRecord {
   Course course = {};
   Progress progress = {};
-  uint64_t turn = 0;           // queue position, smallest first; usually a log index
-  uint64_t interruptions = 0;  // workers lost since the last checkpoint
+  // Position among the jobs that wait for a worker; the smallest is assigned first. It is usually
+  // the log index at which the job began to wait.
+  uint64_t turn = 0;
+  uint64_t interruptions = 0;  // how often the job lost its worker since its last checkpoint
   static void fields(auto& self, auto& io) {
     io("course", self.course);
     io("progress", self.progress);
@@ -89,7 +91,7 @@ struct Spec {
 struct WorkerRecord {
   uint64_t slots = 0;
   Duration lease = {};
-  Stamp lease_end = {};  // heartbeats extend the lease beyond this
+  Stamp lease_end = {};  // as last logged; heartbeats, which are not logged, extend the lease
   Stamp joined_at = {};
   static void fields(auto& self, auto& io) {
     io("slots", self.slots);

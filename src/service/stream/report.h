@@ -25,7 +25,7 @@ struct Report {
     std::vector<uint64_t> inputs = {};  // indexes of the upstream steps
     uint64_t rows_per_second = 0;
     std::vector<uint64_t> busy = {};  // percent of the time, by thread
-    std::string_view hot_key = {};    // for a grouping step, the recently most frequent key
+    std::string_view hot_key = {};    // for a grouping operator, its most frequent recent key
     uint64_t hot_share = 0;           // percent of the rows that have that key
     static void fields(auto& self, auto& io) {
       io("name", self.name, kPartName);
@@ -40,7 +40,7 @@ struct Report {
   struct Partition {
     static constexpr Rule kEventTime = {.age = "event_time_lag", .omit_default = true};
     std::string_view name = {};
-    Stamp event_time = {};  // zero: none of its rows was read yet
+    Stamp event_time = {};  // zero if no row of this partition has been read yet
     uint64_t lag = 0;
     static void fields(auto& self, auto& io) {
       io("name", self.name);
@@ -54,7 +54,7 @@ struct Report {
     static constexpr Rule kTook = {.omit_default = true};
     uint64_t number = 0;
     Stamp at = {};
-    Duration took = {};  // zero until the next checkpoint reports it
+    Duration took = {};  // zero until the worker reports it, with the next checkpoint
     uint64_t bytes = 0;
     bool is_whole = false;  // false for an incremental checkpoint
     static void fields(auto& self, auto& io) {

@@ -18,10 +18,10 @@ constexpr uint64_t kDoublingsMax = 8;  // 64 s
 constexpr uint64_t kInterruptionsFree = 2;
 // The retry interval for a job whose sink is full.
 constexpr Duration kPauseWhileFull = Duration::seconds(5);
-// A job that ran for so long counts as healthy, so its failures are counted from zero again.
+// An attempt that ran this long before it failed resets the count of consecutive failures.
 constexpr Duration kRanWell = Duration::seconds(60);
 
-// The rate per second since the previous checkpoint.
+// Returns rows per second. For huge counts it drops the factor of a million, to avoid an overflow.
 uint64_t rate_of(uint64_t rows, Duration passed) {
   const auto micros = static_cast<uint64_t>(std::max<int64_t>(passed.micros(), 1));
   return rows > UINT64_MAX / 1'000'000 ? rows / micros : rows * 1'000'000 / micros;
@@ -156,7 +156,7 @@ Answer State::run(const Submit& command, const ApplyContext& context) {
   if (find(Kind::kJob, address, before) && (is_held || is_active(before.course.state))) {
     (void)find(Kind::kSpec, address, old);
     if (old == spec) {
-      return Submitted{false};  // the response to the first attempt may have been lost
+      return Submitted{false};  // a retry; the response to the first Submit may have been lost
     }
     return Status(Code::kAlreadyExists,
                   is_held ? "a job with this name exists"
@@ -206,12 +206,14 @@ Status State::begin_with(const Submit& command, const Address& job, JobRecord& r
   const std::string kept(*found);
   Checkpoint checkpoint = parsed<Checkpoint>(kept);
   if (command.savepoint == 0 && command.from != command.job && !checkpoint.place.empty()) {
-    // The other job deletes this file when it has a newer one.
+    // The job `from` deletes its checkpoint file as soon as it has a newer one, so the new job
+    // could not rely on it. The file of a savepoint is kept.
     return Status(Code::kPreconditionFailed,
                   "the state of 'from' is in a file; make a savepoint of that job and pass it as "
                   "'savepoint'");
   }
-  // The file stays with the job that wrote it, which must keep it while this job needs it.
+  // The state file is not copied. Record which job wrote it, so that check_unused() keeps that job
+  // from deleting the file while the new job needs it.
   if (!checkpoint.place.empty()) {
     const std::string_view owner = checkpoint.owner.empty() ? command.from : checkpoint.owner;
     checkpoint.owner = owner == command.job ? std::string_view() : owner;
@@ -253,11 +255,11 @@ Answer State::run(const Rescale& command, const ApplyContext& context) {
   Spec spec;
   (void)find(Kind::kSpec, address, spec);
   if (spec.parallel == command.parallel) {
-    return Rescaled{command.parallel};  // also the result of a retry
+    return Rescaled{command.parallel};  // nothing to change; a retry also ends here
   }
   spec.parallel = command.parallel;
   table_.put(key_of(Kind::kSpec, address), encoded(spec));
-  (void)find(Kind::kJob, address, job);  // put() invalidated its views
+  (void)find(Kind::kJob, address, job);  // read again: put() invalidated the views in `job`
   // Requeueing revokes the token. The worker stops the job at its next heartbeat, and the next
   // attempt uses the new number of threads.
   if (job.course.state == JobState::kRunning) {
@@ -450,7 +452,8 @@ Duration State::pause_after(uint64_t failures) {
   return kFirstPause * (int64_t{1} << std::min(failures - 1, kDoublingsMax));
 }
 
-// The job is not at fault, so it does not lose its slot to a job that was waiting.
+// Used when a job must restart through no fault of its own. It goes ahead of the waiting jobs, so
+// that it gets the next free worker slot.
 void State::wait_in_front(std::string_view pool, JobRecord& job,
                           const ApplyContext& context) const {
   wait_again(job, context, {});
@@ -881,7 +884,7 @@ void State::check_invariants() const {
   ASSERT(waiting == 0 && held == 0);
 }
 
-// The overhead of a node in a map or set is an estimate.
+// Returns an estimate; kNodeBytes is the assumed size of the index entries for a job or worker.
 size_t State::memory_bytes() const {
   constexpr size_t kNodeBytes = 128;
   return table_.memory_bytes() + due_.memory_bytes() + (jobs_ + workers_) * kNodeBytes;

@@ -38,11 +38,12 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   static constexpr ServiceName kName = {"stream", "jobs", "Streams",
                                         "run SQL over events as they arrive", "streams"};
   using Stats = stream::Stats;
-  // All jobs and workers of a pool are in one group.
+  // Returns the name that selects the Raft group for a request. It is the pool, so all jobs and
+  // workers of a pool are in one group.
   [[nodiscard]] static std::string_view home_of(const auto& verb) { return verb.pool; }
 
   struct Options {
-    uint64_t hash_seed = 0;                        // of the table; see Table
+    uint64_t hash_seed = 0;                        // seeds the hash function of the Table
     uint64_t bytes_max = limits::kStreamBytesMax;  // must be equal on all replicas
   };
   State() : State(Options{}) {}
@@ -98,8 +99,8 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   // Reads a record; returns false if there is none. Its views are valid until the table changes.
   template <class Record>
   [[nodiscard]] bool find(Kind kind, const Address& address, Record& record) const;
-  // Reads the job if the command belongs to its running attempt; otherwise returns lease_lost. The
-  // worker is compared as well, because commands in the same log entry get the same token.
+  // Reads the job, if the command comes from its current attempt; otherwise returns lease_lost. The
+  // token is a log index, and one entry can hold several commands, so the worker is compared too.
   template <class V>
   [[nodiscard]] Status find_running(const V& command, JobRecord& job) const;
   // Writes the record and updates the derived indexes. `job` may contain views into the old record.
@@ -113,7 +114,8 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   [[nodiscard]] Status begin_with(const Submit& command, const Address& job, JobRecord& record);
   [[nodiscard]] std::vector<std::string_view> needed_places(const Address& job) const;
   void save_report(const Address& job, const Complete& command, Stamp at);
-  // Fails if another job of the pool still depends on the state file that `owner` wrote at `place`.
+  // Fails if another job of the pool still needs the state file `place`, which the job `owner`
+  // wrote.
   [[nodiscard]] Status check_unused(const Address& owner, std::string_view place) const;
   // Puts the job at the back of the queue once `pause` has passed.
   static void wait_again(JobRecord& job, const ApplyContext& context, Duration pause);
@@ -130,7 +132,8 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
 
   Table table_;
   uint64_t bytes_max_;
-  Due due_;  // derived, like all below; its items are keys of table_
+  // Timers; each item is a key of table_. This and the members below are rebuilt from the table.
+  Due due_;
   size_t jobs_ = 0;
   size_t workers_ = 0;
   // The waiting jobs of each pool, as pairs of JobRecord::turn and name.

@@ -147,8 +147,9 @@ struct Complete {
     io("partitions", self.partitions, kPartitions);
     io("changes", self.changes, kChanges);
   }
-  // The size of the metrics that the machine stores in addition to the state. A percentage takes
-  // one byte, a step index up to two, and any other number up to ten.
+  // Returns the size of the metrics in this command, which are stored besides the checkpoint. In
+  // the encoding, a percentage takes one byte, a step index up to two, and any other number up to
+  // ten.
   [[nodiscard]] size_t report_bytes() const {
     size_t size = load.slowest.size();
     for (const SourceRows& source : load.sources) {

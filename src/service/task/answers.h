@@ -40,7 +40,7 @@ struct Slots {
 };
 
 struct Registered {
-  Sequence instance = {};  // the worker passes this to take and beat
+  Sequence instance = {};  // identifies this worker process, which passes it to Take and Beat
   static void fields(auto& self, auto& io) { io("instance", self.instance); }
   bool operator==(const Registered&) const = default;
 };
@@ -49,8 +49,8 @@ struct Lease {
   Attempt attempt = {};
   std::string_view name = {};
   std::string_view payload = {};
-  uint64_t tries = 0;        // attempts before this one
-  Duration time_limit = {};  // zero: none
+  uint64_t tries = 0;        // number of earlier attempts of this task
+  Duration time_limit = {};  // zero: no limit
   static void fields(auto& self, auto& io) {
     io("attempt", self.attempt);
     io("name", self.name);
@@ -61,8 +61,9 @@ struct Lease {
   bool operator==(const Lease&) const = default;
 };
 
-// Tasks whose attempts have the same run and token are a batch: the worker may run them one after
-// the other in one process.
+// The result of Take and Next: the tasks that were leased to a worker. Tasks whose attempts have
+// the same run and token form a batch, which the worker may execute one after the other in one
+// process.
 struct Taken {
   struct Run {
     RunNumber run = {};  // matches Attempt::run
@@ -76,8 +77,9 @@ struct Taken {
     bool operator==(const Run&) const = default;
   };
   std::vector<Lease> tasks = {};
-  std::vector<Run> runs = {};  // the distinct runs of these tasks
-  Sequence last = {};          // number of the worker's newest lease, if it has Take::push
+  std::vector<Run> runs = {};  // each run (job) that these tasks belong to, once
+  // In push mode (Take::push), the number of the newest lease. The worker passes it to Next.
+  Sequence last = {};
   static void fields(auto& self, auto& io) {
     io("tasks", self.tasks);
     io("runs", self.runs);
@@ -223,7 +225,7 @@ struct Counts {
   uint64_t lost = 0;
   uint64_t cancelled = 0;
   uint64_t not_run = 0;
-  uint64_t flaky = 0;  // the part of `passed` that needed a retry
+  uint64_t flaky = 0;  // tasks in `passed` that failed before they passed
   uint64_t attempts = 0;
   uint64_t attempts_lost = 0;
   uint64_t superseded = 0;
@@ -249,7 +251,8 @@ struct Counts {
   bool operator==(const Counts&) const = default;
 };
 
-// A string that a query composes and therefore owns. All other strings in results are views.
+// A string that a query builds on the fly, and that the result must therefore own. All other
+// strings in results are views.
 struct Sentence {
   std::string text = {};
   [[nodiscard]] static Result<Sentence> parse(std::string_view text) {
@@ -260,7 +263,7 @@ struct Sentence {
 };
 [[nodiscard]] inline std::string text_of(const Sentence& sentence) { return sentence.text; }
 
-// The tasks of a run that are waiting for the same reason.
+// One reason why tasks of a run have not started, and how many tasks it applies to.
 struct Holdup {
   static constexpr Rule kStuck = {
       .text = "No worker of the pool could run them, however long they wait."};
@@ -283,7 +286,7 @@ struct RunView {
   RunNumber number = {};
   RunState state = RunState::kOpen;
   RunOutcome outcome = RunOutcome::kNone;
-  std::string_view reason = {};  // why it was cancelled
+  std::string_view reason = {};  // why the run was cancelled
   uint64_t priority = 0;
   uint64_t weight = 0;
   uint64_t tasks = 0;
@@ -291,8 +294,10 @@ struct RunView {
   Duration expected_left = {};  // sum of the known durations of the unfinished tasks
   Stamp created_at = {};
   Stamp ended_at = {};
-  std::vector<std::string_view> unfit = {};  // workers that cannot run it: "build-4: no /src"
-  std::vector<Holdup> waits = {};            // stuck tasks first
+  // Workers that have refused the tasks of this run, with their reasons: "build-4: no /src".
+  std::vector<std::string_view> unfit = {};
+  // Why tasks are waiting. Reasons that waiting will not resolve come first.
+  std::vector<Holdup> waits = {};
   static void fields(auto& self, auto& io) {
     io("name", self.name);
     io("pool", self.pool);
@@ -335,7 +340,8 @@ struct RunPage {
   bool operator==(const RunPage&) const = default;
 };
 
-// An attempt that does not count, because it was retried or its result came too late.
+// An attempt that did not decide its task's verdict, because the task was retried or the result
+// arrived too late.
 struct AttemptView {
   TaskResult result = {};
   bool superseded = false;
@@ -362,14 +368,14 @@ struct TaskView {
   uint64_t tries = 0;
   Sequence sequence = {};
   std::string_view worker = {};   // the worker of the newest attempt
-  std::string_view address = {};  // where that worker serves the full output, if it is registered
+  std::string_view address = {};  // where that worker serves the task's full output, if anywhere
   Stamp started_at = {};          // when the newest attempt was leased
   // The result of the newest attempt; for a finished task, the one that counts. Output and value
   // are only included on request.
   TaskResult result = {};
-  std::vector<AttemptView> others = {};  // earlier attempts; only on request
+  std::vector<AttemptView> others = {};  // earlier attempts; only if the query asks for details
   std::string_view arguments = {};
-  std::string_view payload = {};  // only on request
+  std::string_view payload = {};  // only if the query asks for payloads
   Sentence why = {};
   Stamp retry_at = {};  // the end of the backoff before the next attempt
   static void fields(auto& self, auto& io) {
@@ -410,7 +416,7 @@ struct TaskPage {
 // Tasks in the order in which they last changed.
 struct EventPage {
   std::vector<TaskView> tasks = {};
-  bool ended = false;  // the run has ended, and these are its last events
+  bool ended = false;  // the run has ended, and no more events will follow
   static void fields(auto& self, auto& io) {
     io("tasks", self.tasks);
     io("ended", self.ended);
@@ -422,7 +428,7 @@ struct Submitted {
   static constexpr Rule kFirst = {.text = "The position of the first of these tasks in the run."};
   uint64_t first = 0;
   uint64_t added = 0;
-  uint64_t known = 0;  // tasks that were skipped because their positions were already taken
+  uint64_t known = 0;  // tasks skipped as duplicates: the run already had their positions
   static void fields(auto& self, auto& io) {
     io("first", self.first, kFirst);
     io("added", self.added);
@@ -438,7 +444,7 @@ struct Configured {
 };
 
 struct Cancelled {
-  uint64_t count = 0;  // tasks that had not ended
+  uint64_t count = 0;  // number of unfinished tasks that were cancelled
   static void fields(auto& self, auto& io) { io("count", self.count); }
   bool operator==(const Cancelled&) const = default;
 };
@@ -469,8 +475,8 @@ struct WorkerView {
   std::string_view address = {};
   bool draining = false;
   uint64_t running = 0;
-  uint64_t done = 0;    // number of results reported
-  uint64_t failed = 0;  // failures among them; an unusually high rate suggests a bad machine
+  uint64_t done = 0;    // number of results that this worker has reported
+  uint64_t failed = 0;  // failed results; an unusually high share suggests a bad machine
   Stamp registered_at = {};
   static void fields(auto& self, auto& io) {
     io("name", self.name);
@@ -502,13 +508,13 @@ struct WorkerPage {
   bool operator==(const WorkerPage&) const = default;
 };
 
-// The evidence for the verdict of a task: the attempt was the newest one when the log entry
-// `counted` recorded its result, and no later entry has changed it.
+// One row of an audit, which shows that a task's result was counted exactly once. It names the log
+// entry that leased the deciding attempt and the entry that recorded its verdict.
 struct Proof {
   TaskNumber task = {};
   Verdict verdict = Verdict::kNone;
-  Sequence token = {};    // the log entry that leased the attempt; none if there was no attempt
-  Sequence counted = {};  // the log entry with the verdict
+  Sequence token = {};    // log index of the lease; unset if the task never ran
+  Sequence counted = {};  // log index at which the verdict was recorded
   uint64_t tries = 0;
   uint64_t superseded = 0;  // late results, which do not count
   static void fields(auto& self, auto& io) {
@@ -524,7 +530,7 @@ struct Proof {
 
 struct ProofPage {
   RunState state = RunState::kOpen;
-  uint64_t submitted = 0;  // tasks of the run
+  uint64_t submitted = 0;  // number of tasks in the run
   uint64_t ended = 0;      // ended tasks, according to the run's counters
   std::vector<Proof> tasks = {};
   bool more = false;

@@ -108,8 +108,9 @@ void Run::stand_down() {
   }
 }
 
-// A lease charges the expected duration in advance, so that the next scheduling decision already
-// reflects it. The result replaces that with the actual duration.
+// A run is charged a task's expected duration as soon as the task is leased, so that the next
+// scheduling decision already reflects it. When the result arrives, the actual duration replaces
+// it.
 void Run::charge(const Submit::Task& task, Duration worked, Duration before) {
   const uint64_t share = std::max<uint64_t>(task.cpu, 1);
   const auto units = [&](Duration time) {
@@ -165,7 +166,8 @@ void Run::stop(RunOutcome outcome, std::string_view reason) {
   record = OwnedVerb<RunRecord>(next);
 }
 
-// The result is the index of the log entry, unless the run has already used that number.
+// Uses the index of the current log entry, or the next larger number if the run has used that one.
+// The numbers thus always increase, even if one entry needs several.
 Sequence Run::next_sequence(const ApplyContext& context) {
   Sequence& last = record->last;
   last = std::max(last.next(), Sequence(context.index.value()));
@@ -363,7 +365,7 @@ void Book::clear() {
 
 void Book::restore(const Totals& totals) {
   totals_ = totals;
-  totals_.hand = {};  // it points into the snapshot
+  totals_.hand = {};  // the view would dangle: it points into the snapshot data
 }
 
 bool Book::restore(const KeyParts& parts, std::string_view record) {
@@ -382,7 +384,8 @@ bool Book::restore(const KeyParts& parts, std::string_view record) {
   return true;
 }
 
-// The counters of the run's tasks are rebuilt when the tasks are restored.
+// The task counts of the run are reset here, because they are counted again as each task is
+// restored.
 bool Book::restore_run(RunNumber number, std::string_view record) {
   RunRecord stored;
   if (!read_value(record, stored) || stored.settings.priority > Plan::kPriority.max ||
@@ -476,7 +479,7 @@ void Book::check_invariants() const {
   }
 }
 
-// The overhead of a node in a map or set is an estimate.
+// Returns an estimate; kNodeBytes is the assumed overhead of one map or set node.
 size_t Book::memory_bytes() const {
   constexpr size_t kNodeBytes = 64;
   size_t bytes = workers_ * sizeof(Worker);

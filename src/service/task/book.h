@@ -27,9 +27,9 @@
 
 namespace quorate::service::task {
 
-// Needs: what a task requires of its worker, and the family of tasks with which it may share a
-// process. Most tasks of a run have the same needs, so the scheduler checks only a few distinct
-// ones to find work for a worker.
+// Needs: what a task requires of its worker, and its family (tasks of one family may share a
+// process). Most tasks of a run have the same needs, so the scheduler compares a worker with a few
+// distinct Needs instead of with every task.
 struct Needs {
   std::string_view family = {};
   uint64_t cpu = 1;
@@ -61,11 +61,12 @@ struct Task {
   Course course = {};
 };
 
-// Shape: the tasks of a pool that have the same needs. It exists while any of them is unfinished.
+// Shape: one distinct set of Needs, shared by all tasks of a pool that have these needs. It is
+// deleted when the last of those tasks has finished.
 struct Shape {
   std::string_view key = {};  // the encoded needs; `needs` points into it
   Needs needs = {};
-  uint64_t tasks = 0;  // reference count: unfinished tasks and stopping attempts
+  uint64_t tasks = 0;  // reference count: unfinished tasks, and attempts in Run::stopping
   uint64_t waiting = 0;
 };
 
@@ -73,7 +74,7 @@ struct Shape {
 // task is left for the end. Tasks of unknown duration precede all others, since they may be long.
 struct Turn {
   bool is_known = false;
-  uint64_t haste = 0;  // the inverted duration, so that longer tasks sort first
+  uint64_t haste = 0;  // bitwise NOT of the duration, so that longer tasks sort first
   TaskNumber task = {};
   [[nodiscard]] static Turn of(TaskNumber task, Duration expected) {
     return {expected > Duration(), ~static_cast<uint64_t>(expected.micros()), task};
@@ -81,12 +82,14 @@ struct Turn {
   auto operator<=>(const Turn&) const = default;
 };
 
-// The waiting tasks of one run and shape, grouped by the worker of their last attempt, which a
-// retry should avoid. Tasks without an attempt are under "".
+// The waiting tasks of one run that have the same needs. They are grouped by the name of the worker
+// that ran their last attempt, because a retry should avoid that worker. Tasks that have not run
+// yet are under "".
 using Line = std::map<std::string, std::set<Turn>, std::less<>>;
 
-// Follower: a task that depends on another task. It carries all that is needed when that task ends,
-// because decoding a task with a thousand dependencies once per dependency would take minutes.
+// Follower: a task that depends on another task. `needs_success` is copied here so that the
+// dependent task need not be decoded each time one of its dependencies ends. With a thousand
+// dependencies per task, that would take minutes.
 struct Follower {
   TaskNumber task = {};
   bool needs_success = false;
@@ -98,44 +101,51 @@ struct Run {
   RunNumber number = {};
   Pool* pool = nullptr;
   OwnedVerb<RunRecord> record{RunRecord()};
-  std::map<std::string_view, Line> lines = {};  // by Shape::key
+  std::map<std::string_view, Line> lines = {};  // the waiting tasks, by Shape::key
   uint64_t waiting = 0;                         // tasks in `lines`
   std::set<TaskNumber> running = {};
   std::set<TaskNumber> delayed = {};
-  std::map<TaskNumber, uint64_t> blocked = {};                 // number of unfinished dependencies
-  std::map<TaskNumber, std::vector<Follower>> followers = {};  // by dependency; may have ended
-  std::set<TaskNumber> doomed = {};                            // a required dependency has failed
-  std::map<Sequence, TaskNumber> ended = {};                   // ended tasks, by their last event
-  std::map<Sequence, TaskNumber> changed = {};                 // the same for unfinished tasks
-  // Attempts that no longer count, but whose processes may still be running. They keep their
-  // resources and locks.
+  // For each blocked task, the number of its dependencies that have not ended.
+  std::map<TaskNumber, uint64_t> blocked = {};
+  // For each unfinished task, the tasks that depend on it. Those may have been cancelled since.
+  std::map<TaskNumber, std::vector<Follower>> followers = {};
+  // Tasks that will not run, because a required dependency has failed.
+  std::set<TaskNumber> doomed = {};
+  // Ended tasks, by the sequence number of their last change. The query Events reads this.
+  std::map<Sequence, TaskNumber> ended = {};
+  std::map<Sequence, TaskNumber> changed = {};  // the same for tasks that have not ended
+  // Attempts (task and token) that were cancelled or timed out, but whose processes may still be
+  // running. They keep their resources and locks until the worker confirms the exit.
   std::set<std::pair<TaskNumber, Sequence>> stopping = {};
-  std::map<std::string, Sequence, std::less<>> unfit = {};  // worker instances that cannot run it
-  Stamp deadline = Stamp::never();                          // mirrored in Due, like `has_work`
+  // The workers that have refused this run, by name, with the registration (instance) that did so.
+  std::map<std::string, Sequence, std::less<>> unfit = {};
+  // `deadline` and `has_work` record which timers of this run are in Due; see Runs::schedule().
+  Stamp deadline = Stamp::never();
   bool has_work = false;
   bool stands = false;  // true while the run is in Pool::order
   bool is_touched = false;
 
-  // These add a task to `lines` and remove it. None of the methods below changes the table, so
-  // views into it stay valid.
+  // These add a waiting task to `lines` and remove it. Like all methods of Run, they do not change
+  // the table, so views into it stay valid.
   void stand_in_line(const Task& task, Shape& shape);
   void leave_line(const Task& task, Shape& shape);
   // These add the run to Pool::order and remove it. The run must be removed while its priority or
   // its `served` value changes, because they are its sort key.
   void stand();
   void stand_down();
-  // Charges the run for `worked` time of a worker, replacing an earlier charge of `before`.
+  // Adds `worked` to the worker time that the run has used (RunRecord::served), which determines
+  // its fair share. `before` is an earlier charge for the same task, and is subtracted.
   void charge(const Submit::Task& task, Duration worked, Duration before);
   // These reserve and release the worker resources and the locks of an attempt.
   void occupy(TaskNumber task, const Try& attempt, const Shape& shape);
   void vacate(TaskNumber task, const Try& attempt);
-  // Sets the outcome unless it is already set. Runs::work() then cancels the remaining tasks.
-  // `reason` is the client's text.
+  // Ends the run early with this outcome, unless it has an outcome already. Runs::work() then
+  // cancels the remaining tasks. `reason` is the text that a client gave for cancelling.
   void stop(RunOutcome outcome, std::string_view reason = {});
-  // Returns a new number for a token or an event.
+  // Returns the run's next sequence number, to be used as an attempt token or as an event id.
   [[nodiscard]] Sequence next_sequence(const ApplyContext& context);
-  // Returns a task that must be ended without a result: a doomed task, or any unfinished task of a
-  // stopped run.
+  // Returns the next task to end without a result, if there is one: a task whose required
+  // dependency has failed, or any unfinished task after stop().
   [[nodiscard]] std::optional<TaskNumber> next_to_end() const;
   // The sort key for the priority: a higher priority has a smaller rank.
   [[nodiscard]] uint64_t rank() const { return Plan::kPriority.max - record->settings.priority; }
@@ -154,14 +164,14 @@ struct Run {
 // resources of one task.
 struct Batch {
   const Shape* shape = nullptr;
-  uint64_t lease = 0;  // Try::lease
+  uint64_t lease = 0;  // the worker's lease number; see Try::lease
   std::set<TaskNumber> tasks = {};
 };
 
 // Room: the order in which tasks are pushed to workers. The worker with the most free processors
 // comes first.
 struct Room {
-  uint64_t busy = 0;  // the inverted number of free processors
+  uint64_t busy = 0;  // bitwise NOT of the free processors, so that more sort first
   std::string_view worker = {};
   auto operator<=>(const Room&) const = default;
 };
@@ -173,10 +183,10 @@ struct Worker {
   std::map<std::pair<RunNumber, Sequence>, Batch> batches = {};
   uint64_t cpu_used = 0;
   uint64_t memory_used = 0;
-  // has no entries with the value zero
+  // Units in use of each named resource, such as "gpu". Unused resources have no entry.
   std::map<std::string, uint64_t, std::less<>> slots_used = {};
   bool is_touched = false;
-  mutable uint64_t idle_at = 0;  // Pool::changes when has_work() last found nothing
+  mutable uint64_t idle_at = 0;  // value of Pool::changes when has_work() last found nothing
 
   // These account for memory and slots. Pool::use() accounts for processors.
   void reserve(const Needs& needs) {
@@ -199,7 +209,7 @@ struct Worker {
 
   [[nodiscard]] uint64_t cpu_free() const { return record->cpu - std::min(record->cpu, cpu_used); }
   [[nodiscard]] Room room() const { return {~cpu_free(), name}; }
-  // Both functions include stopping attempts.
+  // attempts() and running() include cancelled attempts whose processes have not exited yet.
   [[nodiscard]] std::vector<Attempt> attempts() const;
   [[nodiscard]] uint64_t running() const {
     uint64_t count = 0;
@@ -210,8 +220,8 @@ struct Worker {
   }
 };
 
-// The scheduling order of the runs of a pool: by priority, then by the least weighted work
-// received.
+// The sort key by which the runs of a pool get workers: the highest priority first, and then the
+// run that has used the least worker time for its weight.
 struct RunTurn {
   uint64_t rank = 0;  // Run::rank()
   uint64_t served = 0;
@@ -222,14 +232,17 @@ struct RunTurn {
 struct Pool {
   std::string_view name = {};
   std::map<std::string, Worker, std::less<>> workers = {};
-  std::map<std::string, RunNumber, std::less<>> names = {};  // the runs that are not dropped
+  // The runs by name, except those that were dropped.
+  std::map<std::string, RunNumber, std::less<>> names = {};
   std::map<std::string, Shape, std::less<>> shapes = {};
   std::set<std::string, std::less<>> locks = {};  // the locks that running tasks hold
-  std::set<RunTurn> order = {};                   // runs with waiting tasks
-  std::set<Room> rooms = {};                      // the workers in push mode (Take::push)
-  uint64_t changes = 1;  // incremented whenever an idle worker may have become able to get a task
-  uint64_t runs = 0;     // includes dropped runs that are not yet purged
-  uint64_t cpu = 0;      // total over all workers
+  std::set<RunTurn> order = {};                   // runs with waiting tasks, in scheduling order
+  std::set<Room> rooms = {};  // workers in push mode (Take::push), the least busy first
+  // Incremented whenever an idle worker may have become able to get a task. This invalidates the
+  // cached results of has_work().
+  uint64_t changes = 1;
+  uint64_t runs = 0;  // includes dropped runs that are not yet purged
+  uint64_t cpu = 0;   // processors of all workers together
 
   // Finds or adds the shape of a task. release() decrements Shape::tasks and removes an unused
   // shape.
@@ -247,7 +260,7 @@ struct Pool {
 
 [[nodiscard]] Status no_such_run();
 [[nodiscard]] Status no_such_worker();
-// Returns the error for a limit of the group.
+// Returns the quota_exceeded error for a limit of the group; `what` names the limit.
 [[nodiscard]] Status full_of(std::string_view what);
 
 // The find functions return null if the object does not exist.
@@ -260,7 +273,7 @@ class Book {
 
   [[nodiscard]] Result<Run*> find_or_make(std::string_view pool, std::string_view name,
                                           const ApplyContext& context);
-  // A new worker has an empty record.
+  // Finds or adds a worker. The caller must fill in the record of a new one.
   [[nodiscard]] Worker& find_or_make_worker(std::string_view pool, std::string_view name);
   // Both erase the record, and the pool if it becomes empty. REQUIRES: the run or worker has no
   // tasks.
@@ -272,8 +285,8 @@ class Book {
     totals_touched_ = true;
     return totals_;
   }
-  // Writes the touched records to the table. `hand` is Suites::hand(), which is stored with the
-  // totals.
+  // Writes the records that the current command has changed to the table. `hand` is the position of
+  // the eviction scan over test histories (Suites::hand()), which is stored in the Totals record.
   void save(std::string_view hand);
   void bump_wake_count() { ++wake_count_; }
 
@@ -290,8 +303,8 @@ class Book {
   [[nodiscard]] bool has_run(std::string_view pool, RunNumber number) const;
   [[nodiscard]] Worker* find_worker(std::string_view pool, std::string_view name);
   [[nodiscard]] const Worker* find_worker(std::string_view pool, std::string_view name) const;
-  // Fails if another process has since registered under this name. An `instance` of none matches
-  // any process.
+  // Finds a worker. Fails with lease_lost if another process has registered under this name since
+  // the registration `instance`. An unset `instance` matches any process.
   [[nodiscard]] Result<const Worker*> find_instance(std::string_view pool, std::string_view name,
                                                     Sequence instance) const;
   [[nodiscard]] const Pool* find_pool(std::string_view name) const;
@@ -326,10 +339,10 @@ class Book {
   const uint64_t bytes_max_;
   Pools pools_;
   std::map<RunNumber, Run> runs_;
-  Totals totals_;  // `hand` is not set here
+  Totals totals_;  // Totals::hand is left empty here; save() fills it in
   size_t workers_ = 0;
   uint64_t wake_count_ = 0;
-  bool totals_touched_ = false;  // this and the following: changed by the current command
+  bool totals_touched_ = false;  // this and the next two members list what save() must write
   std::vector<Run*> touched_runs_;
   std::vector<Worker*> touched_workers_;
 };

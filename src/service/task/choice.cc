@@ -12,17 +12,20 @@
 namespace quorate::service::task {
 namespace {
 
-// The maximum duration of a batch, so that the end of a run does not wait long for one worker.
+// The maximum expected duration of a batch of tasks. With longer batches, one worker could still be
+// busy long after the others have finished the run.
 constexpr Duration kBatchDurationMax = Duration::seconds(1);
-// The duration limit of a batch is never below this, so that it outweighs the start of its process.
+// A batch may always be this long, so that starting its process is a small part of the cost.
 constexpr Duration kBatchLeast = Duration::millis(20);
-// The remaining work of a run is divided into this many batches per processor.
+// The duration limit of a batch is the run's remaining work divided by this many batches per
+// processor. Batches thus get shorter towards the end of a run.
 constexpr uint64_t kShares = 4;
-// Tasks without a recorded duration may be slow, so few of them share a batch.
+// The maximum number of tasks of unknown duration in one batch. It is low because they may be slow.
 constexpr uint64_t kUnknownMax = 64;
-// One lease in sixteen goes to any run, regardless of priority, so that none waits forever.
+// A random 64-bit number is below this one time in sixteen. The lease then goes to a random run,
+// regardless of priority, so that no run starves.
 constexpr uint64_t kRandomPickThreshold = UINT64_MAX / 16;
-// The largest distance in the run between the first task of a batch and the others.
+// A batch takes its tasks from at most this many positions after its first task.
 constexpr uint64_t kNeighboursMax = 256;
 // The maximum size of the tasks of one batch. A response ends with the batch that exceeds
 // kScanBytesMax, and must still fit into a frame between two nodes.
@@ -48,7 +51,8 @@ std::optional<Choice> choose(const Book& book, const Worker& worker) {
   if (worker.record->draining || pool.order.empty()) {
     return std::nullopt;
   }
-  // Check each shape against the worker once, instead of once per run.
+  // First find the sets of needs (shapes) that fit the worker, so that each is checked only once
+  // and not once per run.
   std::vector<const Shape*> fitting;
   for (const auto& [key, shape] : pool.shapes) {
     if (shape.waiting > 0 && could_fit(worker, shape.needs) &&

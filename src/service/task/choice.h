@@ -17,7 +17,7 @@ struct Choice {
   RunNumber run = {};
   TaskNumber task = {};
   const Shape* shape = nullptr;
-  bool is_fresh = false;  // this is its first attempt, so it may share a batch
+  bool is_fresh = false;  // the task has not run before, so it may join a batch
 };
 
 struct NewLeases {
@@ -26,21 +26,22 @@ struct NewLeases {
 };
 
 // Returns the task that the worker should run next, if any. It normally comes from the first run in
-// Pool::order that has a fitting task, and occasionally from a random run.
+// Pool::order that has a fitting task. Occasionally the search starts at a random run, so that runs
+// of low priority do not starve.
 [[nodiscard]] std::optional<Choice> choose(const Book& book, const Worker& worker);
-// True if choose() would find a task.
+// Returns true if choose() would find a task for the worker.
 [[nodiscard]] bool has_work(const Book& book, const Worker& worker);
 // Returns the chosen task and later tasks that may share its process, at most `max` in total.
 [[nodiscard]] std::vector<TaskNumber> batch_of(const Book& book, const Choice& choice, size_t max);
 
-// Returns the size of a task in a response. It includes the shared data of the task's run unless
-// the run is already in `runs`, and adds the run to `runs`.
+// Returns how many bytes a task adds to the response for a worker. The data that the tasks of a run
+// share is sent once per run; `runs` tracks the runs whose data has been counted already.
 [[nodiscard]] size_t leased_bytes(const Book& book, const Attempt& attempt,
                                   std::set<RunNumber>& runs);
-// Returns the worker's valid attempts with a lease number above `after`, as many as fit into one
-// response.
+// Returns the attempts that were leased to the worker after its lease number `after`, as many as
+// fit into one response. Cancelled attempts are left out.
 [[nodiscard]] NewLeases leased_after(const Book& book, const Worker& worker, Sequence after);
-// The result contains views into the table.
+// Builds the response that hands these leases to the worker. It contains views into the table.
 [[nodiscard]] Taken taken_of(const Book& book, const NewLeases& leases);
 
 }  // namespace quorate::service::task

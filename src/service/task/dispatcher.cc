@@ -9,8 +9,8 @@
 
 namespace quorate::service::task {
 
-// A process that registers under a known name inherits the attempts of that name, until its first
-// take shows which of them it really has.
+// A process that registers under an existing name inherits the attempts of the previous process.
+// Its first Take lists those that it really holds, and the others are requeued then.
 Answer Dispatcher::run(const Register& command, const ApplyContext& context) {
   const Worker* const before = book_.find_worker(command.pool, command.worker);
   if (before == nullptr && book_.workers() >= limits::kTaskWorkersMax) {
@@ -102,8 +102,8 @@ std::vector<Attempt> Dispatcher::lease_batch(const Choice& choice, Worker& worke
   return given;
 }
 
-// Serves the workers with the most free processors first. One pass is enough: leases only use up
-// tasks and resources, so a worker that gets nothing now would get nothing later in this entry.
+// Serves the workers with the most free processors first. One pass is enough: leasing only uses up
+// tasks and resources, so a worker that gets nothing now would get nothing in a second pass.
 void Dispatcher::push(std::string_view pool_name, const ApplyContext& context) {
   const Pool* const found = book_.find_pool(pool_name);
   if (found == nullptr || found->order.empty() || found->rooms.empty()) {
@@ -122,7 +122,7 @@ void Dispatcher::push(std::string_view pool_name, const ApplyContext& context) {
     const Room room = *at;
     Worker& worker = *book_.find_worker(pool_name, room.worker);
     if (worker.cpu_free() == 0 && !has_light) {
-      return;  // the remaining workers have none free either
+      return;  // the workers are sorted, so the rest have no free processor either
     }
     const std::optional<Choice> choice =
         worker.batches.size() < limits::kTaskHeldMax ? choose(book_, worker) : std::nullopt;
@@ -132,13 +132,13 @@ void Dispatcher::push(std::string_view pool_name, const ApplyContext& context) {
     }
     (void)lease_batch(*choice, worker, limits::kTaskHeldMax, context);
     --left;
-    at = pool.rooms.lower_bound(room);  // the lease has moved the worker in this order
+    at = pool.rooms.lower_bound(room);  // the lease has changed this worker's position in `rooms`
   }
 }
 
-// Reconciles the attempts that the machine has leased to the worker with those that the worker
-// holds. An attempt that the worker does not know is requeued; one that was given up as lost is
-// resumed.
+// Compares the attempts that are recorded for the worker with those that it says it holds. If the
+// worker does not hold an attempt, the response was lost, and the task is requeued. If it holds an
+// attempt that was given up as lost, that attempt is resumed.
 void Dispatcher::compare_held(const Take& command, Worker& worker, const ApplyContext& context) {
   const std::set<Attempt> held(command.held.begin(), command.held.end());
   for (const Attempt& attempt : worker.attempts()) {
@@ -252,8 +252,9 @@ void Dispatcher::run_due(Worker& worker, const RenewedLeases& renewed,
   remove(worker, context);
 }
 
-// Requeues the worker's tasks and returns their number. One lost attempt may stop its run, which
-// turns the run's other attempts into stopping ones, so each attempt is checked for that first.
+// Removes the worker, requeues its tasks and returns their number. Losing one attempt may fail its
+// run, which cancels the run's other attempts. So each attempt is first checked for being
+// cancelled.
 uint64_t Dispatcher::remove(Worker& worker, const ApplyContext& context) {
   const std::vector<Attempt> lost = worker.attempts();
   for (const Attempt& attempt : lost) {

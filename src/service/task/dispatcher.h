@@ -37,12 +37,14 @@ class Dispatcher {
   Answer run(const Report& command, const ApplyContext& context);
   Answer run(const Drain& command, const ApplyContext& context);
   Answer run(const Leave& command, const ApplyContext& context);
-  // Executes a take, including the push that follows it. Returns the attempts for taken_of().
+  // Executes a Take: leases tasks to the worker, and then to the workers in push mode. Returns the
+  // attempts of this worker; taken_of() turns them into the response.
   [[nodiscard]] Result<NewLeases> lease_tasks(const Take& command, const ApplyContext& context);
-  // Leases waiting tasks to the workers in push mode.
+  // Leases waiting tasks to the workers that have asked to receive tasks without polling
+  // (Take::push).
   void push(std::string_view pool_name, const ApplyContext& context);
-  // Handles the end of a worker's lease. The worker is removed unless `renewed` has a heartbeat of
-  // it.
+  // Called when the stored lease of a worker has expired. If `renewed` says that the leader has
+  // received a heartbeat in time, the lease is extended. Otherwise the worker is removed.
   void run_due(Worker& worker, const RenewedLeases& renewed, const ApplyContext& context);
   // Restores a kWorker record from a snapshot. Returns false if it is malformed.
   [[nodiscard]] bool restore(const KeyParts& parts, std::string_view record);
@@ -58,8 +60,8 @@ class Dispatcher {
   void compare_held(const Take& command, Worker& worker, const ApplyContext& context);
   [[nodiscard]] Fate report(std::string_view pool, const TaskResult& result,
                             const ApplyContext& context);
-  // Releases the resources of a stopping attempt whose process has exited. May delete a dropped
-  // run.
+  // Releases the resources of a cancelled or timed-out attempt whose process has now exited. If a
+  // dropped run was only waiting for that, the run may be deleted.
   void end_stopping(const Attempt& attempt, const ApplyContext& context);
   uint64_t remove(Worker& worker, const ApplyContext& context);
 

@@ -9,11 +9,13 @@
 namespace quorate::service::task {
 namespace {
 
-// A worker with such labels runs only functions of its own program, and cannot run commands.
+// Label prefixes. A worker with such a label runs only functions of its own program, not shell
+// commands, so it gets only tasks that ask for such a label.
 constexpr std::string_view kFunctionLabel = "task:";
 constexpr std::string_view kPickleLabel = "pickle:";
 
-// The first check that a worker fails. A larger value means that it is closer to running the task.
+// The reason why a worker cannot run a task, in the order of the checks. A larger value means that
+// the worker has passed more checks.
 enum class Obstacle : uint8_t { kNoWorker, kLabels, kSize, kUnfit, kDraining, kRoom, kNone };
 
 bool has_functions(const std::vector<std::string_view>& labels) {
@@ -67,7 +69,7 @@ Obstacle obstacle_of(const Run& run, const Worker& worker, const Needs& needs) {
                                                    : Obstacle::kNone;
 }
 
-// "2 processors, 512 MiB, 1 gpu"
+// Formats the resources that a task needs, such as "2 processors, 512 MiB, 1 gpu".
 std::string size_text(const Needs& needs) {
   constexpr uint64_t kMebibyte = uint64_t{1} << 20;
   std::string text = std::to_string(needs.cpu) + (needs.cpu == 1 ? " processor" : " processors");
@@ -80,7 +82,8 @@ std::string size_text(const Needs& needs) {
   return text;
 }
 
-// `missing`: the labels of the task that no worker has.
+// Explains why no worker has the labels of a task. `missing` lists the labels that no worker has at
+// all.
 std::string labels_text(const Needs& needs, const std::vector<std::string_view>& missing) {
   if (!missing.empty()) {
     const std::string_view label = missing.front();

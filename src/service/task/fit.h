@@ -25,12 +25,14 @@ namespace quorate::service::task {
 
 inline constexpr std::string_view kWhyDelayed = "the pause before a retry is not over";
 
-// Holdups: computes and caches, for one query, the reasons why tasks are waiting. The reason is the
-// obstacle at the worker that comes closest to running the task.
+// Holdups: explains why tasks are waiting, and caches the explanations for one query. Of all the
+// workers of the pool, it picks the one that comes closest to being able to run the task, and
+// reports what that worker lacks.
 class Holdups {
  public:
   [[nodiscard]] std::vector<Holdup> of(const Run& run);
-  // The reason is empty once the query has examined kTaskWhySeenMax workers and labels.
+  // Explains why the run's tasks with these needs wait. To bound the cost of a query, the text is
+  // empty once kTaskWhySeenMax workers and labels have been examined.
   [[nodiscard]] const Holdup& of(const Run& run, const Shape& shape);
 
  private:

@@ -8,64 +8,76 @@
 
 namespace quorate::limits {
 
-// The data that a worker needs to run one task: a command and its arguments, not its input files.
+// The maximum size of a task's payload. It is meant for a command and its arguments, not for input
+// files.
 inline constexpr size_t kTaskPayloadBytesMax = 256 * 1024;
-// The data that all tasks of a run share, such as the environment; it is sent with each lease.
+// The maximum size of the data that all tasks of a run share, such as environment variables. It is
+// sent to the worker with each lease.
 inline constexpr size_t kTaskSharedBytesMax = 256 * 1024;
-// Names of tests are long: a path, a class, a function and its parameters.
+// The maximum length of a task's name. Test names are long: a path, a class, a function and its
+// parameters.
 inline constexpr size_t kTaskNameBytesMax = 1024;
-// The arguments of a task as displayed in a list: one line.
+// The maximum length of the arguments that are displayed next to a task's name, on one line.
 inline constexpr size_t kTaskArgumentsBytesMax = 256;
-// Locks, labels, named slots and dependencies of one task. Each is checked for every lease.
+// The maximum number of locks, of labels and of named resources of one task, and (kTaskAfterMax) of
+// its dependencies. They are limited because scheduling the task checks all of them.
 inline constexpr size_t kTaskNeedsMax = 64;
 inline constexpr size_t kTaskAfterMax = 1'000;
-// The first and last part of a task's output, compressed by the worker; the worker keeps the rest.
+// The maximum size of the stored output of a task: its beginning and its end, compressed by the
+// worker. The full output stays on the worker.
 inline constexpr size_t kTaskOutputBytesMax = 64 * 1024;
 // The return value of a task may be the argument of another task, so it may be as large as a
 // payload.
 inline constexpr size_t kTaskValueBytesMax = kTaskPayloadBytesMax;
-// The reason of a task's failure, in a few lines.
+// The maximum length of the message that says why a task failed.
 inline constexpr size_t kTaskMessageBytesMax = 4 * 1024;
-// Tasks that one command may submit or cancel. Each blocks the event loop for about 10
-// microseconds.
+// The maximum number of tasks that one command may submit or cancel. Each task blocks the event
+// loop for about 10 microseconds.
 inline constexpr size_t kTaskBatchMax = 1'000;
-// Tasks per run, and runs and workers per group. Every replica keeps all of them in memory.
+// The maximum numbers of tasks in a run, and of runs and workers in a group. Every replica keeps
+// all of them in memory.
 inline constexpr uint64_t kTasksOfRunMax = 1'000'000;
 inline constexpr size_t kTaskRunsMax = 100'000;
 inline constexpr size_t kTaskWorkersMax = 10'000;
-// The state of a group's task machine, which must fit into memory and into a snapshot. Beyond this,
-// new tasks and shared data are rejected, and results are stored without message, output and value.
+// The maximum size of all task records of a group, which must fit into memory and into a snapshot.
+// Beyond this, new tasks and shared data are rejected, and results are stored without their
+// message, output and value.
 inline constexpr uint64_t kTaskBytesMax = uint64_t{4} * 1024 * 1024 * 1024;
-// Batches that one log entry may push to workers. The next entry continues.
+// The maximum number of task batches that one command leases to workers in push mode. The remaining
+// tasks are leased by later commands.
 inline constexpr uint64_t kTaskPushMax = 1'000;
-// Tasks that one worker may have at a time.
+// The maximum number of tasks that one worker may hold at a time.
 inline constexpr size_t kTaskHeldMax = 4'096;
-// Distinct sets of needs among the tasks of a pool. Each lease checks all of them.
+// The maximum number of distinct resource requirements (Shape) among the unfinished tasks of a
+// pool. Each scheduling decision checks all of them.
 inline constexpr size_t kTaskShapesMax = 1'024;
-// Tests whose durations a group remembers. Eviction is approximately least recently run.
+// The maximum number of tests whose durations a group remembers. Beyond it, a test that has not run
+// for long is evicted (approximate LRU).
 inline constexpr size_t kTaskHistoryMax = 1'000'000;
-// Retries of one task. A test that needs more should be fixed.
+// The maximum number of retries of one task. A test that needs more should be fixed.
 inline constexpr size_t kTaskRetriesMax = 100;
-// Dependencies of all tasks of one submission together. Each needs a lookup.
+// The maximum total number of dependencies in one Submit command. Each costs a table lookup.
 inline constexpr size_t kTaskAfterOfBatchMax = 100'000;
-// Workers that may be lost while they run one task. The task may be the cause.
+// A task is given up after it has lost this many workers, because it may be what crashes them.
 inline constexpr uint64_t kTaskLossesMax = 10;
-// Tasks that may depend on the same task. All of them are checked when it ends.
+// The maximum number of tasks that depend on one task. All of them are updated when that task ends.
 inline constexpr size_t kTaskFollowersMax = 20'000;
-// Tasks that one command may cancel, remove or requeue from lost workers, over all runs. The next
-// command continues.
+// The maximum number of tasks that one command cancels, erases or requeues as follow-up work, so
+// that it does not block the event loop. Later commands do the rest.
 inline constexpr uint64_t kTaskStepMax = 1'000;
-// Sets of needs that one take compares with a worker; the worker gets the rest with its next take.
+// The maximum number of resource requirements (Shape) that one command compares with workers. When
+// it is reached, the worker gets further tasks with its next Take.
 inline constexpr uint64_t kTaskShapesSeenMax = 20'000;
-// Other workers that are examined as alternatives for a task that has failed on this worker.
+// A failed task is retried on another worker if possible. This is the maximum number of workers
+// that are examined to find one.
 inline constexpr size_t kTaskOthersSeenMax = 256;
-// Workers and labels that one query examines to explain why tasks wait. Further tasks get no
-// reason.
+// The maximum number of workers and labels that one query examines to explain why tasks wait.
+// Further tasks are listed without a reason.
 inline constexpr uint64_t kTaskWhySeenMax = 100'000;
-// Distinct reasons for waiting that are shown for one run.
+// The maximum number of distinct reasons for waiting that are shown for one run.
 inline constexpr size_t kTaskWhyMax = 8;
-// Tasks that a filtered query examines per page. A page may therefore be empty, and then says where
-// to continue.
+// The maximum number of tasks that a filtered query examines for one page. A page may therefore be
+// empty although more tasks match; it then says where to continue.
 inline constexpr uint64_t kTaskScannedMax = 20'000;
 
 }  // namespace quorate::limits

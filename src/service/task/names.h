@@ -13,12 +13,13 @@
 
 namespace quorate::service::task {
 
-// Identifies one run; the next run with the same name has another number.
+// Identifies a run: a named set of tasks, such as one execution of a test suite. A later run with
+// the same name gets a new number.
 using RunNumber = Strong<struct RunNumberTag>;
 // The position of a task in its run, starting at 1.
 using TaskNumber = Strong<struct TaskNumberTag, uint32_t>;
-// An increasing number: the index of a log entry, or the next unused number if one entry needs
-// several.
+// An increasing number for attempt tokens and events. It is the index of the log entry that created
+// it, or the next unused number if one entry needs several.
 using Sequence = Strong<struct SequenceTag>;
 
 // One attempt to run a task: a lease that was granted to a worker by the log entry `token`. A
@@ -40,13 +41,13 @@ struct Attempt {
 [[nodiscard]] std::string text_of(const Attempt& attempt);
 
 enum class RunState : uint8_t {
-  kOpen = 0,    // more tasks may come
+  kOpen = 0,    // more tasks may be submitted
   kSealed = 1,  // no more tasks may be added
   kEnded = 2,
 };
 
 enum class RunOutcome : uint8_t {
-  kNone = 0,    // it has not ended
+  kNone = 0,    // the run has not ended
   kPassed = 1,  // every task passed or was skipped, possibly after retries
   kFailed = 2,
   kCancelled = 3,
@@ -54,16 +55,16 @@ enum class RunOutcome : uint8_t {
 };
 
 enum class TaskState : uint8_t {
-  kBlocked = 0,  // its dependencies have not all ended
+  kBlocked = 0,  // some dependencies of the task have not ended
   kDelayed = 1,  // waiting for the backoff before a retry
-  kWaiting = 2,  // for a worker
+  kWaiting = 2,  // ready to run, waiting for a worker
   kRunning = 3,
   kEnded = 4,
 };
 
 // The outcome of an attempt or of a task.
 enum class Verdict : uint8_t {
-  kNone = 0,  // it has not ended
+  kNone = 0,  // no result yet
   kPassed = 1,
   kSkipped = 2,
   kExpectedFailure = 3,  // pytest's xfail
@@ -71,7 +72,7 @@ enum class Verdict : uint8_t {
   kFailed = 5,
   kCrashed = 6,  // the process ended before the test did
   kTimedOut = 7,
-  kLost = 8,       // the worker was lost; for a task, kTaskLossesMax times
+  kLost = 8,       // the attempt's worker was lost; a task ends so after kTaskLossesMax losses
   kCancelled = 9,  // the task or its run was cancelled
   kNotRun = 10,    // a required dependency did not succeed
 };
@@ -80,26 +81,27 @@ inline constexpr size_t kVerdicts = 11;
 [[nodiscard]] constexpr bool is_success(Verdict verdict) {
   return verdict >= Verdict::kPassed && verdict <= Verdict::kUnexpectedPass;
 }
-// True if the test itself has failed.
+// Returns true if the task itself failed, as opposed to being lost, cancelled or not run.
 [[nodiscard]] constexpr bool is_failure(Verdict verdict) {
   return verdict >= Verdict::kFailed && verdict <= Verdict::kTimedOut;
 }
 
 // The effect of a reported result.
 enum class Fate : uint8_t {
-  kCounted = 0,     // it became the verdict of the task
-  kRepeated = 1,    // it was stored, and the task is retried
+  kCounted = 0,     // the result became the verdict of the task
+  kRepeated = 1,    // the result was stored, and the task will be retried
   kKnown = 2,       // the same result was reported before
-  kSuperseded = 3,  // it came too late to count, but was stored
+  kSuperseded = 3,  // the result was stored, but came too late to count
   kUnknown = 4,     // the run or the attempt no longer exists
 };
 
-// The kinds of subjects that a client can wait for (see Waiters).
+// The events that a blocked client can wait for (see Waiters). Each is the first byte of the key
+// that subject_of() builds.
 inline constexpr char kTakes = 't';        // tasks that a worker may take
 inline constexpr char kLeases = 'l';       // tasks pushed to a worker after lease number `after`
 inline constexpr char kWaitsForEnd = 'w';  // the end of a run
 inline constexpr char kFollows = 'e';      // events of a run after the sequence `after`
-inline constexpr char kFollowsEnds = 'f';  // the same, but only tasks that have ended
+inline constexpr char kFollowsEnds = 'f';  // like kFollows, but only for tasks that end
 [[nodiscard]] std::string subject_of(char kind, std::string_view pool, std::string_view name,
                                      Sequence after = {});
 

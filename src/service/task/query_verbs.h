@@ -63,7 +63,8 @@ struct Wait {
   bool operator==(const Wait&) const = default;
 };
 
-// Lists runs, newest first. The pages of all groups are merged by creation time.
+// Lists runs (named sets of tasks), newest first. The pages of all groups are merged by creation
+// time.
 struct List {
   using Answer = RunPage;
   enum class Which : uint8_t { kAll, kRunning, kFailed, kPassed, kCancelled };
@@ -137,9 +138,9 @@ struct Results {
   bool operator==(const Results&) const = default;
 };
 
-// Each task is listed once, with its newest state, at the position of its last change. So a client
-// that continues after the last sequence that it has seen, at any node, sees the end of each task
-// exactly once.
+// Lists the tasks of a run that changed after the sequence number `after`. Each task appears once,
+// with its newest state, ordered by its last change. A client that always continues after the last
+// number it has seen, at any node, therefore sees the end of each task exactly once.
 struct Events {
   using Answer = EventPage;
   static constexpr Verb kVerb = {
@@ -209,9 +210,10 @@ struct Workers {
   bool operator==(const Workers&) const = default;
 };
 
-// The proofs come from the task records, not from the run's counters, so the two can be compared. A
-// run is consistent if it has ended, every task has a verdict, and both `submitted` and `ended`
-// equal the number of proofs.
+// Lists for each task of a run which attempt decided its verdict (Proof). The list is built from
+// the task records, not from the run's counters, so a client can check one against the other. A run
+// is consistent if it has ended, every task has a verdict, and both `submitted` and `ended` equal
+// the number of proofs.
 struct Audit {
   using Answer = ProofPage;
   static constexpr Verb kVerb = {
@@ -266,7 +268,7 @@ struct History {
   bool operator==(const History&) const = default;
 };
 
-// Sums over the whole group, for metrics.
+// Returns the counts summed over all runs of a group, for metrics.
 struct Stats {
   using Answer = Usage;
   static void fields(auto&, auto&) {}

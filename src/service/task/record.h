@@ -53,12 +53,13 @@ struct KeyParts {
 
 [[nodiscard]] std::string totals_key();
 [[nodiscard]] std::string worker_key(std::string_view pool, std::string_view name);
-// The key of a kRun or kShared record; for other kinds, the common prefix of their keys.
+// Returns the table key of a kRun or kShared record. For kUnfit and kTask, returns the common
+// prefix of the run's records of that kind.
 [[nodiscard]] std::string run_key(Kind kind, RunNumber run);
 [[nodiscard]] std::string unfit_key(RunNumber run, std::string_view worker);
 [[nodiscard]] std::string task_key(RunNumber run, TaskNumber task, Part part);
 [[nodiscard]] std::string try_key(const Attempt& attempt);
-// Without a name, this is the common prefix of the suite's keys.
+// Returns the table key of a test's history. Without `name`, returns the prefix of the whole suite.
 [[nodiscard]] std::string test_key(std::string_view pool, std::string_view suite,
                                    std::string_view name = {});
 
@@ -70,7 +71,8 @@ struct Totals {
   uint64_t attempts = 0;
   uint64_t attempts_lost = 0;
   uint64_t superseded = 0;
-  std::string_view hand = {};  // Suites::hand()
+  // The position at which the next eviction of a test history starts; see Suites::hand().
+  std::string_view hand = {};
   static void fields(auto& self, auto& io) {
     io("last_run", self.last_run);
     io("attempts", self.attempts);
@@ -89,11 +91,11 @@ struct WorkerRecord {
   std::vector<std::string_view> labels = {};
   std::string_view address = {};
   Duration lease = {};
-  Stamp lease_end = {};  // heartbeats extend the lease beyond this
+  Stamp lease_end = {};  // as last logged; heartbeats, which are not logged, extend the lease
   bool draining = false;
   uint64_t last_take = 0;
-  bool push = false;    // Take::push
-  uint64_t leases = 1;  // number of its newest lease; the first one is 2
+  bool push = false;    // the worker receives tasks without polling; see Take::push
+  uint64_t leases = 1;  // number of the worker's newest lease; its first lease gets 2
   uint64_t done = 0;
   uint64_t failed = 0;
   Stamp registered_at = {};
@@ -146,15 +148,18 @@ struct RunRecord {
   std::string_view name = {};
   Settings settings = {};
   RunState state = RunState::kOpen;
-  // if set before the end, the remaining tasks are being cancelled
+  // Normally set when the run ends. If it is set earlier, the run was stopped, and its remaining
+  // tasks are being cancelled.
   RunOutcome outcome = RunOutcome::kNone;
   std::string_view reason = {};  // the client's reason for cancelling
-  bool dropped = false;          // the name is free, and the tasks are being erased in steps
+  bool dropped = false;          // the run was deleted; its tasks are still being erased in batches
   uint64_t tasks = 0;
   Counts counts = {};
   Duration expected_left = {};
-  uint64_t served = 0;  // work received, divided by the weight; the smallest goes next
-  Sequence last = {};   // the last token or event number issued
+  // Worker time used, divided by the run's weight. Within a priority, the run with the smallest
+  // value gets the next worker.
+  uint64_t served = 0;
+  Sequence last = {};  // the last number issued by Run::next_sequence()
   Stamp created_at = {};
   Stamp ended_at = {};
   Stamp changed_at = {};  // time of the last change, for Settings::seal_after
@@ -179,7 +184,8 @@ struct RunRecord {
 };
 
 struct UnfitRecord {
-  Sequence instance = {};  // a new process with the same worker name may fit again
+  // The worker process that refused the run. The refusal ends when the worker registers again.
+  Sequence instance = {};
   std::string_view text = {};
   static void fields(auto& self, auto& io) {
     io("instance", self.instance);
@@ -188,13 +194,13 @@ struct UnfitRecord {
   bool operator==(const UnfitRecord&) const = default;
 };
 
-// Try: the record of one attempt. The newest attempt of a task is in its Course; older ones have
-// their own records.
+// Try: the record of one attempt to run a task. The newest attempt is stored in the task's state
+// (Course::last); each older one has its own record.
 struct Try {
   Sequence token = {};
   std::string_view worker = {};
-  uint64_t lease = 0;     // sequence number among the worker's leases
-  bool stopping = false;  // it no longer counts, but its process may still be running
+  uint64_t lease = 0;     // which of the worker's leases this was; the cursor of Next
+  bool stopping = false;  // cancelled or timed out, but the process may still be running
   Stamp started_at = {};
   Verdict verdict = Verdict::kNone;
   bool superseded = false;
@@ -224,13 +230,14 @@ struct Try {
 
 // Course: the mutable state of a task.
 struct Course {
-  TaskState state = TaskState::kWaiting;  // kBlocked is derived, and never stored
+  TaskState state = TaskState::kWaiting;  // kBlocked is never stored; it is derived
   bool flaky = false;
   uint64_t tries = 0;
   uint64_t failures = 0;
   uint64_t losses = 0;
   Sequence changed = {};
-  Stamp until = {};  // end of the backoff, or deadline for the result; zero if neither
+  // End of the backoff before a retry, or the time at which a running attempt times out; else zero.
+  Stamp until = {};
   Try last = {};
   static void fields(auto& self, auto& io) {
     io("state", self.state);
@@ -251,7 +258,7 @@ struct TestRecord {
   uint64_t runs = 0;
   uint64_t failures = 0;
   uint64_t flakes = 0;
-  std::string_view last = {};  // HistoryView::last
+  std::string_view last = {};  // the most recent results, one letter each; see HistoryView
   Stamp at = {};
   static void fields(auto& self, auto& io) {
     io("expected", self.expected);

@@ -28,8 +28,9 @@ inline constexpr Rule kRunName = {.min = 1,
                                   .text = "Name of the run, which the client chooses.",
                                   .example = R"("nightly-17")",
                                   .resource = Resource::kName};
-// A client needs rights on the pool as well as on the run. Users share run prefixes such as
-// "exec-", and the settings of a run decide what the workers of its pool execute.
+// A client needs rights on the pool as well as on the run's name. Rights on the name alone would
+// not be enough: many users share name prefixes such as "exec-", and a run decides what the workers
+// of its pool execute.
 inline constexpr Rule kPool = {.min = 1,
                                .max = limits::kNameBytesMax,
                                .text = "The workers that share the tasks (default).",
@@ -260,8 +261,8 @@ struct Configure {
   bool operator==(const Configure&) const = default;
 };
 
-// Running attempts stop counting at once. Their workers are told to stop them at the next
-// heartbeat.
+// Cancels a run, or some of its tasks. The results of running attempts are ignored from now on, and
+// their workers are told to stop them in the next heartbeat response.
 struct Cancel {
   using Answer = Cancelled;
   static constexpr Verb kVerb = {.name = "cancel",
@@ -299,9 +300,9 @@ struct Cancel {
   bool operator==(const Cancel&) const = default;
 };
 
-// The tasks are copied to a new run, because a verdict is final: clients and dependent tasks may
-// have acted on it. The name of the new run begins with that of the old one, so the same rights
-// cover it.
+// Runs finished tasks again. They are copied to a new run, because a verdict is final: clients and
+// dependent tasks may have acted on it. The name of the new run begins with that of the old one, so
+// the same access rights cover it.
 struct Rerun {
   using Answer = Retried;
   static constexpr bool kMayGrow = true;
@@ -330,7 +331,7 @@ struct Rerun {
   bool operator==(const Rerun&) const = default;
 };
 
-// The name is free at once; the tasks are removed in steps.
+// Deletes a run that has ended. Its name can be reused at once; its tasks are erased in batches.
 struct Drop {
   using Answer = Dropped;
   static constexpr Verb kVerb = {.name = "drop",

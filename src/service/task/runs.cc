@@ -27,12 +27,12 @@ size_t followers_of(const Run& run, TaskNumber number) {
 }
 
 size_t size_of_task(const Submit::Task& task) {
-  constexpr size_t kRest = 64;  // the key and the short fields
+  constexpr size_t kRest = 64;  // an estimate for the key and the short fields
   return kRest + task.name.size() + task.payload.size() + task.arguments.size();
 }
 
-// The item in Due that marks a run as having pending work. It reuses the key of the shared data,
-// which has no timer of its own.
+// Returns the name of the timer that says "this run has follow-up work". Timers are named by table
+// keys, so it borrows the key of the run's shared data, which has no timer of its own.
 std::string work_item(RunNumber run) { return run_key(Kind::kShared, run); }
 
 Stamp end_of_time(const RunRecord& run) {
@@ -97,8 +97,9 @@ Answer Runs::run(const Submit& command, const ApplyContext& context) {
   Run& run = **made;
   configure(run, command.plan);
   if (!run.stands) {
-    // A run does not build up credit while it has no waiting tasks. It starts level with the least
-    // served run of its priority; otherwise it would starve the others until it caught up.
+    // Fair share: a run must not save up credit while it has no waiting tasks. So its usage is
+    // raised to the lowest usage among the runs of its priority. Otherwise it would starve them
+    // until it caught up.
     const uint64_t rank = run.rank();
     const auto turn = run.pool->order.lower_bound({.rank = rank});
     if (turn != run.pool->order.end() && turn->rank == rank) {
@@ -115,7 +116,8 @@ Answer Runs::run(const Submit& command, const ApplyContext& context) {
   return Submitted{first, command.tasks.size() - known, known};
 }
 
-// Checks that all tasks from `known` on can be added.
+// Checks that the tasks of the command can be added, except the first `known`, which the run has
+// already.
 Status Runs::check_tasks(const Run* run, const Submit& command, uint64_t first,
                          size_t known) const {
   const uint64_t added = command.tasks.size() - known;
@@ -220,7 +222,7 @@ Answer Runs::run(const Configure& command, const ApplyContext& context) {
 
 // ---- retrying -----------------------------------------------------------------------------------
 
-// The tasks go to a new run with the settings of the old one, which keeps its results.
+// Copies the tasks into a new run with the same settings. The old run keeps its results.
 Answer Runs::run(const Rerun& command, const ApplyContext& context) {
   const Run* const old = book_.find_run(command.pool, command.run);
   if (old == nullptr) {
@@ -432,7 +434,7 @@ void Runs::pass_deadline(Run& run, const ApplyContext& context) {
     return;
   }
   if (run.deadline < end_of_time(*run.record)) {
-    run.record->state = RunState::kSealed;  // it was idle for too long
+    run.record->state = RunState::kSealed;  // the run was idle for Settings::seal_after
   } else {
     run.stop(RunOutcome::kTimedOut);
   }

@@ -2,9 +2,9 @@
 // Runs: handles the commands that create, change, retry, cancel and drop a run, and the follow-up
 // work after each change.
 //
-// Long operations, such as cancelling or erasing a run, are incremental: each command has a budget
-// of kTaskStepMax steps. A run with work left is in Due, and none of its affected tasks is leased
-// in the meantime.
+// Long operations, such as cancelling or erasing a run, are incremental: one command handles at
+// most kTaskStepMax tasks. A run with work left gets a timer in Due, so that the leader proposes a
+// command that continues. No task that is about to be cancelled is leased in the meantime.
 #pragma once
 
 #include <algorithm>
@@ -23,7 +23,7 @@ class Runs {
   Runs(Table& table, Due& due, Book& book, Tasks& tasks)
       : table_(table), due_(due), book_(book), tasks_(tasks) {}
 
-  // Resets the budget of steps at the start of a command.
+  // Sets how many tasks the next command may cancel or erase. Called before each command.
   void begin(uint64_t steps = limits::kTaskStepMax) { steps_left_ = steps; }
   void spend(uint64_t steps) { steps_left_ -= std::min(steps_left_, steps); }
   Answer run(const Submit& command, const ApplyContext& context);
@@ -31,10 +31,12 @@ class Runs {
   Answer run(const Cancel& command, const ApplyContext& context);
   Answer run(const Rerun& command, const ApplyContext& context);
   Answer run(const Drop& command, const ApplyContext& context);
-  // Does the pending work of a run, and must be called after each change of it. May delete a
-  // dropped run.
+  // Does the follow-up work for a run: cancels tasks that cannot run any more, ends the run if all
+  // tasks are done, and updates its timers. It must be called after each change to the run. If the
+  // run was dropped, this may delete the Run object.
   void work(Run& run, const ApplyContext& context);
-  // Handles the deadline of a run by sealing, stopping or dropping it. May delete the run.
+  // Handles the expired timer of a run. An idle run is sealed (closed to new tasks), a run over its
+  // time limit is stopped, and an ended run is dropped, which may delete the Run object.
   void pass_deadline(Run& run, const ApplyContext& context);
   // Adds the timers of all runs to Due after a restore.
   void schedule_all();
@@ -49,7 +51,8 @@ class Runs {
   // Fails if the task has not ended, or if its dependencies would not allow it to start now.
   [[nodiscard]] Result<Submit::Task> task_to_retry(const Run& run, TaskNumber number) const;
   void drop(Run& run, const ApplyContext& context);
-  // Erases a dropped run as far as the budget allows. Returns true if the run has been deleted.
+  // Erases the tasks of a dropped run until the command's budget is used up. Returns true if all
+  // are gone and the Run object has been deleted.
   [[nodiscard]] bool purge(Run& run);
   void schedule(Run& run);
 

@@ -21,7 +21,8 @@ Answer State::apply(const Command& command, const ApplyContext& context) {
   return answer;
 }
 
-// Any command may add a task or free resources, so each ends with a push.
+// Any command may add a task or free resources, so each one ends by leasing tasks to the workers in
+// push mode.
 template <class V>
 Answer State::run(const V& command, const ApplyContext& context) {
   Answer answer;
@@ -39,7 +40,7 @@ Answer State::run(const V& command, const ApplyContext& context) {
 Answer State::run(const Take& command, const ApplyContext& context) {
   const Result<NewLeases> leases = dispatcher_.lease_tasks(command, context);
   RETURN_IF_ERROR(leases);
-  book_.save(suites_.hand());  // first, because the result points into the table
+  book_.save(suites_.hand());  // write first: a later write would invalidate the result's views
   return taken_of(book_, *leases);
 }
 
@@ -172,8 +173,8 @@ size_t State::memory_bytes() const {
 // ---- queries ------------------------------------------------------------------------------------
 namespace {
 
-// Messages from the cluster itself are derived here, not stored, so their wording is not part of
-// the replicated state.
+// Returns why a run was stopped. Reasons that the cluster gives are derived here instead of being
+// stored, so that their wording can change without changing the replicated state.
 std::string_view reason_of(const RunRecord& run) {
   if (run.outcome == RunOutcome::kTimedOut) {
     return "its time limit was over";
@@ -184,7 +185,8 @@ std::string_view reason_of(const RunRecord& run) {
   return failed_too_often ? "too many failures" : run.reason;
 }
 
-// A worker always gives a reason when it times a task out. Without one, the cluster's deadline did.
+// A worker always sends a message when it times a task out. A timeout without a message therefore
+// came from the cluster's own deadline (result_deadline() in tasks.cc).
 std::string_view message_of(const Try& last) {
   return last.verdict == Verdict::kTimedOut && last.message.empty()
              ? "its worker did not end it in time"
@@ -270,8 +272,8 @@ Answer answer(const Book& book, const Wait& query) {
   return record.state == RunState::kEnded ? Ended{true, record.outcome, record.counts} : Ended();
 }
 
-// A page does not end between runs of the same millisecond, because the next page continues
-// strictly before that time.
+// The next page continues strictly before the creation time of this page's last run. A page
+// therefore includes all runs of that millisecond, even beyond the limit, or some would be skipped.
 Answer answer(const Book& book, const List& query) {
   RunPage page;
   Holdups holdups;
@@ -327,9 +329,9 @@ TaskView view_of(const Book& book, const Run& run, const Task& task, bool detail
   return view;
 }
 
-// The reason is empty if the task does not wait.
+// Explains why a task has not started. The text is empty if the task is not waiting.
 Sentence why_of(const Book& book, const Run& run, const Task& task, Holdups& holdups) {
-  constexpr size_t kNamedMax = 8;  // each named task costs a lookup
+  constexpr size_t kNamedMax = 8;  // dependencies listed by number; each costs a lookup
   if (task.course.state == TaskState::kDelayed) {
     return {std::string(kWhyDelayed)};
   }
@@ -403,7 +405,7 @@ Answer answer(const Book& book, const Events& query) {
   }
   EventPage page;
   size_t bytes = 0;
-  // Merges the two event lists by sequence.
+  // Merge the changes of ended and of unfinished tasks, in the order of their sequence numbers.
   auto ended = run->ended.upper_bound(query.after);
   auto changed = query.only_ends ? run->changed.end() : run->changed.upper_bound(query.after);
   while (page.tasks.size() < page_of(query.limit) && bytes <= limits::kScanBytesMax &&
@@ -494,8 +496,9 @@ Answer answer(const Book& book, const Workers& query) {
   return page;
 }
 
-// The list also includes stopping attempts that the worker has not received yet. They keep their
-// resources and locks until the worker reports them.
+// Tells the worker which attempts to stop. That includes cancelled attempts that the worker does
+// not list, for example because it has not received them yet. They keep their resources and locks
+// until the worker confirms that they are not running.
 Answer answer(const Book& book, const Beat& query) {
   const Result<const Worker*> found = book.find_instance(query.pool, query.worker, query.instance);
   RETURN_IF_ERROR(found);
@@ -548,7 +551,7 @@ Answer State::query(const Query& query, Stamp) const {
   return std::visit(answer_one, query);
 }
 
-// A client that waits for a run or worker that no longer exists is ready, too, so that it gets the
+// If the run or worker no longer exists, the waiting client is woken too, so that it gets the
 // error.
 uint64_t State::ready(std::string_view subject) const {
   Reader reader(subject);

@@ -42,11 +42,12 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   static constexpr ServiceName kName = {"task", "runs", "Runs and workers",
                                         "run tasks on the workers of the cluster"};
   using Stats = task::Stats;
-  // All runs and workers of a pool are in one group.
+  // Returns the name that selects the Raft group for a request. It is the pool, so all runs and
+  // workers of a pool are in one group.
   [[nodiscard]] static std::string_view home_of(const auto& verb) { return verb.pool; }
 
   struct Options {
-    uint64_t hash_seed = 0;                      // of the table; see Table
+    uint64_t hash_seed = 0;                      // seeds the hash function of the Table
     uint64_t bytes_max = limits::kTaskBytesMax;  // table size limit; equal on all replicas
   };
   State() : State(Options{}) {}
@@ -57,7 +58,8 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   [[nodiscard]] Answer apply(const Command& command, const ApplyContext& context);
   // REQUIRES: the query passed check(). The answer's views are valid until the next apply().
   [[nodiscard]] Answer query(const Query& query, Stamp now) const;
-  // Returns 1 if a client that waits for the subject (subject_of()) may continue.
+  // Returns 1 if the event that a blocked client waits for has happened, and otherwise 0. `subject`
+  // describes the event; see subject_of().
   [[nodiscard]] uint64_t ready(std::string_view subject) const;
   // A counter that increases with each change that a client may be waiting for. It is local to this
   // process and not replicated.
@@ -91,7 +93,7 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   bool on_restored(std::string_view key, std::string_view record) override;
 
   Table table_;
-  Due due_;  // items are keys of table_
+  Due due_;  // the timers; each is named by a key of table_
   Book book_;
   Suites suites_{table_};
   Tasks tasks_{table_, due_, book_, suites_};

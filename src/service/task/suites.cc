@@ -6,7 +6,8 @@
 namespace quorate::service::task {
 namespace {
 
-// The weight of the old mean relative to a new sample.
+// The expected duration is a moving average, in which the old value weighs this many times as much
+// as a new sample.
 constexpr int64_t kOldShare = 3;
 // The number of tests that are sampled for one eviction.
 constexpr int kForgetAmong = 16;
@@ -38,8 +39,8 @@ void Suites::remember(const std::string& key, const Outcome& outcome, Stamp at) 
   table_.put(key, bytes);
 }
 
-// Approximate LRU: if there are too many tests, samples a few at the hand and evicts the one that
-// ran longest ago.
+// Approximate LRU: if there are too many tests, examines the next kForgetAmong from hand_ on, and
+// evicts the one that ran longest ago.
 void Suites::forget_a_test() {
   if (tests_ <= tests_max_) {
     return;
@@ -50,7 +51,7 @@ void Suites::forget_a_test() {
   Table::Cursor at = table_.at_or_after(std::max(hand_, first));
   for (int scanned = 0; scanned < kForgetAmong; ++scanned, at.next()) {
     if (!at.valid()) {
-      at = table_.at_or_after(first);  // tests are the last records of the table
+      at = table_.at_or_after(first);  // wrap around; test records are the last in the table
     }
     if (const Stamp stamp = parsed<TestRecord>(at.record()).at; stamp < oldest_at) {
       oldest_at = stamp;

@@ -27,19 +27,20 @@ class Suites {
   explicit Suites(Table& table, size_t tests_max = limits::kTaskHistoryMax)
       : table_(table), tests_max_(tests_max) {}
 
-  // Records a result of the test with this test_key(). May evict another test and move the hand.
+  // Records a result in the history of a test; `key` comes from test_key(). If the history is full,
+  // another test is evicted, which changes hand().
   void remember(const std::string& key, const Outcome& outcome, Stamp at);
   void clear();
   void restore_hand(std::string_view hand) { hand_ = hand; }
   // Restores a record from a snapshot. Returns false if it is malformed.
   [[nodiscard]] bool restore(std::string_view record);
 
-  // Zero if the test is unknown.
+  // Returns the expected duration of a test, or zero if the test is unknown.
   [[nodiscard]] Duration expected(std::string_view key) const;
   [[nodiscard]] HistoryPage page(const History& query) const;
   [[nodiscard]] size_t size() const { return tests_; }
-  // The clock hand: the key at which the next eviction scan starts. It is replicated as part of
-  // Totals.
+  // Returns the table key at which the next eviction scan starts, like the hand in the CLOCK
+  // algorithm. All replicas must evict the same test, so it is stored in the Totals record.
   [[nodiscard]] const std::string& hand() const { return hand_; }
 
  private:

@@ -14,9 +14,10 @@ namespace {
 
 // The assumed duration of a task if it is unknown.
 constexpr Duration kUnknownTime = Duration::millis(100);
-// Doubling does not take the backoff beyond this. A run may ask for a longer first pause.
+// The backoff before a retry doubles up to this limit. A longer initial backoff is used as it is.
 constexpr Duration kPauseMax = Duration::seconds(3'600);
-// Ending a task costs one extra step for this many dependencies.
+// Cancelling a task costs one extra step of the command's budget (kTaskStepMax) for this many of
+// its dependencies, because they have to be decoded.
 constexpr size_t kOthersPerStep = 50;
 
 Duration time_of(const Submit::Task& task) {
@@ -31,7 +32,7 @@ Duration pause_after(uint64_t failures, Duration first) {
   return pause;
 }
 
-// The counter of tasks that ended with this verdict.
+// Returns the counter of the tasks that ended with this verdict.
 uint64_t& place_of(Counts& counts, Verdict verdict) {
   switch (verdict) {
     case Verdict::kSkipped: return counts.skipped;
@@ -127,10 +128,10 @@ void Tasks::leave(Run& run, const Task& task) {
   run.pool->release(shape);
 }
 
-// Queues the task, or blocks it on its dependencies. A task that has had an attempt has already
-// waited for them.
+// Queues the task for a worker, or blocks it until its dependencies have ended. The dependencies of
+// a task that has run before are not checked again.
 void Tasks::wait_or_block(Run& run, const Task& task, Shape& shape) {
-  std::map<TaskNumber, bool> others;  // true: it must succeed
+  std::map<TaskNumber, bool> others;  // the dependencies; true if the dependency must succeed
   if (task.course.tries == 0 && !MUTANT(task_forgets_the_order)) {
     for (const TaskNumber other : task.spec.after) {
       others[other] = false;
@@ -151,8 +152,9 @@ void Tasks::wait_or_block(Run& run, const Task& task, Shape& shape) {
     return;
   }
   ++run.record->counts.blocked;
-  // A doomed task is registered as a follower, too. The number of followers is limited, so it must
-  // be the same whether the task was doomed before or after a snapshot was restored.
+  // A task that can never run (a required dependency failed) is still registered with its other
+  // dependencies. The number of dependents is limited, so a replica that restored a snapshot must
+  // count the same number as one that saw the dependency fail later.
   for (const auto& [other, needs_success] : others) {
     run.followers[other].push_back({task.number, needs_success});
   }
@@ -174,7 +176,7 @@ void Tasks::release_followers(Run& run, TaskNumber ended, bool is_success) {
   for (const auto& [number, needs_success] : followers) {
     const auto blocked = run.blocked.find(number);
     if (blocked == run.blocked.end()) {
-      continue;  // it was cancelled, or is doomed already
+      continue;  // the dependent task was cancelled, or another dependency has failed
     }
     if (!is_success && needs_success) {
       run.blocked.erase(blocked);
@@ -202,8 +204,8 @@ void Tasks::add(Run& run, TaskNumber number, const Submit::Task& given) {
   Task task = {.number = number, .spec = given};
   const std::string_view suite = run.record->settings.suite;
   if (given.expected == Duration() && !suite.empty()) {
-    // The expected duration is stored with the task, since the history of the suite continues to
-    // change.
+    // Store the expected duration with the task. It is the task's sort key, so it must not change
+    // when the suite's history does.
     task.spec.expected = suites_.expected(test_key(run.pool->name, suite, given.name));
   }
   run.record->tasks = number.value();
@@ -221,7 +223,8 @@ void Tasks::erase(Run& run, TaskNumber number) {
 
 // ---- attempts ----------------------------------------------------------------------------------
 
-// Moves the previous attempt to its own record, so that a late result for it can be stored.
+// Before a new attempt replaces the previous one, this copies the previous one to its own record,
+// so that a late result can still be matched to it.
 void Tasks::keep_last_try(const Run& run, TaskNumber number, const Course& course) {
   if (!course.last.token.none()) {
     table_.put(try_key({run.number, number, course.last.token}), encoded(course.last));
@@ -238,7 +241,8 @@ void Tasks::lease(Run& run, TaskNumber number, const Worker& worker, Sequence to
   Course next = task.course;
   next.state = TaskState::kRunning;
   ++next.tries;
-  // The tasks of a batch share their token, but each event needs a number of its own.
+  // The attempt's token doubles as the event number of this change. The tasks of a batch share a
+  // token, so all but the first need a new number.
   next.changed = run.changed.contains(token) ? run.next_sequence(context) : token;
   next.until = result_deadline(task.spec, context.at);
   next.last = {.token = token,
@@ -262,7 +266,9 @@ Fate Tasks::record_result(Run& run, const Task& task, const Try& result,
   next.losses += is_lost ? 1 : 0;
   next.failures += has_failed ? 1 : 0;
   run.record->counts.attempts_lost += is_lost ? 1 : 0;
-  book_.touch_totals().attempts_lost += is_lost ? 1 : 0;  // also saves the hand of the suites
+  // Touch the totals even if no worker was lost: suites_.remember() below may change
+  // Suites::hand(), which is saved with them.
+  book_.touch_totals().attempts_lost += is_lost ? 1 : 0;
   const TaskNumber number = task.number;
   const uint64_t retries = task.spec.retries.value_or(settings.retries);
   // A lost worker does not use up the task's retries; losses have their own limit.
@@ -285,7 +291,7 @@ Fate Tasks::record_result(Run& run, const Task& task, const Try& result,
   next.flaky = is_success(result.verdict) && next.failures > 0;
   const bool has_run =
       has_failed || (is_success(result.verdict) && result.verdict != Verdict::kSkipped);
-  // The key is made before change(), which invalidates the name of the task.
+  // Build the key first: change() invalidates `task.spec.name`, which points into the table.
   const std::string test = settings.suite.empty() || !has_run
                                ? std::string()
                                : test_key(run.pool->name, settings.suite, task.spec.name);
@@ -352,7 +358,7 @@ uint64_t Tasks::end_unrun(Run& run, TaskNumber number, Verdict verdict,
   return others / kOthersPerStep;
 }
 
-// The previous attempt, if there is one, becomes the newest again.
+// Undoes a lease. If the task had an earlier attempt, that attempt becomes its newest one again.
 bool Tasks::give_back(const Attempt& attempt, const ApplyContext& context) {
   Run* const run = book_.find_run(attempt.run);
   if (run == nullptr || !run->running.contains(attempt.task)) {
@@ -402,15 +408,16 @@ bool Tasks::resume(Run& run, const Attempt& attempt, const Worker& worker,
   next.changed = run.next_sequence(context);
   next.until = result_deadline(task.spec, next.last.started_at);
   next.last.verdict = Verdict::kNone;
-  // The lease numbers of a lost worker restart when it registers again. With the old, larger
-  // number, the worker's cursor could skip its later leases in the query `next`.
+  // A worker that was lost has registered again, so its lease numbers have restarted. The attempt
+  // gets a current number. With its old, larger one, the worker's cursor in the query Next would
+  // jump ahead and skip new leases.
   next.last.lease = worker.record->leases;
   change(run, task, next);
   return true;
 }
 
-// The result of a lost attempt still counts if no other attempt has begun. Any other late result is
-// stored as superseded.
+// An attempt whose worker was considered lost can still deliver the result that counts, if no other
+// attempt has begun. Any other late result is stored, but marked as superseded.
 Fate Tasks::report(Run& run, const TaskResult& result, const ApplyContext& context) {
   const Attempt& attempt = result.attempt;
   const Task task = book_.task_of(run, attempt.task);
@@ -430,7 +437,7 @@ Fate Tasks::report(Run& run, const TaskResult& result, const ApplyContext& conte
     return Fate::kKnown;
   }
   if (is_loss && !counts) {
-    return Fate::kSuperseded;  // a late loss carries no result worth storing
+    return Fate::kSuperseded;  // a late report of "lost" has nothing worth storing
   }
   now.verdict = result.verdict;
   now.duration = result.duration;
@@ -467,7 +474,8 @@ void Tasks::begin_stopping(Run& run, TaskNumber number) {
   enter_stopping(run, task, task.course.last);
 }
 
-// The attempt is in the task's Course, or in its own record if a newer attempt has begun.
+// The `stopping` flag is cleared where the attempt is stored: in the task's state (Course), or in
+// its own record if a newer attempt has begun.
 bool Tasks::end_stopping(Run& run, const Attempt& attempt) {
   if (run.stopping.erase({attempt.task, attempt.token}) == 0) {
     return false;
@@ -493,7 +501,8 @@ bool Tasks::end_stopping(Run& run, const Attempt& attempt) {
 
 // ---- restoring ---------------------------------------------------------------------------------
 
-// A task is first restored in the initial state, and moved when its Course record follows.
+// In a snapshot, a task's definition comes before its state (Course). So the task is first indexed
+// as new, and indexed again when its state record arrives.
 bool Tasks::restore(const KeyParts& parts, std::string_view record) {
   Run* const run = book_.find_run(parts.run);
   if (run == nullptr || parts.task.value() > run->record->tasks) {

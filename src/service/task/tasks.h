@@ -43,11 +43,12 @@ class Tasks {
   // no longer possible, for example because another attempt has begun.
   [[nodiscard]] bool resume(Run& run, const Attempt& attempt, const Worker& worker,
                             const ApplyContext& context);
-  // Ends a task without a result. Returns the number of steps that this costs beyond the first.
+  // Ends a task without a result, for example because it was cancelled. Returns the extra cost to
+  // charge to the command's budget (Runs::spend()), which grows with the task's dependencies.
   [[nodiscard]] uint64_t end_unrun(Run& run, TaskNumber number, Verdict verdict,
                                    const ApplyContext& context);
-  // Releases the resources and locks of a stopping attempt whose process has exited. Returns false
-  // if the attempt was not stopping.
+  // Releases the resources and locks that a cancelled or timed-out attempt kept until its process
+  // exited. Returns false if the attempt is not in Run::stopping.
   [[nodiscard]] bool end_stopping(Run& run, const Attempt& attempt);
   // Handles the end of a task's backoff, or the deadline for the result of its attempt.
   void run_due(Run& run, TaskNumber number, const ApplyContext& context);
@@ -55,15 +56,16 @@ class Tasks {
   [[nodiscard]] bool restore(const KeyParts& parts, std::string_view record);
 
  private:
-  // These do not change the table, so views into it stay valid.
+  // These four update only the in-memory indexes. They do not change the table, so views into it
+  // stay valid.
   void enter(Run& run, const Task& task);
   void leave(Run& run, const Task& task);
   void wait_or_block(Run& run, const Task& task, Shape& shape);
   void release_followers(Run& run, TaskNumber ended, bool is_success);
 
   void change(Run& run, const Task& task, const Course& next);
-  // The newest attempt no longer counts, but its process may still be running. It keeps its
-  // resources and locks until end_stopping().
+  // Marks the task's newest attempt as cancelled while its process may still be running. The
+  // attempt keeps its resources and locks until end_stopping().
   void begin_stopping(Run& run, TaskNumber number);
   // If `is_final` is set, a failure is not retried.
   Fate record_result(Run& run, const Task& task, const Try& result, const ApplyContext& context,

@@ -102,10 +102,11 @@ struct Register {
 
 struct Return;
 
-// Leases at most `limit` tasks that fit now; if none fits, the Api does the waiting. Attempts of
-// this worker that are missing from `held` are assumed to have been lost with a response, and are
-// requeued as if they had never been leased. So a worker must have only one take in progress, must
-// use increasing numbers, and must list an attempt as held until its result is acknowledged.
+// Leases at most `limit` tasks that fit the worker now. If none fits, the Api blocks the call and
+// tries again later. If an attempt of this worker is missing from `held`, the response that carried
+// it is assumed lost, and the task is requeued as if it had never been leased. So a worker must
+// have only one Take in progress, must increase `number` with each, and must list an attempt in
+// `held` until its result is acknowledged.
 struct Take {
   using Answer = Taken;
   static constexpr Verb kVerb = {
@@ -143,8 +144,8 @@ struct Take {
     io("held", self.held, kHeld);
     io("push", self.push, kPush);
   }
-  // The subject is the worker rather than the pool, because a task that fits one worker need not
-  // fit another.
+  // A blocked Take waits under the worker's name, not the pool's, because a task that fits one
+  // worker need not fit another.
   [[nodiscard]] std::string subject() const { return subject_of(kTakes, pool, worker); }
   [[nodiscard]] uint64_t demand() const { return limit; }
   [[nodiscard]] static bool is_empty(const Taken& answer) {
@@ -154,7 +155,8 @@ struct Take {
   bool operator==(const Take&) const = default;
 };
 
-// Returns attempts that have not begun, for example because the worker is full or stops.
+// Hands back attempts that the worker has not started, for example because it is full or shutting
+// down.
 struct Return {
   using Answer = Returned;
   static constexpr Verb kVerb = {
@@ -271,7 +273,8 @@ struct Leave {
   bool operator==(const Leave&) const = default;
 };
 
-// Processes at most `limit` timers that are due at or before `through`. The leader proposes it.
+// Processes at most `limit` timers (worker leases, backoffs, time limits) that are due at or before
+// `through`. The leader proposes this command.
 struct RunDue {
   using Answer = Ran;
   Stamp through = {};

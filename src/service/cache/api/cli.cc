@@ -67,7 +67,7 @@ Exit load(Session& session) {
   }
 }
 
-// Completes the verb from REGION KEY [VALUE|-], and sends it.
+// Fills in the request from the arguments REGION KEY [VALUE|-], and sends it.
 template <class V>
 Exit write_value(Session& session, V verb) {
   const Result<std::string> value = read_value(session, 2);
@@ -165,7 +165,7 @@ Exit info(Session& session) {
   return show(session, ask(session, cache::Info{session.arguments().words[0]}), describe);
 }
 
-// A row of the list: what all nodes keep and did for a region.
+// Returns one row of "quorate cache ls": the statistics of a region, summed over all nodes.
 std::vector<std::string> summary_of(const std::string& name, const cache::RegionInfo& region) {
   std::vector<std::string> row = {name, word_for(region.backing),
                                   region.configured ? "own" : "default"};
@@ -181,7 +181,7 @@ std::vector<std::string> summary_of(const std::string& name, const cache::Region
   return row;
 }
 
-// Every keyspace is a region.
+// Lists all keyspaces except Redis databases, because each of them can be used as a cache region.
 Exit list(Session& session) {
   std::vector<std::string> names;
   const Status status = each_keyspace(session, [&names](const json::object& keyspace) {
@@ -196,7 +196,8 @@ Exit list(Session& session) {
       {"REGION", "BACKING", "SETTINGS", "VALUES", "BYTES", "HITS", "MISSES", "HIT RATE"}};
   for (const std::string& name : names) {
     const auto answer = ask(session, cache::Info{name});
-    if (!answer.ok() && answer.status().code() != Code::kNotFound) {  // or it was dropped meanwhile
+    // Not_found: dropped meanwhile.
+    if (!answer.ok() && answer.status().code() != Code::kNotFound) {
       return session.fail(answer.status());
     }
     if (!session.json() && answer.ok()) {
@@ -288,7 +289,7 @@ std::span<const Command> cache_commands() {
   static const std::vector<Command> kAll = [] {
     std::vector<Command> commands = verb_commands(service::describe_cache(), kCommands);
     std::erase_if(commands, [](const Command& command) { return command.name == "settings"; });
-    return commands;  // that verb is for backups; people use `ls` and `info`
+    return commands;  // "settings" is only for backups; people use `ls` and `info`
   }();
   return kAll;
 }

@@ -8,8 +8,8 @@
 
 namespace quorate::service {
 
-// The values are keys, and each node counts for itself what it has in memory, so the machines have
-// nothing to report.
+// The cache's state machine has no statistics, because cached values are not replicated. The
+// console's numbers come from each node's own memory instead.
 ServiceInfo describe_cache() {
   ServiceInfo info = describe_verbs<cache::Verbs>();
   info.make = make_machine<coherence::State>;

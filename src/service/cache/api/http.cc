@@ -23,7 +23,7 @@ struct RouteContext {
   const env::Clock& clock;
 };
 
-// The region of a path; older calls name none.
+// Returns the region that the URL path names. The legacy routes name none, and use the default.
 std::string_view region_of(const Request& request) {
   constexpr size_t kRegionAndKey = 2;
   return request.parameters.size() < kRegionAndKey ? kDefaultRegion : request.parameter("region");
@@ -71,7 +71,7 @@ Status remove(RouteContext& context, const Request& request, const Responder& re
   return Status::success();
 }
 
-// {"key": "a", "value": "1", "ttl": "30s"}
+// The legacy route POST /cache, whose body is like {"key": "a", "value": "1", "ttl": "30s"}.
 Status put_old(RouteContext& context, const Request& request, const Responder& responder) {
   const Result<CallOptions> call = read_call_options(request);
   RETURN_IF_ERROR(call);

@@ -15,8 +15,9 @@ namespace {
 using service::cache::Backing;
 using service::cache::Region;
 
-// Numbers are texts of equal length, because Lua's numbers only have 53 bits. A fence must outlive
-// every process that could still resume with an old write.
+// KEYS[2] holds the largest fencing token so far, and ARGV[1] is the token of this access. They are
+// compared as zero-padded strings, because Lua's numbers have only 53 bits. The fence is kept for a
+// week, so that it outlives any paused process that could still send an old write.
 constexpr std::string_view kLoadScript = R"(
 local seen = redis.call('GET', KEYS[2])
 if seen and seen > ARGV[1] then return {'late'} end
@@ -50,7 +51,7 @@ std::string fence_of(const Backing::Access& access) {
          std::to_string(slot_of(access.key));
 }
 
-// The error in a response, if there is one.
+// Turns the reply of a script, or a connection error, into a Status.
 Status status_of(const Status& status, const RedisReply& reply) {
   if (!status.ok()) {
     return status;
@@ -108,7 +109,7 @@ void RedisBacking::load(const Access& access, Loaded done) {
              [done = std::move(done)](const Status& status, const RedisReply& reply) mutable {
                const Status outcome = status_of(status, reply);
                if (!outcome.ok()) {
-                 // The load changed nothing, whatever its outcome.
+                 // A load changes no value, so even after a broken connection it is safe to retry.
                  const Code code = outcome.code();
                  const bool is_final = code == Code::kTooLarge || code == Code::kPreconditionFailed;
                  done(is_final ? outcome : Status(Code::kUnavailable, outcome.message()), {});

@@ -2,8 +2,9 @@
 // RedisBacking: Redis servers as the backing store of cache regions. Keys and values are stored
 // unchanged, so other programs can use them too.
 //
-// Every access is a script that first compares its fencing token with the largest one so far. Redis
-// stores that for each of the 16,384 hash slots, under quorate:fence:*.
+// Every access is a Lua script that first compares its fencing token with the largest one so far,
+// and rejects an older one. The largest token is kept in Redis for each of the 16,384 hash slots,
+// in the keys quorate:fence:*.
 #pragma once
 
 #include <map>
@@ -27,7 +28,8 @@ class RedisBacking final : public service::cache::Backing {
   void save(const Access& access, const Value& value, Saved done) override;
 
  private:
-  // Returns null if the address is invalid, which configure() has already rejected.
+  // Returns the connection to the region's server. It is null only for an invalid address, which
+  // Regions::configure() does not accept.
   [[nodiscard]] RedisLink* link_of(const service::cache::Region& region);
 
   const RedisLink::World world_;

@@ -14,7 +14,7 @@
 namespace quorate::server {
 namespace {
 
-constexpr int64_t kReplyBytesMax = 512LL * 1024 * 1024;  // of a Redis string
+constexpr int64_t kReplyBytesMax = 512LL * 1024 * 1024;  // the maximum size of a Redis string
 constexpr int64_t kReplyItemsMax = 1'000;
 
 std::optional<std::string_view> take_line(std::string_view& bytes) {
@@ -68,7 +68,7 @@ Taken take_reply(std::string_view& bytes, RedisReply& reply) {
       if (!read_whole(line->substr(1), left) || left > kReplyItemsMax) {
         return Taken::kWrong;
       }
-      ++left;  // the loop takes one for this line
+      ++left;  // the loop's --left also counts this header line
     } else {
       reply.is_error = is_first && line->front() == '-';
       const Taken taken = take_item(line->front(), line->substr(1), rest, reply);
@@ -143,8 +143,8 @@ void RedisLink::connect() {
   const auto is_old = [self = shared_from_this(), connection = ++connection_] {
     return self->connection_ != connection;
   };
-  // The kernel would retry the connection for minutes. No call's timeout would end that, because
-  // calls are rejected meanwhile.
+  // Limit the time for connecting; the kernel alone would keep trying for minutes. The timeouts of
+  // calls do not cover this, because calls are rejected during a reconnect.
   world_.timer.start(world_.clock.now() + kCallTimeout, [weak = weak_from_this(),
                                                          connection = connection_] {
     const auto self = weak.lock();
@@ -177,8 +177,8 @@ void RedisLink::connect() {
       });
 }
 
-// Calls are sent once the server has accepted all of this. Otherwise they could use another
-// database.
+// Sends AUTH and SELECT. Queued calls are held back until the server has accepted both. If SELECT
+// failed, they would otherwise run against the wrong database.
 void RedisLink::log_in() {
   boost::system::error_code ignored;
   socket_.set_option(tcp::no_delay(true), ignored);
@@ -200,7 +200,8 @@ void RedisLink::log_in() {
   read();
 }
 
-// The next response is that to a command of log_in(). An error ends the connection.
+// Registers `then` for the reply to a command of log_in(), ahead of all queued calls. An error
+// reply closes the connection.
 void RedisLink::expect(void (*then)(RedisLink&)) {
   calls_.push_front(
       {[weak = weak_from_this(), then](const Status& status, const RedisReply& reply) {
@@ -295,7 +296,8 @@ void RedisLink::on_bytes(size_t size) {
 
 // ---- failures -----------------------------------------------------------------------------------
 
-// A server that hangs does not close its connections.
+// Checks periodically whether the oldest call has timed out, because a server that hangs does not
+// close its connections.
 void RedisLink::watch() {
   if (is_watched_) {
     return;
@@ -322,8 +324,8 @@ void RedisLink::fail(const std::string& why) {
     return;
   }
   const bool was_up = state_ == State::kUp;
-  // A server that refuses the password, or has too many clients, does so as soon as it is
-  // connected.
+  // Reconnect at once only if the connection has worked for a while. A server that rejects the
+  // password or has too many clients fails right away, which would cause a busy loop.
   const bool was_good = was_up && world_.clock.now() - up_since_ >= kConnectPause;
   ++connection_;
   state_ = State::kIdle;

@@ -30,7 +30,7 @@ namespace quorate::server {
 
 struct RedisReply {
   bool is_error = false;
-  std::vector<std::string> items = {};  // an empty text for null
+  std::vector<std::string> items = {};  // a null reply becomes an empty string
 };
 
 enum class Taken : uint8_t { kWhole, kPart, kWrong };
@@ -54,7 +54,8 @@ class RedisLink : public std::enable_shared_from_this<RedisLink> {
   void call(const std::vector<std::string_view>& words, Done done);
   // Returns the error with which calls are currently rejected, or ok.
   [[nodiscard]] Status ready() const;
-  // Ends all calls; no callback of a socket or timer does anything afterwards.
+  // Fails all pending calls and closes the connection for good. Socket and timer callbacks that run
+  // later do nothing.
   void close();
 
  private:

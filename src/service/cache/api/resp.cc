@@ -111,7 +111,8 @@ Taken write(Client& client, const V& verb, const std::vector<std::string_view>& 
 // CACHE.STORE region key value load [TTL ms]
 template <class V>
 Taken write_one(Client& client, Arguments arguments) {
-  // The value may be empty, so it is declared as an optional field. Users still write it third.
+  // The value may be empty, so it is declared as an optional, named field. Clients pass it as the
+  // third argument, so the name "value" is inserted here.
   constexpr bool kHasLoad = std::same_as<V, cache::Store>;
   std::vector<std::string_view> words = {arguments[1], arguments[2]};
   if (kHasLoad) {

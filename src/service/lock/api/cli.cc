@@ -152,8 +152,8 @@ namespace lock = service::lock;
 
 namespace {
 
-// Sends a verb that may wait for a lock. If a node gives up the wait, because it stops or the
-// connection breaks, another one begins with the remaining time.
+// Sends a command that may wait for a lock. If the wait is cut off, because the node stops or the
+// connection breaks, the command is sent again with the remaining wait time.
 template <class V>
 client::Answered<V> ask_for_hold(Session& session, const V& verb) {
   const Result<Duration> wait =
@@ -173,7 +173,7 @@ client::Answered<V> ask_for_hold(Session& session, const V& verb) {
   }
 }
 
-// Upgrade or Downgrade: the words are the lock and its owner.
+// Runs Upgrade or Downgrade. The two arguments are the name of the lock and its owner.
 template <class V>
 Exit change_mode(Session& session) {
   const Arguments& arguments = session.arguments();
@@ -220,7 +220,7 @@ Result<LockItems> items_of(const Session& session, Names names) {
   if (arguments.has("--shared") && arguments.has("--permits")) {
     return Status(Code::kInvalidArgument, "--shared and --permits exclude each other");
   }
-  if (const auto text = arguments.value("--permits")) {  // "2/10", or "/10" for one of them
+  if (const auto text = arguments.value("--permits")) {  // "2/10", or "/10" for "1/10"
     const size_t slash = text->find('/');
     const Result<uint64_t> permits =
         parse_whole(slash == 0 ? "1" : text->substr(0, slash), "--permits");
@@ -270,7 +270,7 @@ Exit lock_release(Session& session) {
     if (!token.ok()) {
       return session.usage_error(token.status().message());
     }
-    if (*token == 0) {  // in the verb, 0 would mean any token
+    if (*token == 0) {  // in a Release command, token 0 would match any hold
       return session.fail(Status(Code::kInvalidArgument, std::string(lock::kNoToken)));
     }
     release.token = Token(*token);
@@ -332,7 +332,8 @@ std::string describe_details(const std::string& name, const Received<lock::LockD
   return text;
 }
 
-// The rest of the lease and the awaited locks are only in the form that clients see.
+// The remaining lease time and the awaited locks are not decoded into OwnerDetails, so they are
+// read from the JSON of the response.
 std::string describe_owner(const std::string& name, const Received<lock::OwnerDetails>& owner) {
   const json::object& more = owner.body->tree.get_object();
   const auto left = Duration::millis(static_cast<int64_t>(get_number(more, "lease_left_ms")));
@@ -443,7 +444,8 @@ Exit lock_owner(Session& session) {
               [&](const auto& body) { return describe_owner(name, body); });
 }
 
-// If a node fails, continues at another one, which sends all states again.
+// If the node fails, the watch reconnects to another node, which sends the state of all locks
+// again.
 Exit lock_watch(Session& session) {
   const Arguments& arguments = session.arguments();
   const Result<uint64_t> count = parse_whole(arguments.value("--count").value_or("0"), "--count");

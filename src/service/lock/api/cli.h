@@ -16,7 +16,7 @@ namespace quorate::cli {
 [[nodiscard]] std::span<const Command> lock_commands();
 [[nodiscard]] Exit lock_main(const std::vector<std::string>& words, Io& io);
 
-// The pause before a wait that a node has cancelled starts again.
+// The pause before the command line sends a wait again, after a node has cut it off.
 inline constexpr std::chrono::milliseconds kPauseBetweenWaits(50);
 
 [[nodiscard]] Exit lock_list(Session& session);
@@ -29,25 +29,25 @@ inline constexpr std::chrono::milliseconds kPauseBetweenWaits(50);
 [[nodiscard]] Exit lock_downgrade(Session& session);
 [[nodiscard]] Exit lock_release(Session& session);
 
-// cli_run.cc
+// Implemented in cli_run.cc.
 [[nodiscard]] Exit lock_run(Session& session);
 
 // Returns the flag --domain, which must be passed with every request about locks.
 [[nodiscard]] inline client::Texts domain_of(const Session& session) {
   return passed(session, {"--domain"});
 }
-// The locks to acquire, as the flags say, with views of the names. kInvalidArgument for flags that
-// exclude each other.
+// items_of() returns the locks to acquire: one per name, in the mode that --shared or --permits
+// selects. The items point into `names`. Fails with kInvalidArgument if the flags are invalid.
 using Names = std::span<const std::string>;
 using LockItems = std::vector<service::lock::Acquire::Item>;
 [[nodiscard]] Result<LockItems> items_of(const Session& session, Names names);
 // Returns "ci-42" or "ci-42 and 2 more": the holders of the lock; empty if there are none, or if
 // they are unknown.
 [[nodiscard]] std::string holders_of(Session& session, std::string_view name);
-// Fails like Session::fail(). If the lock was not free, that is a refusal, and the message says who
-// holds it.
+// Reports a failed acquire like Session::fail(). If a lock was not free, the message also names its
+// holders. A timeout or a deadlock gives Exit::kRefused.
 [[nodiscard]] Exit fail_to_take(Session& session, const Status& status, Names names);
-// A unique name for this process.
+// Returns a unique owner name for this process: host name, process id and a random suffix.
 [[nodiscard]] std::string new_owner();
 
 }  // namespace quorate::cli

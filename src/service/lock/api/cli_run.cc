@@ -135,7 +135,8 @@ bool Child::start(const std::vector<std::string>& command) {
   const pid_t parent = getpid();
   pid_ = fork();
   if (pid_ == 0) {
-    // The process that guards the lock is gone, so the command must not go on.
+    // Have the kernel terminate the command if the parent dies, because nobody renews the lease
+    // then. The check below covers a parent that died before this call.
     prctl(PR_SET_PDEATHSIG, SIGTERM);
     if (getppid() != parent) {
       _exit(kBySignal + SIGTERM);
@@ -180,39 +181,41 @@ void Child::signal_all(int number) const {
   }
 }
 
-// Claim: the locks that "quorate lock run" acquires together for its command. The request may wait
-// for a day, so it survives lost connections, stopped nodes and the expiry of its idempotency key.
+// Claim: the request for the locks that "quorate lock run" acquires together for its command. The
+// request may wait for a day, so it must survive lost connections, stopped nodes and the expiry of
+// its idempotency key.
 //
-// The owner outlives the claim if another process shares it. So an abandoned claim must cancel its
-// wait, or release locks whose grant it has not received.
+// If another process uses the same owner, the owner cannot simply be closed. An abandoned claim
+// must then cancel its own wait, and release locks that were granted without its knowledge.
 
 class Claim {
  public:
   using Clock = client::LeaseClock;
   using IsOver = std::function<bool()>;
 
-  // The names of the items must outlive it.
+  // The strings that `items` point to must outlive the Claim.
   Claim(const Session& session, const std::string& owner, LockItems items);
 
-  // Records how many times the owner already holds each lock, or how many permits.
+  // Records which locks and permits the owner held before this claim, so that fate_of() can tell
+  // whether the claim has added to them.
   void note_held(const service::lock::OwnerDetails& owner);
   // Returns the token, or the error. REQUIRES: the owner is open.
   [[nodiscard]] Result<uint64_t> acquire(Duration wait, const IsOver& is_over);
   // Cancels the wait, or releases what was granted. Another thread may call this during acquire(),
   // which then sends no further requests. Each request of this function ends within `timeout`.
   void withdraw(Duration timeout);
-  // Releases each lock once, with the permits that were taken. Returns false if one was already
-  // lost.
+  // Undoes the claim: releases one re-entrant hold of each lock, or the permits that were taken.
+  // Returns false if the owner had already lost one of the locks.
   bool release(client::HttpClient& http) const;
 
  private:
   struct Fate {
     uint64_t token = 0;   // 0: the locks were not granted
-    uint64_t ticket = 0;  // of the wait; 0: the owner does not wait
+    uint64_t ticket = 0;  // the ticket of the wait; 0: the owner does not wait
   };
   struct Request {
     service::lock::Acquire verb;
-    std::string key = {};  // empty: it was not sent yet
+    std::string key = {};  // the idempotency key; empty until the request is sent
     Clock::time_point sent = {};
   };
 
@@ -221,25 +224,27 @@ class Claim {
                                          client::Call how = client::with_key()) const {
     return client::ask(http, verb, std::move(how), domain_of(session_));
   }
-  // Finds the outcome of a request whose key has expired, from the state of the owner.
+  // Infers the outcome of a request whose idempotency key has expired, by comparing the owner's
+  // current locks with held_.
   [[nodiscard]] Result<Fate> fate_of(client::HttpClient& http, const IsOver& is_over) const;
-  // Repeats a request under its key, without blocking. The request keeps waiting in the cluster.
+  // Repeats a request with its idempotency key to learn its outcome, without waiting for the grant.
+  // A queued request stays queued.
   [[nodiscard]] Result<Fate> ask_again(client::HttpClient& http, Request request) const;
 
   const Session& session_;
   const std::string owner_;
   const service::lock::OwnerRef who_ = {.owner = owner_};
   const LockItems items_;
-  std::map<std::string, uint64_t, std::less<>> held_;  // before the claim
+  std::map<std::string, uint64_t, std::less<>> held_;  // hold counts by lock name, before the claim
   std::mutex mutex_;
-  Request request_;            // the newest one; guarded by mutex_
-  bool is_withdrawn_ = false;  // likewise; from then on, the request stays as it is
+  Request request_;            // the most recent request; guarded by mutex_
+  bool is_withdrawn_ = false;  // guarded by mutex_; once it is set, request_ no longer changes
 };
 
 namespace lock = service::lock;
 using client::left_until;
 
-// The verb has no lease, because the owner is open.
+// The Acquire names no lease, because the owner has been opened with one already.
 Claim::Claim(const Session& session, const std::string& owner, LockItems items)
     : session_(session), owner_(owner), items_(std::move(items)), request_{{who_, items_}} {}
 
@@ -249,9 +254,9 @@ void Claim::note_held(const lock::OwnerDetails& owner) {
   }
 }
 
-// If an answer is lost, the request is repeated under its key, so that it counts once and its wait
-// continues. If a node ended the wait with the connection, a new wait begins with the remaining
-// time.
+// If a response is lost, the HTTP client repeats the request with the same idempotency key, so the
+// lock is acquired only once. If a node cancelled the wait because the connection closed, or the
+// key has expired, this loop sends a new request with the remaining wait time.
 Result<uint64_t> Claim::acquire(Duration wait, const IsOver& is_over) {
   const Clock::time_point end = Clock::now() + client::nanos(wait);
   for (;;) {
@@ -284,7 +289,8 @@ Result<uint64_t> Claim::acquire(Duration wait, const IsOver& is_over) {
       }
       guard.lock();
       if (!is_withdrawn_) {
-        // It may be granted before the next request comes.
+        // The wait may be granted before the next request arrives. With the ticket, that request
+        // reports the grant instead of acquiring the locks a second time.
         request_.verb.ticket = lock::Ticket(fate->ticket);
       }
       guard.unlock();
@@ -367,9 +373,10 @@ bool Claim::release(client::HttpClient& http) const {
 
 // Keeper: a thread that renews the lease of a lock's owner, and detects when the lease is lost.
 //
-// The local clock decides that: the lease is counted from just before the last successful renewal
-// was sent, regardless of network delays. Once it has expired, a late response does not revive it.
-// A lock may also be broken by another client, which the next renewal reports.
+// Expiry is judged by the local clock. The lease is counted from just before the last successful
+// renewal was sent, so network delays cannot make it seem longer. Once it has expired, a late
+// response does not revive it. Another client may also break (force-release) a lock, which the next
+// renewal reports.
 
 class Keeper {
  public:
@@ -382,8 +389,9 @@ class Keeper {
   Keeper(const Keeper&) = delete;
   Keeper& operator=(const Keeper&) = delete;
 
-  // From now on the lock also counts as lost if `holds` returns false. This thread calls it
-  // whenever a lock was taken from the owner, and again if no node answers.
+  // After watch(), the lock also counts as lost if `holds` returns false. The renewing thread calls
+  // `holds` when a renewal reports that some lock of the owner was broken. If the call fails, it is
+  // repeated after the next renewal.
   using Holds = std::function<Result<bool>(client::HttpClient& http)>;
   void watch(Holds holds);
   [[nodiscard]] bool lost() const;
@@ -475,10 +483,12 @@ namespace {
 
 using Clock = Keeper::Clock;
 
-constexpr int kLost = 5;  // the lease was lost, and the command ended for that, or did not begin
-// The machine refuses longer waits.
+// The exit code if the lock was lost, so that the command was stopped or never started.
+constexpr int kLost = 5;
+// The lock service rejects longer waits.
 constexpr Duration kWaitMax = Duration::seconds(86'400);
-// A process that gets TERM ends soon, even if no node responds.
+// Limits each cleanup request after a signal, so that the process exits soon even if no node
+// responds.
 constexpr Duration kReleaseTimeout = Duration::seconds(1);
 
 Result<Duration> duration_of(const Arguments& arguments, std::string_view flag,
@@ -505,7 +515,7 @@ bool attend(Child& child, const Keeper& keeper, Duration grace) {
   while (!child.all_ended()) {
     child.attend();
     if (Clock::now() >= kill_at) {
-      child.signal_all(SIGKILL);  // repeated, because they may have started others meanwhile
+      child.signal_all(SIGKILL);  // repeat: the processes may have forked meanwhile
     }
   }
   return true;
@@ -514,7 +524,7 @@ bool attend(Child& child, const Keeper& keeper, Duration grace) {
 // ---- the lock -----------------------------------------------------------------------------------
 
 struct Plan {
-  std::vector<std::string> names;  // of the locks
+  std::vector<std::string> names;  // the names of the locks
   std::vector<std::string> command;
   std::string owner;
   bool is_named = false;  // the user has named the owner, so it may be shared
@@ -558,7 +568,8 @@ Result<Plan> plan_of(const Session& session) {
   return plan;
 }
 
-// Another process may use this owner already. Its lease must not become shorter.
+// Opens the owner. An owner named with --owner may be in use by another process, so its lease is
+// never shortened.
 Status open_owner(Session& session, Plan& plan) {
   Duration lease = plan.lease;
   if (plan.is_named) {
@@ -573,7 +584,8 @@ Status open_owner(Session& session, Plan& plan) {
   return ask(session, lock::Open{plan.who(), lease}, {"--domain"});
 }
 
-// If no node can be reached, the lease ends the hold. Returns false if a lock was already lost.
+// Releases the locks after the command has ended. If no node can be reached, they stay held until
+// the lease expires. Returns false if a lock was already lost.
 bool give_back(Session& session, const Plan& plan) {
   if (!plan.is_named) {
     const auto closed = ask(session, lock::Close{plan.who()}, {"--domain"});
@@ -583,7 +595,7 @@ bool give_back(Session& session, const Plan& plan) {
   return plan.claim->release(http);
 }
 
-// The process got TERM while it waited for the lock.
+// Abandons the wait for the locks, after a signal or when the cluster could not be reached.
 void give_up(const Session& session, const Plan& plan) {
   if (plan.is_named) {
     return plan.claim->withdraw(kReleaseTimeout);
@@ -631,8 +643,8 @@ Taken acquire_locks(Session& session, const Signals& signals, Plan& plan) {
   return {std::move(keeper), std::move(answer)};
 }
 
-// A nested command would wait for the enclosing one. The cluster cannot detect this deadlock,
-// because the two are different owners.
+// Warns if this process was started by a "quorate lock" that holds the same lock, because it would
+// wait for its own parent. The cluster cannot detect this deadlock: they are different owners.
 void warn_of_itself(Session& session, const Plan& plan) {
   const char* const name = std::getenv("QUORATE_LOCK_NAME");
   const char* const owner = std::getenv("QUORATE_LOCK_OWNER");
@@ -664,8 +676,8 @@ Result<bool> are_held(client::HttpClient& http, const Plan& plan, const client::
   return true;
 }
 
-// The token of the first lock. If a named owner held it before, it kept its token, and the response
-// for several locks has a larger one.
+// Returns the fencing token of the first lock. `granted` is the largest token of all the locks. If
+// a shared owner already held the first lock, that lock kept an older token, which is queried.
 uint64_t token_of(Session& session, const Plan& plan, uint64_t granted) {
   if (!plan.is_named || plan.names.size() == 1) {
     return granted;
@@ -708,8 +720,8 @@ Exit run_command_under(Session& session, const Signals& signals, const Plan& pla
   return static_cast<Exit>(child.code());
 }
 
-// Cancels the wait of a named owner, which would otherwise get the lock later, without a command to
-// use it.
+// Handles a failed acquire. If the outcome is unknown and the owner is shared (--owner), the wait
+// is cancelled. Otherwise the owner might get the lock later, with no command to use or release it.
 Exit end_without(Session& session, const Plan& plan, const Taken& taken) {
   const Code code = taken.answer.status().code();
   if (plan.is_named && (code == Code::kUnavailable || code == Code::kUnknownOutcome)) {
@@ -724,7 +736,7 @@ Exit end_without(Session& session, const Plan& plan, const Taken& taken) {
 }  // namespace
 
 Exit lock_run(Session& session) {
-  const Signals signals;  // before there is a second thread
+  const Signals signals;  // must block the signals before any other thread starts
   Result<Plan> plan = plan_of(session);
   if (!plan.ok()) {
     return session.usage_error(plan.status().message());

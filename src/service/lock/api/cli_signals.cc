@@ -21,7 +21,7 @@ bool is_ignored(int number) {
   sigaddset(&one, number);
   pthread_sigmask(SIG_UNBLOCK, &one, nullptr);
   raise(number);
-  _exit(128 + number);  // as a shell says it
+  _exit(128 + number);  // the exit code that shells report for a process killed by a signal
 }
 
 }  // namespace

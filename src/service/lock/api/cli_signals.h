@@ -1,9 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-// Signals: handles the signals for the command under a lock, which arrive at this process.
+// Signals: receives the signals sent to "quorate lock", so that they can be forwarded to the
+// command that runs under the lock.
 //
-// They are blocked before there is a second thread, which inherits that. Otherwise a signal to the
-// process would go to any thread that accepts it, and end the process instead of reaching the
-// command. Signals that this process was told to ignore (nohup) stay ignored.
+// The signals are blocked before a second thread starts, so that all threads inherit the mask.
+// Otherwise the kernel could deliver a signal to a thread that does not block it, which would end
+// this process without reaching the command. Signals that were ignored at startup (nohup) stay
+// ignored.
 #pragma once
 
 #include <atomic>
@@ -18,7 +20,7 @@ class Signals {
  public:
   // REQUIRES: this is the only thread.
   Signals();
-  // The signals that the thread accepted before; the command gets this mask.
+  // Returns the signal mask from before the constructor ran. The command starts with this mask.
   [[nodiscard]] const sigset_t& usual() const { return usual_; }
   // Waits for a signal, fills `info`, and returns its number. The result is not positive after a
   // timeout. SIGCHLD means that a child may have ended.
@@ -29,12 +31,12 @@ class Signals {
   sigset_t usual_;
 };
 
-// Interruption: while there is no command yet, a signal ends this process, as it would without a
-// handler. `farewell` runs before that, on another thread.
+// Interruption: handles signals while the process still waits for the lock. On a signal, a
+// background thread calls `farewell` to cancel the wait, and then lets the signal end the process.
 class Interruption {
  public:
   Interruption(const Signals& signals, std::function<void()> farewell);
-  // Does not return if a signal has come.
+  // If a signal has arrived, the destructor does not return, because the process is ending.
   ~Interruption();
   Interruption(const Interruption&) = delete;
   Interruption& operator=(const Interruption&) = delete;

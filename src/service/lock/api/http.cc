@@ -40,7 +40,8 @@ Status run_verb(LockContext& context, const V& verb, const Request& request,
   return Status::success();
 }
 
-// The fields of an acquire, with those of its only lock among them.
+// Acquires a single lock. The fields of the lock (name, mode, permits) are at the top level of the
+// request instead of in a "locks" array.
 Status acquire_one(LockContext& context, const Request& request, const Responder& responder) {
   JsonSource source(request, JsonSource::In::kBody);
   verb::FieldInput input(source);

@@ -40,7 +40,7 @@ class LockGroup final : public state::NotifyingProposer {
     done(weather.ok() ? said.status : weather, said.answer,
          {query.group, machines_.index(), {}, NodeId(7)});
   }
-  // Responds as a long-established leader would.
+  // Records the heartbeats and responds, like a leader that was elected long ago.
   void heartbeat(const state::Query& beat, state::Done done) override {
     std::vector<std::string> subjects;
     machines_.of(kGroup).subjects(beat.service, beat.body, subjects);
@@ -106,7 +106,8 @@ class LocksOverHttp : public ::testing::Test {
   Response post(std::string target, std::string body = {}) {
     return say(Method::kPost, std::move(target), std::move(body));
   }
-  // Announces the applied entries, and runs the timers once the pause after the last scan is over.
+  // Notifies the watches of applied entries, advances the clock past their pause between scans, and
+  // fires the timer.
   void poll_watches() {
     group_.notify();
     clock_.monotonic = clock_.monotonic + Duration::millis(10);

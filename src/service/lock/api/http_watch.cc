@@ -19,7 +19,8 @@ namespace lock = service::lock;
 
 namespace {
 
-// The minimum time between two pages, so that a busy lock does not cause an event for every entry.
+// The minimum time between two queries of a watch, so that a busy lock does not cause an event for
+// every log entry.
 constexpr Duration kPagePause = Duration::millis(10);
 // The minimum time between two scans if this node has no replica and must ask another node.
 constexpr Duration kAskPause = Duration::millis(250);
@@ -36,7 +37,7 @@ constexpr state::ReadMode kHere = {
 class LockStream final : public EventStream<verb::WatchClient> {
  public:
   using EventStream::EventStream;
-  // Server-sent events have pings of their own.
+  // Keeps an idle JSON-lines stream alive. Server-sent event streams have their own pings.
   void on_heartbeat() override {
     if (!events_) {
       send("progress", R"({"type":"progress"})");
@@ -50,7 +51,7 @@ class LockWatches::LockWatch final : public verb::Watch {
  public:
   struct Scope {
     lock::DomainId domain;
-    std::string name;  // of the one lock, if is_one; else a prefix
+    std::string name;  // the name of the lock if `is_one`, otherwise a name prefix
     bool is_one = false;
 
     [[nodiscard]] lock::Query query() const {
@@ -97,7 +98,7 @@ class LockWatches::LockWatch final : public verb::Watch {
   }
 
  private:
-  // The answer comes within this call if the node has a replica.
+  // Sends one query of a scan. If this node has a replica, the callback runs before ask() returns.
   template <class V>
   void ask(const V& query) {
     is_asking_ = true;
@@ -121,7 +122,9 @@ class LockWatches::LockWatch final : public verb::Watch {
       return;
     }
     if (details.ok()) {
-      std::string state;  // without the remaining wait times, which always change
+      // The binary encoding is compared, because the JSON has remaining wait times, which always
+      // change.
+      std::string state;
       verb::write_value(*details, state);
       tell(scope_.name, state, [&](JsonWriter& json, JsonSink& sink) {
         write_bytes("name", scope_.name, json);
@@ -202,7 +205,8 @@ class LockWatches::LockWatch final : public verb::Watch {
       say("ready", R"({"type":"ready"})");
     }
   }
-  // A failed query is simply retried, because the locks of a group without a leader do not change.
+  // Starts the scan again after a failed query. The client needs no error, because the locks of a
+  // group without a leader do not change.
   void retry() {
     pages_ = 0;
     scanned_index_.reset();
@@ -215,22 +219,22 @@ class LockWatches::LockWatch final : public verb::Watch {
   }
 
   struct Known {
-    uint64_t digest = 0;     // of the state that was sent last
+    uint64_t digest = 0;     // hash of the state that was last sent for this lock
     uint64_t last_scan = 0;  // the last scan that found the lock
   };
 
   LockWatches& owner_;
-  listener::ByteShare memory_;  // of known_
+  listener::ByteShare memory_;  // accounts for the memory of known_
   const Scope scope_;
   LockStream& stream_;                               // the base class owns it
   std::map<std::string, Known, std::less<>> known_;  // by the name of a lock
   size_t known_bytes_ = 0;
-  uint64_t scan_number_ = 0;            // of the current or last scan
-  std::optional<Index> scanned_index_;  // of the local replica, when that scan began
+  uint64_t scan_number_ = 0;            // number of the current or last scan
+  std::optional<Index> scanned_index_;  // applied index of the local replica when the scan began
   Instant ask_at_;
   Instant rested_at_;
   std::string next_page_;  // the current scan continues after this name
-  size_t pages_ = 0;       // read by the current scan
+  size_t pages_ = 0;       // pages that the current scan has read
   bool is_asking_ = false;
   bool ready_ = false;
 };

@@ -21,7 +21,7 @@ namespace quorate::http {
 
 class LockWatches {
  public:
-  // All must outlive it.
+  // `api`, `clock` and `timer` must outlive this object.
   LockWatches(service::lock::Api& api, const env::Clock& clock, env::Timer& timer,
               size_t bytes_max = limits::kLockWatchBytesMax);
 
@@ -33,7 +33,8 @@ class LockWatches {
 
   service::lock::Api& api_;
   const env::Clock& clock_;
-  const std::shared_ptr<listener::ByteBudget> memory_;  // of the locks that the watches know
+  // Limits the memory that all watches together use to remember the locks that they have reported.
+  const std::shared_ptr<listener::ByteBudget> memory_;
   verb::WatchLoop loop_;
   listener::WaitTimer timer_;
 };

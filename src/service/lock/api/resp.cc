@@ -62,7 +62,7 @@ struct AcquireOptions : OwnerOptions {
   }
 };
 
-// False if the word is no mode.
+// Parses SHARED, EXCLUSIVE or PERMITS into `mode`. Returns false for any other word.
 [[nodiscard]] bool read_mode(std::string_view word, service::lock::Mode& mode);
 // Parses one lock of several: "name SHARED", "name EXCLUSIVE" or "name PERMITS [COUNT n] LIMIT n",
 // and removes its words from the front. Returns false for anything else.
@@ -355,7 +355,8 @@ void start_owner(Client& client, Arguments arguments, Ticket ticket) {
   }
 }
 
-// Returns an empty text while this node does not know its cluster.
+// Returns the cluster's identity as 16 hex digits, or an empty string if this node does not know it
+// yet.
 std::string identity_of(state::Proposer& proposer) {
   const state::LocalRead here = proposer.read_here(meta::kMetaGroup, state::ServiceId::kMeta,
                                                    {state::Consistency::kEventual, {}});
@@ -367,8 +368,10 @@ std::string identity_of(state::Proposer& proposer) {
   return text;
 }
 
-// LOCK.CALL cluster verb domain json: any verb with all its fields and its whole answer, as over
-// HTTP. Sessions of the C++ library need that, and must not be served by another cluster.
+// LOCK.CALL cluster verb domain json
+// Runs any lock command or query with all its fields, and returns the complete result, as HTTP
+// does. The lock sessions of the C++ client use it. `cluster` is the identity that the client
+// expects, or "any", so that a session does not continue on a different cluster by mistake.
 void start_call(Client& client, Arguments arguments, Ticket ticket) {
   const Place place = place_of(client, ticket);
   lock::Api& locks = client.context().of<lock::State>();
@@ -385,7 +388,7 @@ void start_call(Client& client, Arguments arguments, Ticket ticket) {
                              own.empty() ? "this node does not know yet which cluster it belongs to"
                                          : "this node belongs to another cluster"));
   }
-  if (verb->administers()) {  // before the call, whose outcome may never be known
+  if (verb->administers()) {  // audit first: the outcome of the call may never be known
     client.audit("lock." + std::string(verb->verb.name) + " " +
                      std::string(arguments[4].substr(0, limits::kNameBytesMax)),
                  "asked");

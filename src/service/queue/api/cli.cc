@@ -117,7 +117,7 @@ namespace {
 constexpr size_t kLinesAtOnce = 1'000;
 constexpr size_t kLineBytesAtOnce = limits::kRequestBytesMax / 4;
 
-// Each line is a message, with the flags of all of them.
+// Sends each line of standard input as one message. --key, --delay and --ttl apply to all of them.
 Exit produce_lines(Session& session) {
   const Arguments& arguments = session.arguments();
   const std::string key = arguments.value("--key").value_or("");
@@ -182,7 +182,8 @@ Exit queue_produce(Session& session) {
   });
 }
 
-// If the response is lost, its messages are delivered again after their lease, not by the retry.
+// If a response is lost, the retry does not return the same messages. They stay in flight, and are
+// delivered again when their lease expires.
 Exit queue_consume(Session& session) {
   const Arguments& arguments = session.arguments();
   const Result<uint64_t> limit = parse_whole(arguments.value("--limit").value_or("1"), "--limit");
@@ -242,7 +243,8 @@ namespace queue = service::queue;
 
 namespace {
 
-// A setting has the name and the units that 'quorate queue set' reads; 0 stands for no limit.
+// Formats a setting with the name and the units that 'quorate queue set' accepts. The value 0 is
+// shown as "none".
 std::vector<std::string> setting_row(std::string name, const json::value& value) {
   const bool is_span = name.ends_with("_ms");
   name.resize(name.size() - (is_span ? 3 : 0));

@@ -41,7 +41,8 @@ Status send(RouteContext& context, const Request& request, const Responder& resp
   return Status::success();
 }
 
-// The message is acknowledged before the client gets it, so that the client need not come back.
+// Acknowledges the message and only then sends it to the client. The legacy route has no separate
+// ack, so delivery is at most once.
 void ack_and_respond(RouteContext& context, const queue::Delivered& delivered,
                      const Responder& responder) {
   Response response;
@@ -55,7 +56,7 @@ void ack_and_respond(RouteContext& context, const queue::Delivered& delivered,
   }
   const queue::MessageView& message = delivered.messages.front();
   queue::Delivered::Delivery shown = delivered.delivery_of(message);
-  shown.receipt = {};  // the client has no use for it
+  shown.receipt = {};  // the message is acknowledged here, so omit the receipt
   JsonSink sink(json, context.clock.wall());
   json.begin_object();
   verb::Printable(shown).print(sink);

@@ -32,7 +32,8 @@ namespace {
 
 constexpr std::string_view kEngineCommands[] = {"run",   "explain", "validate",
                                                 "bench", "export",  "worker"};
-// These verbs are for workers and for `export`: programs use them through the APIs.
+// These commands are hidden from the command line. Only workers and `export` call them, through the
+// APIs.
 constexpr std::string_view kNotForPeople[] = {"take", "complete", "end", "leave", "beat", "state"};
 
 constexpr OtherProgram kEngine = {"quorate-stream", "the stream engine", "./dev build stream"};
@@ -42,8 +43,8 @@ struct Script {
   std::string text;
 };
 
-// Lets the engine check the scripts and print their errors. Returns true if there are none, or if
-// the engine is not installed.
+// Runs quorate-stream to check the scripts; it prints any errors. Returns false only if it found
+// errors. If the check cannot run, for example because the program is not installed, returns true.
 bool are_right(const std::vector<Script>& scripts) {
   const File input(std::tmpfile());
   std::vector<std::string> words = {std::string(kEngine.name), "check-scripts"};
@@ -73,7 +74,8 @@ bool are_right(const std::vector<Script>& scripts) {
   return !has_begun || !WIFEXITED(state) || WEXITSTATUS(state) != static_cast<int>(Exit::kRefused);
 }
 
-// Handler of table rows that only exist for their help.
+// A placeholder handler for commands that quorate-stream runs. They are in kCommands only so that
+// the help lists them.
 Exit see_engine(Session& session) {
   return session.usage_error("this command belongs to quorate-stream");
 }
@@ -90,7 +92,7 @@ Exit submit(Session& session) {
     scripts.push_back({path, *text});
     script += *text + "\n";
   }
-  // Flink has functions that the engine does not know.
+  // A job for Flink (--runner) is not checked, because it may use functions that our engine lacks.
   if (!arguments.has("--no-check") && !arguments.value("--runner") && !are_right(scripts)) {
     session.io().error("Nothing was submitted. To submit it without this check: --no-check\n");
     return Exit::kRefused;
@@ -235,7 +237,8 @@ Exit stream_main(const std::vector<std::string>& words, Io& io) {
     return word == "help" || word == "--help" || word == "-h";
   };
   const bool asks_help = std::any_of(words.begin(), words.end(), is_help);
-  const size_t command = !words.empty() && is_help(words.front()) ? 1 : 0;  // "help run"
+  // In "help run", it is word 1.
+  const size_t command = !words.empty() && is_help(words.front()) ? 1 : 0;
   const bool is_for_engine =
       words.size() > command && std::find(std::begin(kEngineCommands), std::end(kEngineCommands),
                                           words[command]) != std::end(kEngineCommands);
@@ -279,7 +282,7 @@ std::string shown_lines(std::string_view text) {
 std::string describe_progress(const ReceivedJob& job) {
   const jobs::Progress& progress = job.progress;
   const jobs::Load& load = progress.load;
-  // otherwise some of its metrics are outdated
+  // The rate and the lag are shown only for a running job, because they are outdated otherwise.
   const bool runs = job.course.state == jobs::JobState::kRunning;
   std::string text = "read " + to_string(progress.rows) + " rows" +
                      (runs ? ", " + to_string(progress.rows_per_second) + " per second; " +

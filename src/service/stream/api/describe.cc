@@ -25,7 +25,8 @@ std::vector<Incident> failed_jobs(const Hosted& machine, Stamp now) {
   return incidents;
 }
 
-// Each job adds a dozen series to the metrics of the node that leads its group.
+// The maximum number of jobs with their own metrics. Each job adds a dozen Prometheus series on the
+// node that leads its group.
 constexpr size_t kJobsShownMax = 1'000;
 
 uint64_t millis_since(Stamp then, Stamp now) {

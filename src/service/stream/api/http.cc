@@ -61,7 +61,7 @@ Status submit(RouteContext& context, const Request& request, const Responder& re
   return Status::success();
 }
 
-// `part` selects what the response shows of the job.
+// Responds with information about one job. `part` selects the fields that the response shows.
 template <class Part>
 Status tell(RouteContext& context, const Request& request, const Responder& responder,
             const Part& part) {

@@ -101,7 +101,8 @@ Exit wait_for_run(Session& session) {
   }
 }
 
-// Sends the verb for the tasks whose numbers follow the name of the run.
+// Sends the command V (Cancel or Rerun). The first argument is the run, and the others are task
+// numbers. `line` formats the result.
 template <class V, class Line>
 Exit act_on_tasks(Session& session, Line line) {
   const std::vector<std::string>& words = session.arguments().words;
@@ -111,7 +112,7 @@ Exit act_on_tasks(Session& session, Line line) {
     if (!number.ok()) {
       return session.usage_error(number.status().message());
     }
-    // A larger number must not wrap around to a task that exists.
+    // Clamp the number, so that truncating it to 32 bits cannot select an existing task.
     verb.tasks.emplace_back(static_cast<uint32_t>(std::min<uint64_t>(*number, UINT32_MAX)));
   }
   return show(session, ask(session, verb, {"--pool", "--reason"}), line);
@@ -209,10 +210,10 @@ namespace task = service::task;
 namespace {
 
 constexpr size_t kTasksOfBatch = 1'000;
-// The column of a task's name, behind its number and its verdict.
+// The column at which a task's name starts, after its number and its verdict.
 constexpr size_t kIndentOfTask = 18;
 
-// "    7  failed     shrink(a.png)  2.1 s  on build-3, 2 attempts"
+// Formats one task, such as "    7  failed     shrink(a.png)  2.1 s  on build-3, 2 attempts".
 std::string describe_task(const task::TaskView& task) {
   const task::TaskResult& result = task.result;
   std::string word =
@@ -231,7 +232,8 @@ std::string describe_task(const task::TaskView& task) {
   return text + "\n";
 }
 
-// The output of a task, below its line. Only `quorate test output` can unpack a compressed one.
+// Formats the output of a task, indented below its line. Gzip output is not unpacked here; `quorate
+// test output` does that.
 std::string describe_output(std::string_view output) {
   const std::string indent(kIndentOfTask, ' ');
   if (output.starts_with("\x1f\x8b")) {
@@ -257,7 +259,8 @@ std::vector<std::string> lines_of(std::string_view text) {
   return lines;
 }
 
-// Reads the options of the run, and into `common` those that all of its tasks share.
+// Parses the flags of "submit": settings of the run go into `plan`, and settings for each of its
+// tasks into `common`.
 Status read_submit_flags(const Arguments& arguments, task::Plan& plan, task::Submit::Task& common) {
   std::optional<uint64_t> cpu;
   for (const auto& [flag, field] : {std::pair("--cpu", &cpu), std::pair("--retries", &plan.retries),
@@ -362,8 +365,8 @@ Exit run_follow(Session& session) {
   return run.ok() ? exit_of_run(run->outcome) : exit;
 }
 
-// The list has each task once, so each verdict counts once. The audit can find three errors: other
-// tasks than were submitted, a task without a verdict, or a verdict without a lease.
+// Checks that every task was counted exactly once. The audit fails if the number of tasks differs
+// from the run's counters, if a task has no verdict, or if it has a result but was never leased.
 Exit run_audit(Session& session) {
   task::Audit query = {.run = session.arguments().words[0]};
   task::ProofPage last = {.more = true};

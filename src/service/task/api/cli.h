@@ -20,11 +20,11 @@ namespace quorate::cli {
 
 inline constexpr Flag kPoolFlag = {"--pool", "POOL", "the workers that share the tasks (default)"};
 
-// A command that waits for a run asks again after this time. It is short, so that another node can
-// take over the wait within --timeout.
+// The duration of one long poll while a command waits for a run to end. It is short, so that if the
+// node hangs, the command can switch to another node within --timeout.
 inline constexpr Duration kRunWait = Duration::seconds(5);
 
-// The tasks of one run.
+// The subcommands of "quorate runs" that deal with the tasks of one run or suite.
 [[nodiscard]] Exit run_submit(Session& session);
 [[nodiscard]] Exit run_results(Session& session);
 [[nodiscard]] Exit run_follow(Session& session);
@@ -33,7 +33,7 @@ inline constexpr Duration kRunWait = Duration::seconds(5);
 
 // Returns the exit code for the outcome of a run: kRefused unless all tasks have passed.
 [[nodiscard]] Exit exit_of_run(service::task::RunOutcome outcome);
-// "834 passed, 2 failed": of the counts that are not zero.
+// Formats the counts that are not zero, such as "834 passed, 2 failed".
 [[nodiscard]] std::string describe_counts(const service::task::Counts& counts);
 
 }  // namespace quorate::cli

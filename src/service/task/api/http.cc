@@ -29,14 +29,14 @@ namespace quorate::http {
 
 using TaskApi = verb::Api<service::task::State>;
 
-// The parts that a stream uses; all must outlive the server's connections.
+// The dependencies of an event stream. They must outlive the server's connections.
 struct RunStreams {
   TaskApi& api;
   const env::Clock& clock;
   env::Timer& timer;
 };
 
-// Responds now or later; returns an error if the request is invalid.
+// Streams the task changes of a run to the client. Returns an error if the request is invalid.
 [[nodiscard]] Status follow_run(const RunStreams& streams, const Request& request,
                                 const Responder& responder);
 
@@ -64,7 +64,8 @@ class RunStream : public std::enable_shared_from_this<RunStream> {
         responder_(std::move(responder)) {}
 
   void start() {
-    // The run may be new, so the first query must not use a replica that lags.
+    // Check with a consistent read that the run exists. It may have just been created, and a
+    // lagging replica would report not_found.
     parts_.api.call(
         task::Info{run_, pool_}, {.caller = responder_.request().caller.get()},
         [self = shared_from_this()](const Result<task::RunView>& run, const state::Origin& origin) {
@@ -119,7 +120,7 @@ class RunStream : public std::enable_shared_from_this<RunStream> {
     }
     if (!page.ok()) {
       std::string body = error_response(page.status()).body;
-      body.pop_back();  // its line feed
+      body.pop_back();  // remove the trailing newline
       say("error", body);
       stream_->finish();
       return;
@@ -201,8 +202,9 @@ namespace {
 
 // ---- paths of older coordinators ----------------------------------------------------------------
 //
-// Their clients send more than is known here: it is kept with the task, or ignored. All tasks are
-// in one run of the default pool, which never ends.
+// These clients send fields that we do not interpret. For a task they are kept in its payload;
+// otherwise they are ignored. All their tasks go into one run of the default pool, which never
+// ends.
 constexpr std::string_view kRun = "tasks";
 constexpr Duration kOldLease = Duration::seconds(60);
 
@@ -215,7 +217,8 @@ struct Done {
   }
 };
 
-// Responds to a call whose answer says nothing that an old client would read.
+// Returns a callback that responds with {"id": ..., "success": true} or with the error. The actual
+// result of the call means nothing to these clients.
 auto confirm(const RunStreams& parts, const Responder& responder, std::string id) {
   return [responder, &clock = parts.clock, id = std::move(id)](const auto& answer,
                                                                const Origin& origin) {
@@ -235,7 +238,7 @@ Result<std::string> read_id(const json::object& body, std::string_view name) {
   return **id;
 }
 
-// The texts of a list, as far as it holds texts.
+// Returns the strings in a JSON array. Other elements are skipped, and a non-array gives none.
 std::vector<std::string_view> texts_of(const json::value* list) {
   std::vector<std::string_view> texts;
   if (list != nullptr && list->is_array()) {
@@ -276,7 +279,7 @@ Status update_worker(const RunStreams& parts, const Request& request, const Resp
   return Status::success();
 }
 
-// A task that is sent again with its id is not added again.
+// The task's id serves as the default idempotency key, so a retried request adds no second task.
 Status submit_task(const RunStreams& parts, const Request& request, const Responder& responder) {
   const Result<CallOptions> call = read_call_options(request);
   RETURN_IF_ERROR(call);

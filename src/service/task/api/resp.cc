@@ -17,7 +17,8 @@ namespace {
 
 namespace task = service::task;
 
-// The minimum makes the payload a positional argument after the name. It may still be empty.
+// With a minimum of 1, the field counts as required, and so becomes a positional argument after the
+// name. The payload may still be empty.
 constexpr verb::Rule kPayloadWord = {.min = 1, .text = "What the worker is to do."};
 
 // One task and its run: the fields of task::Submit that a Redis command can express.
@@ -66,7 +67,7 @@ struct RegisterWords {
   }
 };
 
-// Sends a verb; `write_reply` writes the reply.
+// Calls the task service, and lets `write_reply` turn a successful result into the Redis reply.
 template <class Verb, class Write>
 void call(Client& client, Ticket ticket, const Verb& verb, Write write_reply) {
   client.context().of<task::State>().call(
