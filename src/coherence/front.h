@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Front: the interface through which services and protocols read through their node's cache. The
-// node implements it. Everything but hit() runs on the node's event loop.
+// node implements it. All methods except hit() must be called on the node's event loop.
 #pragma once
 
 #include <cstdint>
@@ -16,9 +16,9 @@ namespace quorate::coherence {
 
 // A linearizable query whose response this node may cache.
 struct Read {
-  state::Query query;   // its mode is ignored
-  LineId line;          // the line on which the response depends
-  uint32_t region = 0;  // whose memory limit the response counts against
+  state::Query query;   // the query; its read mode is ignored
+  LineId line;          // identifies the data (the key) on which the response depends
+  uint32_t region = 0;  // the cache region whose memory limit the response counts against
 };
 
 class Front {
@@ -27,18 +27,20 @@ class Front {
   // Serves the read from the cache if the cached response is certainly current, otherwise from the
   // group's leader. `done` may run before this returns, and must not call the functions below.
   virtual void read(const Read& read, state::Done done) = 0;
-  // Returns true and sets `answer` if a current response is cached. Otherwise use read(). May be
-  // called on any thread if the node was given an Exclusion.
+  // Returns true and sets `answer` if an up-to-date response is cached; otherwise the caller must
+  // use read(). If the node was given an Exclusion (a lock), any thread may call this.
   [[nodiscard]] virtual bool hit(const Read& read, std::string& answer) = 0;
-  // Asks the group's leader to change an unlogged value in its memory. The body is a HomeRequest,
-  // and the response a HomeAnswer. Such values are read with read(), using the service kCache.
+  // Asks the group's leader to change a value that lives only in its memory, not in the Raft log.
+  // The request body is a HomeRequest, and the response a HomeAnswer. To read such a value, call
+  // read() with the service kCache.
   virtual void change(const state::Query& request, state::Done done) = 0;
-  // The unlogged values of the groups that this node leads.
+  // Returns the values that this node keeps in memory, outside the log, for the groups that it
+  // leads.
   [[nodiscard]] virtual HomeStore& store() = 0;
-  // `wake` is called when there may be something to save in store().
+  // `wake` is called when store() may have values that must be written to a backing store.
   virtual void on_unsaved(UniqueFunction<void()> wake) = 0;
   virtual void set_region(uint32_t region, const RegionOptions& options) = 0;
-  // True if the line is here and may be served now.
+  // Returns true if this node has cached the line and may serve it now.
   [[nodiscard]] virtual bool holds(LineId line) const = 0;
   [[nodiscard]] virtual NodeStats stats() const = 0;
 };

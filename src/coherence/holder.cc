@@ -9,10 +9,11 @@
 namespace quorate::coherence {
 namespace {
 
-// A lease is renewed this many times after its last hit: ten seconds, with default settings.
+// After the last cache hit, a lease is renewed this many more times and then allowed to expire.
+// With default settings that is ten seconds.
 constexpr uint32_t kRenewalsUnused = 200;
 
-// A request and its response.
+// The statistics count each exchange as two messages: a request and its response.
 constexpr uint64_t kMessagesEach = 2;
 
 // The holder uses only 90 % of a lease, to allow for drift between monotonic clocks, as Raft does.
@@ -20,8 +21,9 @@ Duration with_margin(Duration lease) {
   return MUTANT(cache_leases_ignore_drift) ? lease * 13 / 10 : lease * 9 / 10;
 }
 
-// The part of a TTL that is safe to cache for. The home's clock may be slewing and run 1/8 fast
-// (env/steady_clock.h), and the monotonic clocks may drift too.
+// Returns how much of a key's remaining TTL it is safe to cache the key for. The leader's clock may
+// run 1/8 fast while it is being corrected (env/steady_clock.h), and the monotonic clocks may
+// drift.
 Duration certain_part(Duration left) { return left / 4 * 3; }
 
 }  // namespace
@@ -44,6 +46,8 @@ const Line* Holder::find(const Asked& asked, Instant now) {
 }
 
 bool Holder::is_leased(const Scope& scope, Instant now) const {
+  // A line may be served only in the lease session in which it was cached, and only while that
+  // lease is valid. The numbers in brackets refer to the rules in docs/internals/cache.md.
   const Lease& lease = leases_[scope.lease];
   const bool is_of_session =
       lease.session == scope.session || MUTANT(cache_lines_outlive_sessions);         // [9]
@@ -64,7 +68,9 @@ Holder::Miss Holder::miss(const Asked& asked, ReaderId reader, Instant now) {
       request.later.push_back(reader);
       return {current->second, false};
     }
-    request.is_void = true;  // hash collision: invalidations would find only the new request
+    // Two queries have the same line id (a hash collision). An invalidation would find only the new
+    // request, so the response to the old one must not be cached.
+    request.is_void = true;
   }
   const RequestId id = next_request_++;
   requests_.emplace(id, Request{.group = asked.group,
@@ -102,14 +108,16 @@ Holder::Filled Holder::filled(RequestId id, NodeId home, const Fill& fill, std::
     const uint32_t lease = lease_of(home);
     const bool is_of_session =
         leases_[lease].session == fill.session || MUTANT(cache_fills_outlive_sessions);
+    // Do not cache the response if the line was invalidated while it was in flight, or if the lease
+    // session has changed since the leader sent it. In both cases it may be stale.
     if ((!request.is_void || MUTANT(cache_late_fills_are_kept)) &&  // [7]
         is_of_session) {                                            // [8]
       keep(request, scope_of(lease, request.group), fill.left, answer);
     }
   }
-  // A reader that joined the request may have begun after a write that the response does not
-  // include. It may use the response only if the line can be served now, which proves it current.
-  // [16]
+  // A reader that joined the request after it was sent may have started after a write that the
+  // response does not include. Such a reader gets the response only if the line may be served from
+  // the cache now, which proves that it is current. Otherwise it retries. [16]
   const auto line = lines_.find(request.line);
   const bool is_of_now =
       line != lines_.end() && is_good(line->second, now) && line->second.query == request.query;
@@ -170,7 +178,7 @@ uint32_t Holder::scope_of(uint32_t lease, GroupId group) {
 void Holder::granted(NodeId home, const Grant& grant) {
   Lease& lease = leases_[lease_of(home)];
   const bool is_asked = std::count(lease.asked.begin(), lease.asked.end(), grant.sent) != 0;
-  if (is_asked || MUTANT(cache_takes_grants_of_others)) {  // [17]
+  if (is_asked || MUTANT(cache_takes_grants_of_others)) {  // see Holder::granted() in holder.h [17]
     lend(lease, grant);
   }
 }
@@ -180,14 +188,16 @@ void Holder::renewing(NodeId home, Instant now) {
   lease.asked[lease.asks++ % lease.asked.size()] = now;
 }
 
-// Grants may arrive out of order, so only the one for the latest renewal counts.
+// Grants may arrive out of order, so one that answers an older renewal is ignored.
 void Holder::lend(Lease& lease, const Grant& grant) {
   if (grant.sent <= lease.sent) {
     return;
   }
   lease.sent = grant.sent;
   lease.session = grant.session;
-  lease.end = grant.sent + with_margin(grant.lease);  // [2]
+  // Count from when the renewal was sent [2]. The lease then ends here before the leader stops
+  // waiting for it.
+  lease.end = grant.sent + with_margin(grant.lease);
 }
 
 void Holder::invalidate(NodeId home, const Invalidation& invalidation) {

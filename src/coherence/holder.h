@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Holder: the side of the cache protocol that stores cache lines and serves hits. One per node.
+// Holder: the side of the cache protocol that stores cache lines (cached responses) and serves
+// hits. There is one per node. The "home" of a line is the leader of its Raft group.
 //
 //   find()            returns a hit, or null
 //   miss()            registers a reader, and says whether a new request must go to the home
@@ -7,12 +8,13 @@
 //   granted()         takes a lease; a new session invalidates all lines of that home
 //   invalidate()      drops lines; the caller then acknowledges the invalidation
 //
-// A line may be served only while the lease from its home is valid, and only in the session in
-// which it was filled. Each line refers to a small record per home and group (a Scope). Renumbering
-// that record invalidates all of its lines in constant time.
+// A line may be served only while this node has a valid lease from its home. The lease has a
+// session number, which the home changes when it has written without this node's acknowledgement;
+// lines from an earlier session are invalid. Each line refers to a small record per home and group
+// (a Scope). Renumbering that record invalidates all of its lines in constant time.
 //
-// Numbers in brackets refer to the rules in docs/internals/cache.md. The class is pure: the caller
-// passes in the time.
+// Numbers in brackets refer to the rules in docs/internals/cache.md. The class is deterministic and
+// has no clock: the caller passes in the time.
 #pragma once
 
 #include <array>
@@ -50,33 +52,35 @@ class Holder {
   };
   struct Filled {
     std::vector<ReaderId> served;
-    std::vector<ReaderId> again;  // must retry: the response may predate their reads
+    std::vector<ReaderId> again;  // readers that must retry; the response may be too old for them
   };
 
-  // `self` is this node. Requests to it are not counted as messages.
+  // `self` is this node's id. Requests to itself are not counted as messages in the statistics.
   explicit Holder(NodeId self = {}) : self_(self) {}
 
-  // Returns the line, valid until the next call, or null if none may be served. REQUIRES: `now` was
-  // read from the clock after the read arrived.
+  // Returns the cached line, or null on a miss. The pointer is valid until the next call. REQUIRES:
+  // `now` was read from the clock after the client's request arrived; with an earlier time, an
+  // expired lease could look valid.
   [[nodiscard]] const Line* find(const Asked& asked, Instant now);
   [[nodiscard]] Miss miss(const Asked& asked, ReaderId reader, Instant now);
-  // Takes the response from `home`, and caches it if `fill` allows that.
+  // Handles the response from the group leader `home`, and caches it if `fill` allows that.
   [[nodiscard]] Filled filled(RequestId request, NodeId home, const Fill& fill,
                               std::string_view answer, Instant now);
   // Reports that the request failed. The readers in `served` get the error, and the others retry.
   [[nodiscard]] Filled failed(RequestId request);
 
-  // A grant counts only if this holder recently asked for it. After a reboot the monotonic clock
-  // restarts at zero, so a grant for the previous process could appear to lie in the future. [17]
+  // Handles a lease from `home`. It is ignored unless it answers a recent renewal of this process.
+  // After a reboot the monotonic clock restarts at zero, so a lease that was meant for the previous
+  // process could appear to last far into the future. [17]
   void granted(NodeId home, const Grant& grant);
   void invalidate(NodeId home, const Invalidation& invalidation);
-  // Returns the homes whose leases should be renewed, because their lines were read recently.
-  // Called once per heartbeat interval.
+  // Returns the group leaders to which a lease renewal should be sent, because lines from them were
+  // read recently. Called once per heartbeat interval.
   [[nodiscard]] std::vector<NodeId> take_renewals(Instant now);
-  // Records that a renewal is sent at `now`.
+  // Records that a lease renewal is sent to `home` at `now`, so that granted() accepts the reply.
   void renewing(NodeId home, Instant now);
 
-  // Evicts lines at once if the limits have shrunk.
+  // Sets the size limits and eviction policy of a region, and evicts lines if it is over them.
   void set_region(uint32_t region, const RegionOptions& options);
   [[nodiscard]] std::map<uint32_t, RegionStats> stats(Instant now) const;
   // True if the line is cached and may be served. Does not count as a read.
@@ -86,17 +90,18 @@ class Holder {
   struct Lease {
     NodeId home;
     uint64_t session = 0;
-    Instant sent;  // when the granted renewal was sent
+    Instant sent;  // when the renewal that produced this lease was sent
     Instant end;
     uint32_t renewals_left = 0;
-    // The send times of recent renewals; enough of them to cover the round trip to any home.
+    // A ring buffer of the times at which recent renewals were sent. granted() looks a grant up
+    // here, so it must cover the round trip to any node.
     std::array<Instant, 64> asked = {};
     size_t asks = 0;
   };
   struct Scope {
     uint32_t lease = 0;  // index into leases_
     uint64_t session = 0;
-    uint64_t number = 0;  // changing it invalidates the lines of this scope
+    uint64_t number = 0;  // lines store this number, so changing it invalidates all of them
   };
   struct Request {
     GroupId group;
@@ -104,8 +109,8 @@ class Holder {
     uint32_t region = 0;
     std::string query;
     Instant sent;
-    bool is_void = false;         // invalidated in flight: do not cache the response
-    std::vector<ReaderId> first;  // readers that arrived before it was sent
+    bool is_void = false;  // the line was invalidated meanwhile, so do not cache the response
+    std::vector<ReaderId> first;  // readers that arrived before the request was sent
     std::vector<ReaderId> later;
   };
 
@@ -121,7 +126,8 @@ class Holder {
   void erase(LineId id);
   void make_room(Region& region);
   [[nodiscard]] Region& region_of(uint32_t number);
-  // Counts an invalidation and its acknowledgement once for each region that it affects.
+  // For the statistics: adds two messages (the invalidation and its acknowledgement) to each region
+  // that the invalidation affects.
   void count_invalidation(const Invalidation& invalidation, uint32_t lease);
 
   const NodeId self_;
@@ -129,10 +135,13 @@ class Holder {
   std::map<uint32_t, Region> regions_;
   std::vector<Lease> leases_;
   std::vector<Scope> scopes_;
-  std::map<std::pair<uint32_t, GroupId>, uint32_t> scope_places_;  // by lease and group
+  // Index into scopes_, by lease index and group.
+  std::map<std::pair<uint32_t, GroupId>, uint32_t> scope_places_;
   uint64_t next_scope_ = 1;
   std::map<RequestId, Request> requests_;
-  std::unordered_map<LineId, RequestId> current_;  // the request that later readers may join
+  // For each line, the request in flight that further readers may join instead of sending their
+  // own.
+  std::unordered_map<LineId, RequestId> current_;
   RequestId next_request_ = 1;
 };
 

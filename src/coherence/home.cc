@@ -13,7 +13,7 @@ namespace {
 
 constexpr uint64_t bit_of(size_t place) { return uint64_t{1} << place; }
 
-// Calls visit(place) for each place in the set.
+// Calls visit(place) with the index of each set bit, which is an index into peers_.
 template <class Visit>
 void for_each_place(uint64_t places, const Visit& visit) {
   for (; places != 0; places &= places - 1) {
@@ -31,7 +31,8 @@ void Home::begin(GroupId id, Instant writes_from) {
   }
   std::unique_ptr<Group>& group = groups_[id.value()];
   if (group != nullptr && !MUTANT(cache_sessions_survive_elections)) {
-    // Lines from an earlier term may have missed writes of other leaders since then. [15]
+    // Nodes may still cache lines from an earlier term of this leader, and other leaders may have
+    // changed those values since. A new lease session invalidates them. [15]
     for_each_place(group->anybody, [this](size_t place) { give_up(place); });
   }
   std::erase(held_, id);
@@ -59,7 +60,7 @@ std::optional<uint64_t> Home::keep(GroupId id, LineId line, NodeId reader, Insta
   const bool is_changing = group.busy_wholly != 0 || group.busy.contains(line);
   const std::optional<size_t> place = place_of(reader);
   if (!place.has_value() || (is_changing && !MUTANT(cache_keeps_during_a_write))) {
-    return std::nullopt;  // [6]
+    return std::nullopt;  // a write in progress would make the cached value stale [6]
   }
   if (group.holders.size() >= options_.lines_max && !group.holders.contains(line)) {
     drop_all(id, now);
@@ -97,15 +98,15 @@ Home::Ticket Home::open(GroupId id, Write write, Instant now) {
     const auto holders = group.holders.find(line);
     write.owed |= holders == group.holders.end() ? 0 : holders->second;
   }
-  write.owed &= group.anybody;  // the others have since dropped the whole group
+  write.owed &= group.anybody;  // nodes not in `anybody` have dropped all lines of the group
   if (MUTANT(cache_writes_do_not_wait) && !write.is_drop) {
-    write.owed = 0;  // [4]
+    write.owed = 0;  // the mutant breaks rule [4]: a write waits for each holder
   }
   const Ticket ticket = write.ticket;
   group.writes.push_back(std::move(write));
   resolve_writes(id, now);
   if (group_at(id) == nullptr) {
-    return ticket;  // the drop is complete, and the lost group was erased
+    return ticket;  // no node had to be told, and the group was erased since it is not led here
   }
   const auto opened = std::find_if(group.writes.begin(), group.writes.end(),
                                    [ticket](const Write& each) { return each.ticket == ticket; });
@@ -122,6 +123,8 @@ bool Home::may_propose(GroupId id, Ticket ticket, Instant now) {
   }
   resolve_writes(id, now);
   Group& group = *group_at(id);
+  // The write must wait until no node can serve the old value any more, and until the leases of
+  // earlier leaders have expired.
   const bool is_free =
       find(group, ticket).owed == 0 || MUTANT(cache_writes_are_proposed_at_once);  // [5]
   return is_free && now >= group.writes_from;                                      // [11]
@@ -153,7 +156,7 @@ void Home::applied(GroupId id, Index through) {
   });
 }
 
-// Releases the lines of a write that was applied or withdrawn.
+// Allows the lines of a write to be cached again, after it was applied or withdrawn.
 void Home::close(Group& group, const Write& write) {
   for (const LineId line : write.touched.lines) {
     const auto busy = group.busy.find(line);
@@ -164,7 +167,7 @@ void Home::close(Group& group, const Write& write) {
   if (write.touched.everything) {
     --group.busy_wholly;
     if (write.owed == 0) {
-      group.holders.clear();  // no line was handed out since the write began
+      group.holders.clear();  // all nodes dropped their lines, and got none during the write
     }
   }
 }
@@ -178,12 +181,14 @@ Home::Write& Home::find(Group& group, Ticket ticket) {
 
 // ---- waiting for holders ------------------------------------------------------------------------
 
-// Tells all holders to drop the group: it is no longer led here, is idle, or has too many lines.
+// Tells all nodes to drop their lines of the group. This happens when this node stops leading the
+// group, when the group is idle, and when too many of its lines are tracked.
 void Home::drop_all(GroupId id, Instant now) {
   (void)open(id, {.touched = {.everything = true}, .begun = now, .is_drop = true}, now);
 }
 
-// Stops waiting for holders whose lease has expired.
+// Stops waiting for the acknowledgements of nodes whose lease has expired, since they can no longer
+// serve their cached lines.
 void Home::resolve_writes(GroupId id, Instant now) {
   Group& group = *group_at(id);
   for (Write& write : group.writes) {
@@ -197,12 +202,13 @@ void Home::resolve_writes(GroupId id, Instant now) {
   end_drops(id);
 }
 
-// Records that the holder at `place` no longer serves the lines of the write.
+// Records that the node peers_[place] no longer serves the lines that the write changes.
 void Home::settled(Group& group, Write& write, size_t place) {
   write.owed &= ~bit_of(place);
   if (write.touched.everything) {
-    // The holder has dropped all lines of the group and got none since, so it owes nothing for
-    // other writes either. Their invalidations would never be resent to it.
+    // The node has dropped all lines of the group and got none since, so other writes need not wait
+    // for it either. They would wait in vain: may_renew() resends invalidations only to nodes in
+    // `anybody`.
     group.anybody &= ~bit_of(place);
     for (Write& other : group.writes) {
       other.owed &= ~bit_of(place);
@@ -216,8 +222,8 @@ void Home::settled(Group& group, Write& write, size_t place) {
   }
 }
 
-// The holder has not confirmed that it dropped its lines. A new session invalidates all of them.
-// [10]
+// Starts a new lease session for a node that has not confirmed dropping its lines. With its next
+// lease it learns the new session number, which invalidates all lines that it has from here. [10]
 void Home::give_up(size_t place) {
   Peer& peer = peers_[place];
   if (peer.is_in_use && !MUTANT(cache_sessions_survive_their_holder)) {
@@ -265,8 +271,8 @@ std::optional<Grant> Home::renew(NodeId holder, const Renew& renew, Instant now,
   if (!place.has_value()) {
     return std::nullopt;
   }
-  // One lease covers all groups of this home, so every group that the holder has lines of must
-  // agree.
+  // One lease covers all groups that this node leads. It is granted only if every group of which
+  // the requester may have cached lines allows it.
   bool may = true;
   for (const GroupId id : std::vector<GroupId>(held_)) {
     may = may_renew(id, *place, now, leadership) && may;
@@ -281,7 +287,8 @@ std::optional<Grant> Home::renew(NodeId holder, const Renew& renew, Instant now,
   return Grant{renew.sent, peer.session, options_.lease};
 }
 
-// Updates the statistics: a write that waits for the holder may now wait until this lease expires.
+// Updates HomeStats::longest_wait after a lease was extended: a write that waits for this node may
+// now have to wait until the new lease expires.
 void Home::note_waits(size_t place) {
   for (const GroupId id : held_) {
     for (const Write& write : group_at(id)->writes) {
@@ -301,6 +308,8 @@ bool Home::may_renew(GroupId id, size_t place, Instant now, Leadership& leadersh
   if (group->leads && group->busy_wholly == 0 && now - group->kept_at >= options_.idle) {
     drop_all(id, now);
   }
+  // Resend the unacknowledged invalidations. A node that stays silent for too long gets no lease;
+  // otherwise the write could wait forever.
   bool may = true;
   for (const Write& write : group->writes) {
     if ((write.owed & bit_of(place)) != 0) {
@@ -309,6 +318,7 @@ bool Home::may_renew(GroupId id, size_t place, Instant now, Leadership& leadersh
             (now - write.begun < options_.ack_timeout || MUTANT(cache_debtors_get_leases));  // [12]
     }
   }
+  // A leader that may have been deposed must not extend leases, because its successor may write.
   const bool is_home = group->leads && leadership.is_certain(id);
   return may && (is_home || MUTANT(cache_deposed_homes_renew));  // [3]
 }
@@ -325,6 +335,8 @@ void Home::acknowledged(NodeId holder, const Acknowledgement& acknowledgement) {
     return;
   }
   for (Write& write : group->writes) {
+    // An acknowledgement counts only for its own invalidation. After sending a late one, the node
+    // may have cached the line again.
     const bool is_meant =
         write.ticket == acknowledgement.number || MUTANT(cache_any_acknowledgement_counts);  // [14]
     if (is_meant && (write.owed & bit_of(*place)) != 0) {

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// Home: the side of the cache protocol that records which nodes hold which lines. There is one per
-// node, for all groups that the node leads; the lines and leases are lost with the process.
+// Home: the side of the cache protocol that runs on a group's leader. It records which nodes (the
+// "holders") have cached which lines. There is one Home per node, for all groups that the node
+// leads. Its records are only in memory, and are lost with the process.
 //
 // A write is proposed only when no node can serve the old value any more:
 //
@@ -10,7 +11,7 @@
 // From begin_write() until applied(), no node may cache responses that the write may change.
 //
 // Numbers in brackets refer to the rules in docs/internals/cache.md, which says what goes wrong
-// without each. The class is pure: the caller passes in the time.
+// without each. The class is deterministic and has no clock: the caller passes in the time.
 #pragma once
 
 #include <cstddef>
@@ -33,8 +34,8 @@ namespace quorate::coherence {
 class Leadership {
  public:
   virtual ~Leadership() = default;
-  // True if this node holds a valid leader lease for the group. For a quiet group it returns false
-  // and wakes the group, so that a later call succeeds.
+  // Returns true if this node holds a valid leader lease for the group. An idle group that has
+  // stopped its heartbeats has none; it is then woken, so that a later call succeeds.
   [[nodiscard]] virtual bool is_certain(GroupId group) = 0;
 };
 
@@ -42,29 +43,34 @@ class Home {
  public:
   struct Options {
     Duration lease = Duration::millis(150);
-    // A holder that owes an acknowledgement for longer gets no further lease.
+    // A node that has not acknowledged an invalidation within this time gets no further lease. Its
+    // lease then expires, and the waiting write can proceed.
     Duration ack_timeout = Duration::millis(50);
-    // The most lines tracked per group. At the limit, all holders drop all lines of the group.
+    // The maximum number of lines tracked per group. At the limit, all nodes are told to drop all
+    // their cached lines of the group.
     size_t lines_max = 1'000'000;
-    // After this long without a new line, the holders drop the group, so that it can become quiet.
+    // If no line of a group was handed out for this long, all nodes are told to drop its lines. The
+    // group then needs no leader lease any more, and can stop its heartbeats.
     Duration idle = Duration::seconds(60);
-    // The first number of invalidations and sessions. It must differ widely between processes.
+    // The first invalidation number and session number. It must differ widely between processes, so
+    // that messages from before a restart are not mistaken for current ones.
     uint64_t first_number = 1;
   };
   struct Sending {
     NodeId to;
     Invalidation invalidation;
   };
-  // Identifies the invalidation that a write waits for. Zero if the write touches no line.
+  // Identifies a write that begin_write() has registered, and is also the number of its
+  // invalidation. It is zero if the write changes nothing that can be cached.
   using Ticket = uint64_t;
 
   explicit Home(const Options& options) : options_(options), next_number_(options.first_number) {}
 
   // ---- leadership -----------------------------------------------------------------------------
-  // Called when this node leads the group. Earlier leaders' leases expire by `writes_from`. [11,
-  // 15]
+  // Called when this node becomes the group's leader. No write may be proposed before
+  // `writes_from`, when the leases of earlier leaders have expired. [11, 15]
   void begin(GroupId group, Instant writes_from);
-  // Called when this node loses the group. Tells the holders to drop its lines. [3]
+  // Called when this node stops leading the group. Tells all nodes to drop the group's lines. [3]
   void end(GroupId group, Instant now);
   // True if writes to the group must go through begin_write().
   [[nodiscard]] bool watches(GroupId group) const {
@@ -72,17 +78,17 @@ class Home {
     return known != nullptr && known->leads;
   }
 
-  // True once all leases of earlier leaders have expired, so that no node serves a line that this
-  // home does not know.
+  // Returns true once the leases of all earlier leaders have expired. Until then, other nodes may
+  // still serve cached lines that this Home does not know about.
   [[nodiscard]] bool may_serve(GroupId group, Instant now) const {
     const Group* const known = group_at(group);
     return known == nullptr || !known->leads || now >= known->writes_from;
   }
 
   // ---- reads ----------------------------------------------------------------------------------
-  // Records that `reader` will cache a response from committed state. Returns the session in which
-  // it may do so, or nothing if it may not. REQUIRES: watches(group), and the leadership is
-  // certain.
+  // Records that the node `reader` will cache a line, which was read from committed state. Returns
+  // the lease session under which it may do so, or nothing if it must not cache the line. REQUIRES:
+  // watches(group), and this node is certain that it is still the leader.
   [[nodiscard]] std::optional<uint64_t> keep(GroupId group, LineId line, NodeId reader,
                                              Instant now);
 
@@ -95,8 +101,8 @@ class Home {
   void applied(GroupId group, Index through);
 
   // ---- messages -------------------------------------------------------------------------------
-  // Returns a grant, or nothing if the holder gets no lease now. Also resends the invalidations
-  // that the holder has not acknowledged.
+  // Handles a lease renewal. Returns the grant, or nothing if the node gets no lease now. Also
+  // resends the invalidations that the node has not acknowledged.
   [[nodiscard]] std::optional<Grant> renew(NodeId holder, const Renew& renew, Instant now,
                                            Leadership& leadership);
   // True if more than half of the holder's lease is left.
@@ -107,31 +113,31 @@ class Home {
   [[nodiscard]] HomeStats stats() const;
 
  private:
-  using Places = uint64_t;  // a set of holders, as a bit per index into peers_
+  using Places = uint64_t;  // a set of nodes: bit i stands for peers_[i], whose "place" is i
   static constexpr size_t kPlacesMax = 64;
 
   struct Peer {
     NodeId node;
     uint64_t session = 0;
-    Instant lease_end;       // by this node's clock; never before the holder's own expiry
-    bool is_in_use = false;  // it got a line or a lease in this session
+    Instant lease_end;       // by this node's clock; the peer stops using the lease earlier
+    bool is_in_use = false;  // the peer got a line or a lease in this session
   };
   struct Write {
     Ticket ticket = 0;
     TouchedLines touched = {};
-    Places owed = 0;  // holders that have not acknowledged yet
+    Places owed = 0;  // nodes that have not acknowledged the invalidation yet
     Instant begun = {};
-    Index index = {};      // zero until it is proposed
-    bool is_drop = false;  // only drops lines; nothing will be proposed
+    Index index = {};      // the write's log index; zero until it is proposed
+    bool is_drop = false;  // not a real write: it only makes nodes drop their lines
   };
   struct Group {
     bool leads = false;
     Instant writes_from;
     Instant kept_at;  // when a line was last handed out
     std::unordered_map<LineId, Places> holders;
-    std::unordered_map<LineId, uint32_t> busy;  // unapplied writes per line
+    std::unordered_map<LineId, uint32_t> busy;  // for each line, the number of unapplied writes
     uint32_t busy_wholly = 0;                   // unapplied writes that may change every line
-    Places anybody = 0;                         // holders that may have lines of the group
+    Places anybody = 0;                         // nodes that may have cached any line of the group
     std::vector<Write> writes;
   };
 
@@ -154,8 +160,9 @@ class Home {
   const Options options_;
   uint64_t next_number_;
   std::vector<Peer> peers_;
-  std::vector<std::unique_ptr<Group>> groups_;  // by group id; null unless watched or held
-  std::vector<GroupId> held_;                   // groups of which some node may hold lines
+  // By group id; null unless this node leads the group or waits for its lines to be dropped.
+  std::vector<std::unique_ptr<Group>> groups_;
+  std::vector<GroupId> held_;  // groups of which some node may hold lines
   std::vector<Sending> sendings_;
   HomeStats stats_;
 };

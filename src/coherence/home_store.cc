@@ -109,11 +109,12 @@ namespace {
 using Known = HomeAnswer::State;
 using Step = HomeRequest::Verb;
 
-// The most values that one sweep removes, because it blocks the event loop.
+// The maximum number of values that one kSweep or kDrain request removes, because it blocks the
+// event loop.
 constexpr uint64_t kSweptMax = 10'000;
 
-// During a handover, new writes wait once only this many are unsaved. Saving them takes
-// milliseconds.
+// During a leadership transfer, new write-backs are blocked once only this many values are unsaved.
+// Saving those takes only milliseconds, so clients are not blocked for long.
 constexpr uint64_t kLastUnsaved = 500;
 
 constexpr Duration kFinishedFor = Duration::millis(limits::kKeyedAnswerMillis);
@@ -201,7 +202,8 @@ HomeAnswer HomeStore::answer_of(const Item* item, Stamp now) {
 }
 
 HomeAnswer HomeStore::get(GroupId group, const HomeRequest& request, Stamp now) {
-  auto* const item = const_cast<Item*>(find(group, request));  // to update the eviction order
+  // Non-const, to update the eviction order.
+  auto* const item = const_cast<Item*>(find(group, request));
   if (item != nullptr && !item->is_dirty) {
     room_of(request.region).clean.was_read(*item);
   }
@@ -223,8 +225,8 @@ HomeStore::Readiness HomeStore::check(GroupId group, const HomeRequest& request,
     return Readiness::kRefused;
   }
   const bool is_claimed = item != nullptr && item->is_claimed(now);
-  // A client may take long to load a value. So its claim blocks no other request, and a write
-  // cancels it.
+  // A client may take long to fetch a missing value (kLoad). So its claim does not block other
+  // requests, and a write to the key cancels the claim.
   const bool is_loading = is_claimed && item->state == Known::kAbsent;
   const auto busy = request.waits ? Readiness::kBusy : Readiness::kRefused;
   switch (request.verb) {
@@ -265,7 +267,8 @@ HomeStore::Readiness HomeStore::check(GroupId group, const HomeRequest& request,
   if (!request.is_dirty() || (item != nullptr && item->is_dirty) || room == rooms_.end()) {
     return Readiness::kReady;
   }
-  // Removals are still accepted, because they may free space in the backing store.
+  // While the backing store rejects values, no further key may become dirty. Removals are still
+  // accepted, because they may free space in the store.
   if (room->second.refused != 0 && request.verb == Step::kPut) {
     return Readiness::kUnsavable;
   }
@@ -274,7 +277,8 @@ HomeStore::Readiness HomeStore::check(GroupId group, const HomeRequest& request,
   return is_full ? Readiness::kBusy : Readiness::kReady;
 }
 
-// No error uses kUnavailable, because the forwarder would retry that.
+// None of these errors is kUnavailable, because the node that forwarded the request would then
+// retry it.
 Status HomeStore::refusal(GroupId group, const HomeRequest& request, Place place, Stamp now) const {
   const Place wanted{request.epoch,
                      request.verb == Step::kDrain ? Place::Stage::kClosing : Place::Stage::kOpen};
@@ -383,7 +387,7 @@ void HomeStore::remember(GroupId id, const HomeRequest& request, const HomeAnswe
   }
 }
 
-// REQUIRES: the item is in no queue (see leave_room()).
+// Applies the request to the item. REQUIRES: leave_room() was called for the item.
 void HomeStore::change(Item& item, const HomeRequest& request, uint64_t number, Stamp now) {
   if (request.claims()) {
     item.claim = number;
@@ -401,7 +405,7 @@ void HomeStore::change(Item& item, const HomeRequest& request, uint64_t number, 
   const bool is_restored =
       std::exchange(item.is_put_aside, false) && request.verb == Step::kRestore;
   if (request.verb == Step::kRestore || (request.verb == Step::kRemove && was_claim)) {
-    // The claim is released, and nothing else changes.
+    // The request only ends a claim. kRestore also brings back the value that kSeize had hidden.
     item.state = item.is_dirty ? item.state : is_restored ? Known::kValue : Known::kUnknown;
     return;
   }
@@ -482,7 +486,8 @@ void HomeStore::enter_room(Item& item) {
   }
 }
 
-// Must be called before an item's value or state changes, and before it is erased.
+// Removes the item from its region's counts and from its eviction or dirty queue. Must be called
+// before the item's value or state changes, and before it is erased.
 void HomeStore::leave_room(Item& item) {
   Room& room = room_of(item.region_number);
   if (!item.is_dirty) {
@@ -501,7 +506,8 @@ void HomeStore::leave_room(Item& item) {
   }
 }
 
-// Other nodes are not notified, because their copies are still the newest values.
+// Evicts clean values until the region is within its limits. Other nodes need no invalidation,
+// because their cached copies are still up to date.
 void HomeStore::make_room(Room& room) {
   while (Line* const victim = room.clean.victim()) {
     ++room.clean.counts.evictions;
@@ -564,7 +570,7 @@ void HomeStore::saved(const Unsaved& write, Saving outcome, std::string_view why
   const HomeRequest request{.region = write.region, .key = write.key};
   auto* const item = const_cast<Item*>(find(write.group, request));
   if (item == nullptr || item->saving != write.attempt) {
-    return;  // this node has lost the group since the save began
+    return;  // this node lost the group's leadership during the save
   }
   leave_room(*item);
   item->saving = 0;

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// HomeStore: unlogged values. They live in the memory of their group's leader (the home), and are
-// lost with its leadership. After that a key is unknown; it never reverts to an older value.
+// HomeStore: cache values that are not written to the Raft log. They live in the memory of their
+// group's leader (the "home"), and are lost when it stops leading. After that a key is unknown; it
+// never reverts to an older value.
 //
 //   region without backing     a lost value is a miss
 //   backed by another store    a lost value is loaded again; a write that was not saved yet is gone
@@ -8,8 +9,8 @@
 //           put                 take_unsaved()              saved()
 //   unknown ---> value, dirty ------------------> saving ------------> value, clean ---> evicted
 //
-// Dirty values are never evicted. The home remembers writes with an idempotency key for a few
-// minutes, and does not repeat them. The class is pure: the caller passes in the time.
+// Dirty values are never evicted. Writes with an idempotency key are remembered for a few minutes,
+// so that a retry is not applied twice. The class has no clock: the caller passes in the time.
 #pragma once
 
 #include <cstddef>
@@ -40,16 +41,16 @@ namespace quorate::coherence {
 // Each write and each claim gets a number that is larger than all earlier ones in its group, even
 // across leader changes, and so serves as a fencing token.
 
-// The upper bits of a number are the home's term. At 50,000 writes per second, the numbers of one
-// term last for eight months.
+// The numbers of writes and claims have the leader's Raft term in their upper bits, and a counter
+// in the lower kNumberBits. At 50,000 writes per second, the counter lasts for eight months.
 inline constexpr int kNumberBits = 40;
 [[nodiscard]] constexpr uint64_t first_number_of(Term term) { return term.value() << kNumberBits; }
 [[nodiscard]] constexpr Term term_of_number(uint64_t number) { return Term(number >> kNumberBits); }
 
 // Identifies a client's write, so that the home applies it only once.
 struct WriteId {
-  state::CommandKey key = {};  // the idempotency key of the call; none: the write has no id
-  uint64_t fingerprint = 0;    // of the whole call; it tells a reused key from a retry
+  state::CommandKey key = {};  // the call's idempotency key; if unset, retries are not detected
+  uint64_t fingerprint = 0;    // hash of the call; detects a key reused for another request
   uint64_t item = 0;           // the position of the write in a batch
   auto operator<=>(const WriteId&) const = default;
 };
@@ -60,11 +61,11 @@ struct HomeRequest {
     kPut = 1,
     kRemove = 2,
     kClaim = 3,    // claims the key unless it has a value
-    kSeize = 4,    // claims the key even if it has a value, which is set aside
+    kSeize = 4,    // claims the key even if it has a value, which is hidden meanwhile
     kSweep = 5,    // removes all keys that begin with `key`
-    kLoad = 6,     // a claim by a client that knows that no value exists
+    kLoad = 6,     // a claim by a client that will fetch the missing value itself
     kRestore = 7,  // ends a claim, and restores the value that kSeize set aside
-    kDrain = 8,    // sweeps a closing region; waits for unsaved values or drops them
+    kDrain = 8,    // like kSweep, but also waits for or discards unsaved values
   };
   // The condition of a write. If it does not hold, nothing changes.
   enum class Condition : uint8_t { kNone = 0, kAbsent = 1, kNumber = 2 };
@@ -75,14 +76,16 @@ struct HomeRequest {
   std::string_view value = {};
   Duration ttl = {};  // zero: no expiry. For a claim: its duration
   Condition condition = Condition::kNone;
-  uint64_t number = 0;  // the value or claim that kNumber expects
-  bool waits = false;   // wait for another's claim to end, instead of failing
-  // The region's name if this is a write-back that must be saved later. Otherwise empty.
+  uint64_t number = 0;  // with Condition::kNumber, the expected number of the value or claim
+  bool waits = false;   // if the key is claimed, wait instead of failing
+  // For a write-back, the name of the region; the value is then dirty and must be saved later.
+  // Empty for all other writes.
   std::string_view unsaved_of = {};
   RegionOptions room = {};
-  // If the home has already applied this write, it responds with kRepeated and changes nothing.
+  // Identifies the write. If the leader has already applied it, the response is kRepeated, and
+  // nothing changes.
   WriteId once = {};
-  uint64_t epoch = 0;  // of the settings by which the request was routed
+  uint64_t epoch = 0;  // id of the region settings that the sender used (see Place)
   bool operator==(const HomeRequest&) const = default;
 
   [[nodiscard]] bool changes() const { return verb != Verb::kGet; }
@@ -100,11 +103,11 @@ struct HomeAnswer {
     kAbsent = 1,   // there is no value anywhere
     kValue = 2,
     kClaimed = 3,
-    kRepeated = 4,  // a duplicate; the other fields are from the first response
+    kRepeated = 4,  // a retry; the other fields repeat the first response
   };
   State state = State::kUnknown;
   bool is_done = false;  // the condition held, or the claim was granted
-  uint64_t number = 0;   // of the value or claim
+  uint64_t number = 0;   // the number of the key's value or claim, used as its version
   uint64_t count = 0;    // the number of removed values
   Stamp expires = Stamp::never();
   std::string_view value = {};
@@ -117,7 +120,7 @@ void encode(const HomeAnswer& answer, std::string& out);
 [[nodiscard]] Result<HomeRequest> decode_home_request(std::string_view bytes);
 [[nodiscard]] Result<HomeAnswer> decode_home_answer(std::string_view bytes);
 
-// The cache line of a key.
+// Returns the id under which nodes cache the value of a key.
 [[nodiscard]] LineId line_of_key(uint32_t region, std::string_view key);
 
 class HomeStore {
@@ -128,23 +131,26 @@ class HomeStore {
     uint32_t region = 0;
     std::string region_name = {};
     std::string key = {};
-    uint64_t number = 0;   // of the write
-    uint64_t attempt = 0;  // a new number, used as the fencing token
+    uint64_t number = 0;   // the number of the write
+    uint64_t attempt = 0;  // a new number for each save, used as its fencing token
     bool is_removal = false;
     std::string value = {};
     Stamp expires = Stamp::never();
-    uint64_t epoch = 0;  // of the settings under which it was written
+    uint64_t epoch = 0;  // id of the region settings under which it was written
   };
   // The outcome of an attempt to save a write.
   enum class Saving : uint8_t { kSaved, kFailed, kRefused };
 
-  // Called when this node becomes the group's home. `first` exceeds all numbers of earlier homes.
+  // Called when this node becomes the group's leader. `first` is the first number to assign to
+  // writes and claims; it must exceed all numbers of earlier leaders.
   void begin(GroupId group, uint64_t first);
-  // Drops the group's values. Unsaved writes remain available from take_orphans().
+  // Called when this node stops leading the group. Drops its values; the unsaved writes among them
+  // remain available from take_orphans().
   void end(GroupId group);
   [[nodiscard]] bool serves(GroupId group) const { return groups_.contains(group); }
-  // Starts or cancels a handover of the group. During a handover, unsaved writes are due at once.
-  // When only a few are left, check() returns kBusy for new ones, so that the rest can drain.
+  // Starts or cancels the preparation for a leadership transfer. During it, unsaved writes are
+  // saved without the write-back delay. When only a few are left, check() returns kBusy for new
+  // write-backs, so that the number can reach zero.
   void hand_over(GroupId group, bool hands_over);
   [[nodiscard]] bool is_handed_over(GroupId group) const;
   // The number of unsaved writes in the group.
@@ -158,11 +164,12 @@ class HomeStore {
   [[nodiscard]] Readiness check(GroupId group, const HomeRequest& request, Stamp now) const;
   // Applies the request if check() returns kReady. Otherwise returns the key's current state.
   [[nodiscard]] HomeAnswer apply(GroupId group, const HomeRequest& request, Stamp now);
-  // Returns an error if the request was routed by other settings than those of `place`, if it
-  // reuses the idempotency key of another call, or if check() returns kUnsavable.
+  // Returns an error if the request used other region settings than the group's current ones
+  // (`place`), if it reuses the idempotency key of a different call, or if check() returns
+  // kUnsavable.
   [[nodiscard]] Status refusal(GroupId group, const HomeRequest& request, Place place,
                                Stamp now) const;
-  // Records that another node may cache the value from now on.
+  // Records, for the statistics, that another node may cache the value from now on.
   void was_given(GroupId group, const HomeRequest& request);
 
   struct UnsavedRegion {
@@ -172,23 +179,23 @@ class HomeStore {
     bool operator==(const UnsavedRegion&) const = default;
   };
   [[nodiscard]] std::vector<UnsavedRegion> unsaved_regions() const;
-  // Returns the unsaved writes of groups that this node has lost, each once. The backing store
-  // accepts them until the next home has accessed it.
+  // Returns the unsaved writes of groups that this node no longer leads, each only once. They can
+  // still be saved until the new leader accesses the backing store and so fences them off.
   [[nodiscard]] std::vector<Unsaved> take_orphans() { return std::exchange(orphans_, {}); }
   [[nodiscard]] bool has_unsaved() const { return dirty_ != 0 || !orphans_.empty(); }
   // Returns at most `max` unsaved writes of a region that are older than `before`, oldest first.
   // Each is returned once, until saved() reports its result.
   [[nodiscard]] std::vector<Unsaved> take_unsaved(uint32_t region, Stamp before, size_t max);
   // Reports the outcome of a save. A write that was not saved is returned again by take_unsaved().
-  // While the store rejects a write (`why` is its reason), the region accepts no values for further
-  // keys, because they would only be lost.
+  // As long as the backing store rejects a write (`why` is its reason), the region accepts no
+  // values for further keys, because they could not be saved either.
   void saved(const Unsaved& write, Saving outcome, std::string_view why = {});
-  // Counts an orphan that could not be saved.
+  // Counts a write from take_orphans() that could not be saved.
   void lost() { ++lost_; }
   [[nodiscard]] uint64_t unsaved() const { return dirty_ + orphans_.size(); }
   [[nodiscard]] uint64_t lost_writes() const { return lost_; }
 
-  // Adds this store's counts to the holder's statistics.
+  // Adds this store's counts to the statistics of each region.
   void add_stats(std::map<uint32_t, RegionStats>& stats) const;
 
  private:
@@ -203,9 +210,9 @@ class HomeStore {
     bool is_put_aside = false;  // the value is hidden during a claim
     bool is_dirty = false;
     bool is_refused = false;  // the backing store rejected the last save
-    uint64_t epoch = 0;       // of the write that made it dirty
-    uint64_t saving = 0;      // the save in flight, or zero
-    bool is_shared = false;   // another node may have it
+    uint64_t epoch = 0;       // id of the region settings when the item became dirty
+    uint64_t saving = 0;      // Unsaved::attempt of the running save, or zero
+    bool is_shared = false;   // another node may have cached the value
     Stamp dirty_since = Stamp();
 
     [[nodiscard]] std::string_view key() const { return query; }
@@ -234,8 +241,8 @@ class HomeStore {
     LineQueue dirty;  // dirty items that are not being saved, oldest first
     uint64_t dirty_count = 0;
     uint64_t dirty_bytes = 0;
-    std::string name = {};  // set by the first dirty write
-    uint64_t epoch = 0;     // likewise
+    std::string name = {};  // the region's name; set by dirty writes
+    uint64_t epoch = 0;     // the newest settings id among the dirty writes
     uint64_t refused = 0;   // dirty items that the backing store rejected
     std::string refusal = {};
     uint64_t shared = 0;  // clean items that another node may have

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// Cache lines: the types with which a state machine says which of its responses other nodes may
-// cache, and which of those a command may change. docs/internals/cache.md describes the protocol
-// that keeps them coherent.
+// Cache lines. A line is one query response that a node has cached. With the types in this file, a
+// state machine says which of its responses other nodes may cache, and which of those a command may
+// change. docs/internals/cache.md describes the protocol that keeps the caches coherent.
 #pragma once
 
 #include <cstdint>
@@ -12,14 +12,14 @@
 
 namespace quorate::coherence {
 
-// The hash of the data on which a response depends, such as a key. Two keys with the same hash
-// share a line, which only causes unnecessary invalidations.
+// Identifies a cache line: a hash of the name of the data that a response depends on, such as a
+// key. Two keys with the same hash share a line, which only causes unnecessary invalidations.
 using LineId = Strong<struct LineTag, uint64_t>;
 
 // The lines that a command may change.
 struct TouchedLines {
   std::vector<LineId> lines = {};
-  bool everything = false;  // it may change any line of the group
+  bool everything = false;  // the command may change any line of the group
 
   [[nodiscard]] bool none() const { return lines.empty() && !everything; }
 };

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// The messages between a holder of cached lines and their home, besides reads. The format is in
-// docs/formats/cache.md.
+// The messages, other than reads, between a node that caches lines (the holder) and the leader of
+// their group (the home). The format is in docs/formats/cache.md.
 //
 //   holder                          home
 //     |------ Renew(sent) ----------->|      with the heartbeats between nodes
@@ -22,13 +22,15 @@
 
 namespace quorate::coherence {
 
-// `sent` is a reading of the holder's monotonic clock. The Grant returns it unchanged.
+// Asks for a new lease. `sent` is the time on the sender's monotonic clock, which the Grant returns
+// unchanged.
 struct Renew {
   Instant sent;
   bool operator==(const Renew&) const = default;
 };
 
-// The lease counts from `sent`. Lines that were filled in another session are invalid.
+// A lease, during which the node may serve its cached lines. It lasts for `lease` from the time
+// `sent`. Lines that were cached under another `session` number are invalid.
 struct Grant {
   Instant sent;
   uint64_t session = 0;
@@ -36,7 +38,7 @@ struct Grant {
   bool operator==(const Grant&) const = default;
 };
 
-// `number` identifies the invalidation at its home. The Acknowledgement returns it.
+// Tells a node to drop cached lines. The Acknowledgement repeats `number` to identify it.
 struct Invalidation {
   uint64_t number = 0;
   GroupId group;
@@ -56,12 +58,13 @@ using Message = std::variant<Renew, Grant, Invalidation, Acknowledgement>;
 void encode(const Message& message, std::string& out);
 [[nodiscard]] Result<Message> decode_message(std::string_view bytes);
 
-// The prefix of the home's response to a cacheable read.
+// The header that a group's leader puts in front of its response to a cacheable read. It says
+// whether, and for how long, the response may be cached.
 struct Fill {
   bool keep = false;  // if false, do not cache, and ignore the other fields
   uint64_t session = 0;
   Duration left = Keepable::kForever;
-  Duration lease = {};  // counts from when the request was sent; zero: no lease
+  Duration lease = {};  // a new lease, from when the request was sent; zero if none
   bool operator==(const Fill&) const = default;
 };
 

@@ -15,7 +15,7 @@ constexpr size_t kSmallShare = 10;
 
 void Region::set_options(const RegionOptions& options) {
   options_ = options;
-  // LRU has no small queue.
+  // LRU uses only the main queue, so move all lines there when switching to it.
   while (options_.eviction == Eviction::kLru && small_.count() != 0) {
     promote(*small_.oldest());
   }

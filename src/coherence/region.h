@@ -29,8 +29,8 @@
 
 namespace quorate::coherence {
 
-// Refers to the lease and session under which a line was filled: an index into the holder's scopes,
-// and that scope's number at the time.
+// Identifies the lease session under which a line was cached: an index into Holder::scopes_, and
+// that scope's number at the time. If the scope has another number now, the line is invalid.
 struct ScopeRef {
   uint32_t at = 0;
   uint64_t number = 0;
@@ -43,7 +43,7 @@ struct Line {
   Region* region = nullptr;
   ScopeRef scope = {};
   Instant end = Instant::never();  // when the cached data expires
-  std::string query = {};          // detects hash collisions of `id`
+  std::string query = {};          // the full query, compared on a hit in case `id` collides
   std::string answer = {};
 
   // Used only by the region's eviction policy.
@@ -94,7 +94,7 @@ class Region {
   void was_read(Line& line);
   // Must be called before the line is erased or changes its size.
   void removing(Line& line);
-  // The number of lines that were filled under this scope and number.
+  // Returns the number of lines that were cached under this lease session (see ScopeRef).
   [[nodiscard]] uint64_t lines_of(ScopeRef scope) const {
     const bool is_known = scope.at < by_scope_.size() && by_scope_[scope.at].number == scope.number;
     return is_known ? by_scope_[scope.at].lines : 0;
@@ -104,7 +104,7 @@ class Region {
   [[nodiscard]] Line* victim();
 
   [[nodiscard]] RegionStats stats() const;
-  RegionStats counts;  // updated by the owner: hits, misses, invalidations
+  RegionStats counts;  // hits, misses and invalidations; the user of the Region counts them
 
  private:
   [[nodiscard]] bool is_full() const;
@@ -113,7 +113,7 @@ class Region {
   void remember(LineId id);
 
   struct InScope {
-    uint64_t number = 0;  // the scope's latest number
+    uint64_t number = 0;  // the scope's newest number; `lines` counts only lines with it
     uint64_t lines = 0;
   };
 
@@ -121,7 +121,8 @@ class Region {
   std::vector<InScope> by_scope_;
   LineQueue small_;  // only for S3-FIFO
   LineQueue main_;   // with LRU: ordered by last read
-  // The ghost queue, oldest first. The sequence number tells repeated evictions of one id apart.
+  // The ghost queue of S3-FIFO: ids recently evicted from small_, oldest first. An id can appear
+  // twice, so each entry has a sequence number, and gone_numbers_ holds the newest one of each id.
   std::deque<std::pair<LineId, uint64_t>> gone_;
   std::unordered_map<LineId, uint64_t> gone_numbers_;
   uint64_t gone_count_ = 0;

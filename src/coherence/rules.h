@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Rules: says, for each service, which responses other nodes may cache and which of them a command
-// may change. The server fills the table and passes it to the node, like the registry. Services
-// without a rule are not cached.
+// may change. The server fills the table at startup and passes it to the node. The responses of a
+// service without a rule are never cached.
 #pragma once
 
 #include <array>
@@ -43,7 +43,7 @@ class Rules {
     if (rule.add_touched != nullptr) {
       rule.add_touched(state::without_routing(command), touched);
     }
-    if (service == State::kService) {  // moving a region invalidates the whole group
+    if (service == State::kService) {  // a change to where a region is stored invalidates all lines
       const Result<State::Command> own = State::decode_command(command);
       touched.everything = touched.everything || (own.ok() && own->place.has_value());
     }

@@ -12,7 +12,8 @@ namespace {
 
 static_assert(state::Machine<State>);
 
-// Writes wait for one lease after each leader change, so a longer lease makes no sense.
+// The maximum cache lease. After each leader change, writes are blocked for one lease, so a longer
+// one would make failover too slow.
 constexpr int64_t kLeaseMicrosMax = 60 * 1'000'000;
 
 constexpr uint8_t kLeaseCommand = 0;

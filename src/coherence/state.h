@@ -2,9 +2,9 @@
 // State: the replicated part of the cache protocol. It records the longest lease under which any
 // node may have cached responses of the group. Zero means that nothing was ever cached.
 //
-// A new leader cannot know which lines its predecessors handed out. So it waits this long before
-// its first write, until all their leases have expired. A leader logs the lease before it lets any
-// node cache a response, so every later leader knows it.
+// A new leader cannot know which responses its predecessors let other nodes cache. So it waits this
+// long before its first write, until all their leases have expired. A leader logs the lease before
+// it lets any node cache a response, so every later leader knows it.
 //
 // The log also records where the values of each region are stored. Each node routes by its own copy
 // of the settings, which may be stale, so the group rejects requests that were routed by other
@@ -31,21 +31,22 @@
 
 namespace quorate::coherence {
 
-// The location of the values of an unlogged region. Later places compare as larger.
+// Place: says which settings of a cache region are in force in this group, and thus whether its
+// values are in the log or in the leader's memory. A later Place compares as larger.
 struct Place {
   enum class Stage : uint8_t {
     kOpen = 0,
-    kClosing = 1,  // the home serves nothing more, and saves its dirty values
+    kClosing = 1,  // the leader serves no more requests, and saves its dirty values
     kClosed = 2,
   };
-  uint64_t epoch = 0;  // identifies the settings; never reused
+  uint64_t epoch = 0;  // the id of the region's settings; never reused
   Stage stage = Stage::kOpen;
   auto operator<=>(const Place&) const = default;
 };
 
 class State {
  public:
-  // The number under which groups host this machine.
+  // The service id under which every group runs this state machine.
   static constexpr state::ServiceId kService = state::ServiceId::kCache;
 
   struct Command {
@@ -56,7 +57,8 @@ class State {
   struct Query {};
   struct Answer {
     Answer() = default;
-    Answer(Status refusal) : status(std::move(refusal)) {}  // NOLINT: as the other services
+    // NOLINT: implicit, as in other services.
+    Answer(Status refusal) : status(std::move(refusal)) {}
     Status status;
   };
 
@@ -70,7 +72,7 @@ class State {
   [[nodiscard]] Duration lease() const { return lease_; }
 
   [[nodiscard]] Place place_of(uint32_t region) const;
-  // Zero while the values of the region are in the log.
+  // Returns the id of the region's settings in force, or zero while its values are in the log.
   [[nodiscard]] uint64_t epoch_of(uint64_t region) const;
 
   [[nodiscard]] Answer apply(const Command& command, const state::ApplyContext&);

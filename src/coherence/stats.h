@@ -21,18 +21,18 @@ struct RegionOptions {
 
 struct RegionStats {
   uint64_t entries = 0;
-  // The entries by MESI state; the rest are invalid. Only the home of a region with unlogged values
-  // has modified and exclusive entries.
-  uint64_t modified = 0;   // not saved yet
-  uint64_t exclusive = 0;  // no other node has them
-  uint64_t shared = 0;     // may be served now
+  // The number of entries in each MESI state; the remaining entries are invalid. Modified and
+  // exclusive entries exist only on a group's leader, for regions whose values are not in the log.
+  uint64_t modified = 0;   // not yet saved to the backing store
+  uint64_t exclusive = 0;  // saved, and cached by no other node
+  uint64_t shared = 0;     // valid, and possibly cached by other nodes too
   uint64_t bytes = 0;
   uint64_t hits = 0;
   uint64_t misses = 0;
   uint64_t evictions = 0;
   uint64_t invalidations = 0;  // lines invalidated by a write
-  // Messages between this node and the homes of its lines, in both directions: misses,
-  // invalidations, and the responses to both. Each message is counted at only one node.
+  // Messages between this node and the group leaders, in both directions: misses, invalidations,
+  // and the responses to both. Each message is counted at only one node.
   uint64_t messages = 0;
 };
 
@@ -40,9 +40,9 @@ struct RegionStats {
 struct HomeStats {
   uint64_t lines = 0;          // lines that some node may hold
   uint64_t invalidations = 0;  // messages sent, including repeats
-  uint64_t given_up = 0;       // sessions ended because a holder did not acknowledge
-  uint64_t delayed = 0;        // writes that waited for a holder
-  Duration longest_wait = {};  // the longest possible wait of a write for a holder
+  uint64_t given_up = 0;       // lease sessions ended because a node did not acknowledge in time
+  uint64_t delayed = 0;        // writes that had to wait for a node's acknowledgement
+  Duration longest_wait = {};  // an upper bound on how long any write waited for a node
 };
 
 struct NodeStats {
