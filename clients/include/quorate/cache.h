@@ -27,7 +27,7 @@ namespace quorate {
 
 struct CacheOptions {
   Duration ttl = {};                       // zero: the default of the region
-  Duration lease = Duration::seconds(10);  // get_or_load: time limit for the function
+  Duration lease = Duration::seconds(10);  // how long get_or_load() may spend in `load`
   Duration timeout = Duration::seconds(10);
 };
 
@@ -46,7 +46,7 @@ struct CacheUsage {
   uint64_t evictions = 0;
   uint64_t invalidations = 0;
   uint64_t messages = 0;
-  // The number of entries in each coherence state.
+  // The number of entries in each state of the MESI cache coherence protocol.
   uint64_t modified = 0;
   uint64_t exclusive = 0;
   uint64_t shared = 0;
@@ -64,19 +64,19 @@ class Cache {
 
   // Returns nothing if the key does not exist.
   [[nodiscard]] Result<Value> get(std::string_view key);
-  // Returns the version of the value.
+  // Stores the value, and returns its new version.
   Result<uint64_t> put(std::string_view key, std::string_view value,
                        const CacheOptions& options = {});
   // Returns true if the key existed.
   Result<bool> remove(std::string_view key);
-  // The value with its version, for cas().
+  // Like get(), but also returns the version, which cas() needs.
   [[nodiscard]] Result<std::optional<CacheEntry>> get_entry(std::string_view key);
   // Compare and swap: stores the value if the key still has this version. Version 0 means that the
   // key must not exist. Returns true if the value was stored.
   [[nodiscard]] Result<bool> cas(std::string_view key, std::string_view value, uint64_t version,
                                  const CacheOptions& options = {});
 
-  // The values in the order of the keys.
+  // Returns the values in the order of the keys; a missing key has no value.
   [[nodiscard]] Result<std::vector<Value>> get_many(const Keys& keys);
   // put_many() returns the number of values stored, remove_many() the number of keys that existed.
   using Pairs = std::vector<std::pair<std::string, std::string>>;
@@ -85,7 +85,7 @@ class Cache {
   // Removes all keys that begin with the prefix, which must not be empty.
   Result<uint64_t> invalidate(std::string_view prefix);
 
-  // The usage of each node.
+  // Returns the statistics of this region for each node.
   [[nodiscard]] Result<std::vector<CacheUsage>> stats();
   // Returns the value. If there is none, calls `load` and stores its result. Only one caller in the
   // whole cluster runs its function; the others wait for its value.

@@ -42,7 +42,8 @@ class Core;
 
 // The options of a Client, and of a LockSession (locks.h).
 struct ClientOptions {
-  // The host:port of the Redis port of some nodes. The client discovers the others.
+  // The addresses (host:port) of the Redis ports of some nodes. The client discovers the other
+  // nodes.
   std::vector<std::string> nodes = {"127.0.0.1:7001"};
   // The timeout of a call, including all retries.
   Duration timeout = Duration::seconds(10);
@@ -58,32 +59,32 @@ struct ClientOptions {
   std::string tls_key = {};
 };
 
-// These options own no memory, because some compilers destroy the temporaries of an awaited call
-// twice.
+// The option structs hold pointers and views instead of strings. This works around compilers that
+// destroy the temporaries in a co_await expression twice.
 struct SetOptions {
   Duration ttl = {};      // zero: no expiry
   bool keep_ttl = false;  // leave the expiry as it is
   bool if_absent = false;
   bool if_present = false;
-  const Fence* fence = nullptr;  // need only be valid during the call
+  const Fence* fence = nullptr;  // the pointer only has to stay valid until the call returns
 };
 
-// You can set at most one condition.
+// The options of put() and remove_if(). You can set at most one of the if_... conditions.
 struct ChangeOptions {
-  Duration ttl = {};  // see SetOptions
+  Duration ttl = {};  // zero: no expiry
   bool keep_ttl = false;
   bool if_absent = false;
   bool if_present = false;
   uint64_t if_version = 0;   // if not zero, the key must have this version
-  uint64_t if_revision = 0;  // if not zero, the revision of the key's last change
+  uint64_t if_revision = 0;  // if not zero, the key's last change must have this revision
   std::optional<std::string_view> if_value = {};
   const Fence* fence = nullptr;
 };
 
 struct ManyOptions {
-  Duration ttl = {};             // zero: no expiry
-  bool if_absent = false;        // only if none of the keys exists; they must be in one group
-  const Fence* fence = nullptr;  // also requires keys of one group
+  Duration ttl = {};       // zero: no expiry
+  bool if_absent = false;  // write only if none of the keys exists; all must be in one Raft group
+  const Fence* fence = nullptr;  // with a fence, all keys must be in one Raft group
 };
 
 class Client {
@@ -98,7 +99,8 @@ class Client {
   Client(const Client&) = delete;
   Client& operator=(const Client&) = delete;
 
-  // host:port of the given nodes, then of those that the client has learned from the cluster.
+  // Returns the addresses (host:port) of the configured nodes, followed by those that the client
+  // has discovered.
   [[nodiscard]] std::vector<std::string> nodes() const;
 
   // Returns nothing if the key does not exist. A read that may be slightly old can go to any node,
@@ -125,19 +127,21 @@ class Client {
   // put(key, value, {.if_version = seen.version}) is a compare-and-swap.
   [[nodiscard]] Pending<Written> put(std::string_view key, std::string_view value,
                                      const ChangeOptions& options = {});
-  // Returns not_found if the key does not exist. The entry includes its maximum staleness.
+  // Returns the value with its version, revision and expiry, or not_found if the key does not
+  // exist. Entry::staleness says how far behind the replica may have been.
   [[nodiscard]] Pending<Entry> entry(std::string_view key, const GetOptions& options = {});
   // Removes the key if the conditions and the fence of the options hold. Returns true if it
   // existed.
   [[nodiscard]] Pending<bool> remove_if(std::string_view key, const ChangeOptions& conditions);
   [[nodiscard]] Pending<TxnDone> txn(const Txn& txn, const Fence* fence = nullptr);
-  // Takes tokens from the bucket of that name, in one atomic step for all clients.
+  // A token-bucket rate limiter that all clients share: atomically takes `limit.cost` tokens from
+  // the bucket `name` if it has enough.
   [[nodiscard]] Pending<Rated> rate_limit(std::string_view name, const RateLimit& limit);
 
   // ---- many keys ------------------------------------------------------------------------------
-  // These need one round of consensus per group. They are atomic within a group, not across groups.
-  // In a coroutine, store the lists in variables: some compilers destroy the temporaries of an
-  // awaited call twice.
+  // These calls need one round of consensus for each Raft group that the keys belong to. They are
+  // atomic within a group, but not across groups. In a coroutine, pass the lists as named
+  // variables, because some compilers destroy the temporaries in a co_await expression twice.
   [[nodiscard]] Pending<uint64_t> put_many(const Pairs& pairs, const ManyOptions& options = {});
   [[nodiscard]] Pending<std::vector<std::optional<Entry>>> get_many(const Keys& keys,
                                                                     const GetOptions& options = {});
@@ -161,8 +165,8 @@ class Client {
                                                       std::string_view after = {});
 
   // ---- any command ----------------------------------------------------------------------------
-  // Sends any command on one key, which is the word at index `key_at`. docs/guide/redis.md lists
-  // the commands.
+  // read() and write() send any Redis command that has one key. `key_at` is the index of that key
+  // in `words`, and selects the node. docs/guide/redis.md lists the commands.
   [[nodiscard]] Pending<Reply> read(const std::vector<std::string>& words, size_t key_at = 1);
   [[nodiscard]] Pending<Reply> write(const std::vector<std::string>& words, size_t key_at = 1,
                                      const Fence* fence = nullptr);

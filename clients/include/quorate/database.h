@@ -51,18 +51,21 @@ struct DatabaseOptions {
   // {"cluster.nodes", "1=10.0.0.1:9001,2=10.0.0.2:9001,3=10.0.0.3:9001"}. A single node does not
   // listen for other nodes unless "raft.listen" is set.
   std::map<std::string, std::string> settings = {};
-  bool http = false;                                    // serve http.listen too
+  bool http = false;  // also serve the HTTP API, at the address http.listen
   std::function<void(std::string_view line)> log = {};  // called on the node's thread
 };
 
-// You can set at most one condition. The names mean the same in the options of a Client.
+// The options of put() and remove_if(). You can set at most one of the if_... conditions. The
+// fields mean the same as in the ChangeOptions of a Client.
 struct PutOptions {
-  Duration ttl = {};         // zero: no expiry
-  bool keep_ttl = false;     // leave the expiry as it is
-  bool if_absent = false;    // fails with already_exists
-  bool if_present = false;   // fails with not_found
-  uint64_t if_version = 0;   // if not zero; this and the next two fail with precondition_failed
-  uint64_t if_revision = 0;  // if not zero, the revision of the key's last change
+  Duration ttl = {};        // zero: no expiry
+  bool keep_ttl = false;    // leave the expiry as it is
+  bool if_absent = false;   // fails with already_exists
+  bool if_present = false;  // fails with not_found
+  // `if_version`, `if_revision` and `if_value` fail with precondition_failed. Zero means no
+  // condition.
+  uint64_t if_version = 0;
+  uint64_t if_revision = 0;  // the revision that the key's last change must have
   std::optional<std::string> if_value = {};
   Fence fence = {};
   std::string idempotency_key = {};  // retries with the same key are applied once
@@ -88,17 +91,17 @@ class Database {
   // loopback interface.
   [[nodiscard]] static Result<std::vector<std::unique_ptr<Database>>> open_cluster(
       const DatabaseOptions& options, uint32_t nodes);
-  // Returns a Database of the same node for the keys of that keyspace; not_found if there is none.
-  // The node runs until the last of its Databases is destroyed.
+  // Returns another Database object for the same node, whose calls use the keys of the named
+  // keyspace. Fails with not_found if there is no such keyspace. The node runs until the last of
+  // its Database objects is destroyed.
   [[nodiscard]] Result<std::unique_ptr<Database>> keyspace(std::string name);
-  // Returns a region of the cache; not_found if there is none. A region is the keyspace of that
-  // name.
+  // Returns a Cache for the keyspace named `region`, or not_found if there is no such keyspace.
   [[nodiscard]] Result<std::unique_ptr<Cache>> cache(std::string region = "default");
   ~Database();
   Database(const Database&) = delete;
   Database& operator=(const Database&) = delete;
 
-  // Waits until every group that this node holds has a leader.
+  // Waits until every Raft group with a replica on this node has a leader.
   [[nodiscard]] Status wait_ready(Duration timeout);
 
   // ---- one key ------------------------------------------------------------------------------
@@ -116,12 +119,14 @@ class Database {
   Result<bool> persist(std::string key, WriteOptions options = {});
   // Returns the new number. A missing key counts as 0.
   Result<int64_t> increment(std::string key, int64_t by = 1, WriteOptions options = {});
-  // Takes tokens from the bucket of that name, in one atomic step for all clients.
+  // A token-bucket rate limiter that all clients share: atomically takes `limit.cost` tokens from
+  // the bucket `name` if it has enough.
   Result<Rated> rate_limit(std::string name, RateLimit limit, WriteOptions options = {});
 
   // ---- many keys ----------------------------------------------------------------------------
-  // These need one round of consensus per group. They are atomic within a group, not across groups.
-  // A fence and if_absent require all keys to be in one group. A batch supports no other condition.
+  // These calls need one round of consensus for each Raft group that the keys belong to. They are
+  // atomic within a group, but not across groups. With a fence or if_absent, all keys must be in
+  // one group. Other conditions are not supported.
   Result<uint64_t> put_many(Pairs pairs, PutOptions options = {});
   [[nodiscard]] Result<std::vector<std::optional<Entry>>> get_many(Keys keys,
                                                                    GetOptions options = {});
@@ -166,10 +171,10 @@ class Database {
   void get_many_async(Keys keys, GetOptions options, Done<std::vector<std::optional<Entry>>> done);
   void txn_async(Txn txn, WriteOptions options, Done<TxnDone> done);
 
-  // The fast path: runs the action on the node's thread, where you can call the typed api directly,
-  // without a post, a copy or a wake-up per operation (kv/api.h).
+  // For the highest throughput: runs `action` on the node's thread, where it can call the internal
+  // key-value API (kv/api.h) directly. This avoids a thread switch and a copy for each operation.
   void run_on_loop(UniqueFunction<void(kv::Api&)> action);
-  // The same for locks (service/lock/api.h). quorate/locks.h uses it.
+  // Like run_on_loop(), but for the lock API (service/lock/api.h). quorate/locks.h is built on it.
   void run_with_locks(UniqueFunction<void(service::lock::Api&)> action);
 
   // The port for HTTP; 0 if it is off.

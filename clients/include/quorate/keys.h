@@ -24,7 +24,9 @@ struct Entry {
   uint64_t version = 0;
   uint64_t revision = 0;  // revision of the key's last change
   Stamp expires = Stamp::never();
-  Duration staleness;  // zero for a linearizable read; the maximum value if unknown
+  // How far behind the leader the value may be. Zero for a linearizable read; the largest Duration
+  // if unknown.
+  Duration staleness;
   // The result of Redis's TYPE. A list, set, zset, hash or stream has a count of elements instead
   // of a value. get() fails for such a key, but the calls on many keys return it.
   std::string type = "string";
@@ -35,7 +37,7 @@ struct Entry {
 // The replicas that may serve a read, and how stale the result may be.
 enum class ReadLevel : uint8_t {
   kLinearizable,  // the leader; sees every write that has completed
-  kFollower,      // equally fresh, from a replica that gets a read index from the leader
+  kFollower,      // just as fresh, but served by a follower (Raft ReadIndex)
   kBounded,       // a replica whose staleness is within the bound, or else the leader
   kEventual,      // any replica, however stale
 };
@@ -46,7 +48,8 @@ struct GetOptions {
   Duration timeout = {};  // zero: 10 s, or the timeout of the Client
 };
 
-// A bucket that holds up to `burst` tokens and gains `tokens` per `period`.
+// A token bucket that holds up to `burst` tokens and gains `tokens` per `period`. One request takes
+// `cost` tokens.
 struct RateLimit {
   uint64_t burst = 1;
   uint64_t tokens = 1;
@@ -72,7 +75,7 @@ struct Page {
   std::string resume;  // pass this as `after` to get the next page; empty after the last page
 };
 
-// Select keys by a prefix, or from one key up to another, which is excluded.
+// Selects keys either by `prefix`, or by the range from `from` (included) to `below` (excluded).
 struct ScanOptions {
   std::string_view prefix = {};
   std::string_view from = {};
@@ -83,7 +86,8 @@ struct ScanOptions {
   bool keys_only = false;
 };
 
-// Values are JSON: 40, "\"ann\"", true. Set either `equals` or up to two bounds. If none is set,
+// Selects index entries by the indexed value, written as JSON: 40, "\"ann\"", true. Set either
+// `equals`, or a lower bound (`from`, `above`) and an upper bound (`to`, `below`). If none is set,
 // all entries match.
 struct FindOptions {
   std::optional<std::string_view> equals = {};
@@ -107,12 +111,14 @@ struct IndexInfo {
 
 // ---- keyspaces ---------------------------------------------------------------------------------
 
-// A field that is not set has its default, or keeps its value in a change.
+// An optional field that is not set gets its default in create_keyspace(), and keeps its value in
+// change_keyspace().
 struct KeyspaceOptions {
-  uint32_t partitions = 1;                      // cannot be changed later
-  std::optional<uint64_t> keys_max = {};        // 0: no quota
-  std::optional<uint64_t> bytes_max = {};       // total size of keys and values; 0: no quota
-  std::optional<uint64_t> compress_above = {};  // value size in bytes; 0: never compress
+  uint32_t partitions = 1;                 // cannot be changed later
+  std::optional<uint64_t> keys_max = {};   // 0: no quota
+  std::optional<uint64_t> bytes_max = {};  // total size of keys and values; 0: no quota
+  // Values of at least this many bytes are compressed. 0: never compress.
+  std::optional<uint64_t> compress_above = {};
 };
 
 struct KeyspaceInfo {
@@ -133,7 +139,7 @@ struct Change {
   std::optional<std::string> previous;  // the previous value, if it was a string
   uint64_t version = 0;
   uint64_t revision = 0;
-  std::string cursor;           // resume a watch here to get all later changes
+  std::string cursor;           // pass this to watch() as `after` to resume after this change
   std::string type = "string";  // for a put; see Entry
   uint64_t count = 0;
 };

@@ -42,16 +42,18 @@ struct LockSessionOptions {
   // is rejected (kAlreadyExists), because both sessions would share all locks. The name of a
   // process that died stays in use until its lease expires.
   std::string owner = {};
-  Duration lease = Duration::seconds(10);  // how long others wait if this process dies
+  // If this process dies, its locks are released after about this time.
+  Duration lease = Duration::seconds(10);
   uint32_t domain = 0;
   // Joins an existing owner with this name instead of failing. The session can re-enter the locks
   // of that owner, and releases only those that it acquired. Use this for one logical task that
   // runs in several processes. When the owner ends, it ends for all its sessions.
   bool join = false;
-  // Called on the session's thread when a lock is lost. This happens when break_lock() has taken a
-  // lock, which the session notices within a third of the lease. It also happens one last time when
-  // the lease expires, according to the cluster or to the local clock, which keeps running while
-  // the machine sleeps. Call lost() on the session and on its locks to see what is lost.
+  // Called on the session's background thread when a lock is lost. That happens when another client
+  // has called break_lock(), which the session notices within a third of the lease. The function is
+  // also called one last time when the lease expires, according to the cluster or to the local
+  // clock, which keeps running while the machine sleeps. Call lost() on the session and on each
+  // Held to find out what was lost.
   std::function<void()> on_lost = {};
 };
 
@@ -77,7 +79,7 @@ struct LockInfo {
   struct Party {
     std::string owner = {};
     LockMode mode = LockMode::kExclusive;
-    uint64_t count = 0;  // permits, or how often the holder has entered the lock
+    uint64_t count = 0;  // semaphore permits, or how often the holder has acquired the lock
     uint64_t token = 0;  // set only for a holder
   };
   uint64_t holder_count = 0;
@@ -99,12 +101,13 @@ class Held {
   Held(Held&& other) noexcept { *this = std::move(other); }
   Held& operator=(Held&& other) noexcept;
 
-  // The fencing token. It is larger than those of all earlier holders, and changes with an upgrade.
-  // For several locks it is that of the first.
+  // Returns the fencing token. It is larger than those of all earlier holders, and changes with an
+  // upgrade. If several locks are held, it is the token of the first.
   [[nodiscard]] uint64_t token() const;
   // The fence for writes under the lock: database.put(key, value, {.fence = held->fence()}).
   [[nodiscard]] Fence fence() const;
-  // True once another owner may hold the lock, or one of several; also after release().
+  // Returns true once another owner may hold any of these locks, because the lease has expired or a
+  // lock was broken. Also true after release().
   [[nodiscard]] bool lost() const;
   void release();
 
@@ -132,10 +135,10 @@ class LockSession {
   // Returns kTimeout if the lock does not become free in time (kPreconditionFailed if `wait` is
   // zero), kDeadlock if waiting would deadlock, and kLeaseLost if the session's lease has expired.
   [[nodiscard]] Result<Held> acquire(std::string name, LockOptions options = {});
-  // Acquires all or none, in one mode. Clients that acquire several locks in this way cannot
-  // deadlock.
+  // Acquires all of the locks or none, all in the same mode. A client holds none of them while it
+  // waits, so clients that get all their locks in one call cannot deadlock.
   [[nodiscard]] Result<Held> acquire_many(std::vector<std::string> names, LockOptions options = {});
-  // The same, with a mode for each lock.
+  // Like acquire_many() above, but acquires some locks exclusively and others shared.
   struct Names {
     std::vector<std::string> exclusive = {};
     std::vector<std::string> shared = {};
@@ -152,11 +155,11 @@ class LockSession {
   // and keeps the token.
   [[nodiscard]] Result<uint64_t> upgrade(const std::string& name, Duration wait);
   [[nodiscard]] Result<uint64_t> downgrade(const std::string& name);
-  // The first holder and its token; kNotFound if the lock is free.
+  // Returns the name and the token of the lock's first holder; kNotFound if the lock is not held.
   [[nodiscard]] Result<std::pair<std::string, uint64_t>> holder(const std::string& name);
 
-  // These work on the locks of all owners. info() returns kNotFound if the lock has neither holders
-  // nor waiters.
+  // info(), list(), break_lock() and watch() work on the locks of all owners, not only this
+  // session's. info() returns kNotFound if the lock has neither holders nor waiters.
   [[nodiscard]] Result<LockInfo> info(const std::string& name);
   // Lists one page of the locks in use that begin with the prefix, sorted by name. The page starts
   // after the name `after`, and is empty at the end.
@@ -220,7 +223,8 @@ class Semaphore {
   const uint64_t limit_;
 };
 
-// Elects one of many candidates as leader: the one that holds the lock. Its token is its term.
+// Elects one of many candidates as leader. The leader is the one that holds the lock `name`, and
+// the lock's fencing token serves as its term.
 class Election {
  public:
   Election(LockSession& session, std::string name) : session_(session), name_(std::move(name)) {}
@@ -252,7 +256,7 @@ class Barrier {
   const std::function<Result<int64_t>()> come_;
   const std::function<Result<int64_t>()> arrived_;
   const uint32_t parties_;
-  int64_t arrival_ = 0;  // the count at the arrival of this party; 0: it is not waiting
+  int64_t arrival_ = 0;  // the arrival counter after this party arrived; 0 if it is not waiting
 };
 
 }  // namespace quorate

@@ -42,8 +42,8 @@ struct QueueMessage {
   int64_t produced_at_ms = 0;
 };
 
-// These options own no memory, because some compilers destroy the temporaries of an awaited call
-// twice.
+// The option structs hold pointers and views instead of strings. This works around compilers that
+// destroy the temporaries in a co_await expression twice.
 struct SendOptions {
   std::string_view key = {};  // messages of one key are delivered in order, one at a time
   std::string_view id = {};   // deduplication id; later messages with the same id are ignored
@@ -94,8 +94,8 @@ class Queue {
   // own, so that it does not block others.
   [[nodiscard]] Pending<std::vector<QueueMessage>> receive(const ReceiveOptions& options = {});
 
-  // These return how many of the messages still belonged to the receiver, or lease_lost if none
-  // did. In a coroutine, store the list in a variable.
+  // ack(), nack() and extend() return how many of the messages still belonged to this receiver, or
+  // lease_lost if none did. In a coroutine, pass the list as a named variable, not as a temporary.
   using Messages = std::vector<QueueMessage>;
   [[nodiscard]] Pending<uint64_t> ack(const Messages& messages, const Fence* fence = nullptr);
   [[nodiscard]] Pending<uint64_t> ack(const QueueMessage& message, const Fence* fence = nullptr);
@@ -108,7 +108,7 @@ class Queue {
 
   // Creates the queue if it does not exist. Returns true if it now has the requested settings.
   [[nodiscard]] Pending<bool> configure(const QueueSettings& settings);
-  // The partitions with their location and size.
+  // Returns each partition of the queue with its Raft group, its leader and its message counts.
   [[nodiscard]] Pending<std::vector<QueuePartition>> partitions();
 
  private:

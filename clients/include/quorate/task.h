@@ -8,8 +8,7 @@
 //   visit(client, "home").wait();                // or co_await it, or start() it
 //
 // wait() blocks its thread; co_await does not. After a co_await, the coroutine continues on the
-// thread of the client that has the result, and must not block there: do not call wait() after a
-// co_await.
+// client's I/O thread, and must not block it: do not call wait() after a co_await.
 #pragma once
 
 #include <condition_variable>
@@ -84,7 +83,8 @@ class [[nodiscard]] Pending {
   std::shared_ptr<Slot> slot_;
 };
 
-// Starts when it is awaited, waited for or started. An exception that leaves it ends the program.
+// A Task is lazy: it starts only on co_await, wait() or start(). An exception that escapes from it
+// terminates the program.
 template <class T = bool>
 class [[nodiscard]] Task {
  public:

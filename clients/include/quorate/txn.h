@@ -31,7 +31,7 @@ struct Txn {
     enum class What : uint8_t { kVersion, kCreated, kRevision, kValue };
     enum class Relation : uint8_t { kEqual, kNotEqual, kLess, kGreater };
     std::string key;
-    What what = What::kVersion;  // all numbers are 0 for a missing key
+    What what = What::kVersion;  // A key that does not exist has version and revisions 0.
     Relation relation = Relation::kEqual;
     uint64_t number = 0;
     std::string value = {};

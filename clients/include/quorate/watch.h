@@ -28,14 +28,15 @@ class Watch {
   class State;
 
   explicit Watch(std::shared_ptr<State> state) : state_(std::move(state)) {}
-  // No thread may wait for a change when this is called.
+  // Cancels the watch. No thread may be waiting in next() at that time.
   ~Watch();
   Watch(const Watch&) = delete;
   Watch& operator=(const Watch&) = delete;
 
-  // The next change, as soon as there is one. Make one call at a time.
+  // Returns the next change, as soon as there is one. Only one call may be pending at a time.
   [[nodiscard]] Pending<Change> next();
-  // The position after all changes that next() has returned.
+  // Returns the position after the last change that next() has returned. Pass it to watch() as
+  // `after` to resume from there.
   [[nodiscard]] std::string cursor() const;
 
  private:
