@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Watch::State: a bounded queue of changes between their source and the application. For a Client
-// the source is a stream of its Core; for a Database it is the local node.
+// the source is a connection to a node; for a Database it is the embedded node.
 #pragma once
 
 #include <cstddef>
@@ -23,7 +23,8 @@ class Watch::State {
 
   // ---- for the source of changes, on one thread ----------------------------------------------
   void deliver(Change change);
-  // Advances the cursor past a stretch without changes.
+  // Advances the cursor without a change, because the source has passed log entries that do not
+  // concern this watch.
   void move_to(const std::string& cursor);
   // Returns false while the queue is full. on_room() is called once it has drained to half.
   [[nodiscard]] bool takes_more();
@@ -47,7 +48,7 @@ class Watch::State {
   std::mutex mutex_;  // guards all members below
   std::deque<Change> changes_;
   size_t bytes_ = 0;
-  std::string given_;  // the cursor after the last change that the application took
+  std::string given_;  // the cursor after the last change that next() returned
   Slot waiter_;
   Status over_;
   bool is_held_up_ = false;

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Converts the calls of a client to commands.
+// The basic calls of a Client, each of which is sent as one Redis command.
 #include "quorate/client.h"
 
 #include "clients/cpp/core.h"

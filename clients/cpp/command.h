@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Command: builds the words of a command from the options of a call.
+// Command: builds the arguments of a Redis command from the options of a call.
 #pragma once
 
 #include <deque>
@@ -49,7 +49,7 @@ class Command {
     }
   }
   void add_conditions(const ChangeOptions& options);
-  // Adds the words after KV.TXN.
+  // Adds the arguments of KV.TXN for this transaction.
   void add(const Txn& txn);
   template <class Options>
   void add_page(const Options& options) {

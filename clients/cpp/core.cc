@@ -16,8 +16,8 @@ namespace asio = boost::asio;
 constexpr auto kSweep = std::chrono::milliseconds(10);
 constexpr auto kIdleSweep = std::chrono::seconds(1);
 constexpr auto kSlotsEvery = std::chrono::seconds(5);
-// A sticky core needs the slot map only to discover addresses. The first request is delayed,
-// because most sessions end sooner.
+// A sticky Core (one that stays with one node, as for a lock session) needs CLUSTER SLOTS only to
+// discover other nodes. It waits this long before it first asks, because most sessions end sooner.
 constexpr auto kNodesFirst = std::chrono::seconds(1);
 constexpr auto kNodesEvery = std::chrono::minutes(1);
 // A suspended node keeps its connections open. So during a blocking call that is longer than this,
@@ -26,10 +26,11 @@ constexpr std::chrono::milliseconds kWaitSilenceMax(7'000);
 constexpr auto kBetweenProbes = std::chrono::seconds(2);
 constexpr auto kPauseMin = std::chrono::milliseconds(10);
 constexpr int kPauseDoublingsMax = 5;
-// A node sends data to every watch each second.
+// The node sends something to every watch each second, so after this silence it counts as dead.
 constexpr auto kStreamSilenceMax = std::chrono::seconds(3);
 
-// 128 random bits, so that no two clients have the same prefix.
+// Returns 128 random bits as text. They are the prefix of this client's idempotency keys, so that
+// no two clients use the same key.
 std::string draw_prefix() {
   std::random_device device;
   std::string text;
@@ -59,7 +60,8 @@ bool may_be_stranger(const Status& error) {
          error.message().starts_with("ERR unknown command");
 }
 
-// The greeting authenticates and selects the keyspace.
+// Builds the settings of a connection, including the commands that it sends first: AUTH, and KV.USE
+// to select the keyspace.
 Link::Settings settings_of(const ClientOptions& options) {
   Link::Settings settings;
   settings.silence_max = client::nanos(options.silence_max);
@@ -151,7 +153,8 @@ void Core::submit(RequestRef request) {
     first = new_.empty();
     new_.push_back(std::move(request));
   }
-  // Only the first request of a batch wakes the thread. An idle core also restarts its fast sweeps.
+  // Only the first request of a batch wakes the I/O thread. If the client was idle, sweep() also
+  // restarts the frequent timeout checks.
   if (first) {
     asio::post(loop_, [this] {
       take_new();
@@ -242,7 +245,8 @@ void Core::probe(Request& wait) {
   append_command({"PING"}, ping->bytes);
   ping->node = wait.node;
   ping->deadline = now() + kWaitSilenceMax;
-  // Only the first attempt of the ping proves anything, because a retry may go to another node.
+  // Only a reply to the first attempt shows that the blocked call's node is alive, because a retry
+  // of the ping may go to another node.
   ping->done = [&tries = ping->tries, link = wait.link](const Parsed& reply) {
     if (reply.ok() && tries == 0) {
       link->note_alive();
@@ -281,7 +285,7 @@ void Core::flush() {
 
 void Core::on_reply(const RequestRef& request, Parsed reply) {
   if (!request->done) {
-    return;  // it has already timed out
+    return;  // the call has already timed out
   }
   if (reply.ok() && request->stream != nullptr) {
     // A stream that delivers events is healthy, so its backoff and deadline are reset.
@@ -289,8 +293,9 @@ void Core::on_reply(const RequestRef& request, Parsed reply) {
     request->deadline = Time::max();
     return request->stream->on_event(std::move(*reply));
   }
-  // An advertised address may belong to another program when seen from here. So a sticky core
-  // discovers nodes only if TLS verifies them, or if it has no credentials to leak.
+  // An address that the cluster advertises may, from this machine, lead to another program. So a
+  // sticky Core discovers further nodes only if TLS verifies them, or if it has no credentials that
+  // it could leak.
   if (reply.ok() && slots_due_ == Time::max() && (options_.tls || settings_.greetings == 0)) {
     slots_due_ = now() + kNodesFirst;
   }
@@ -303,7 +308,8 @@ void Core::on_reply(const RequestRef& request, Parsed reply) {
     return end(request, std::move(reply));
   }
   request->doubtful = request->doubtful || !was_not_done;
-  request->reached = request->doubtful;  // this attempt is known to have had no effect
+  // Only earlier attempts with an unknown outcome can have executed the request.
+  request->reached = request->doubtful;
   router_.leave(request->node);
   retry(request, reply.status());
 }
@@ -332,8 +338,8 @@ void Core::retry(const RequestRef& request, const Status& why) {
   ++request->tries;
   request->next_try = now() + pause;
   const bool unknown = request->writes && request->reached;
-  // Retrying a write just before its deadline could turn a definite failure into an unknown
-  // outcome.
+  // A write that has certainly not been executed is not retried just before its deadline. The retry
+  // could time out, and turn a definite failure into an unknown outcome.
   const Time latest = request->deadline - (request->writes && !unknown ? pause / 2 : pause.zero());
   if (request->next_try >= latest) {
     return end(request,

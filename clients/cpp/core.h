@@ -31,7 +31,8 @@ namespace quorate::wire {
 
 class Core final : public Link::Owner {
  public:
-  // See Router for `stays`. Fails only for invalid options.
+  // If `stays` is set, the Core is "sticky": all calls go to one node until it fails (see Router).
+  // Fails only for invalid options.
   [[nodiscard]] static Result<std::unique_ptr<Core>> open(const ClientOptions& options, bool stays);
   Core(const ClientOptions& options, Router router, const Link::Settings& settings);
   ~Core() override;
@@ -40,16 +41,16 @@ class Core final : public Link::Owner {
 
   // May be called on any thread.
   void submit(RequestRef request);
-  // Call resume() when the reader of a stream has room again, and drop() to cancel a call.
+  // resume() continues reading a watch whose queue has room again. drop() cancels a call.
   void resume(const RequestRef& request);
   void drop(const RequestRef& request);
-  // A unique id for a call.
+  // Returns a new idempotency key for a write, unique among all clients.
   [[nodiscard]] std::string next_id();
   [[nodiscard]] Duration timeout() const { return options_.timeout; }
   [[nodiscard]] std::vector<Address> nodes();
-  // Returns the slot by which to route a call on all keys with this prefix, or -1 for any node. A
-  // named keyspace may have a single leader, which any slot finds; the default keyspace is spread
-  // over all nodes.
+  // Returns the hash slot by which to route a call on all keys with this prefix, or -1 for any
+  // node. Without a prefix, a named keyspace uses slot 0: it may be in a single group, whose leader
+  // any slot then leads to. The default keyspace is spread over all groups, so no node is better.
   [[nodiscard]] int slot_of_all(std::string_view prefix) const;
 
  private:
@@ -79,7 +80,7 @@ class Core final : public Link::Owner {
   boost::asio::io_context loop_{1};
   boost::asio::executor_work_guard<boost::asio::io_context::executor_type> work_;
   boost::asio::steady_timer timer_;
-  Router router_;                                 // its list of nodes is modified under mutex_
+  Router router_;  // the I/O thread changes its node list under mutex_, for nodes()
   std::vector<std::shared_ptr<Link>> links_;      // shared connections, by the router's node number
   std::vector<std::shared_ptr<Link>> own_links_;  // dedicated connections of single requests
   std::list<RequestRef> under_way_;
@@ -114,7 +115,8 @@ template <class T>
 
 [[nodiscard]] inline Time after(Duration timeout) { return now() + client::nanos(timeout); }
 
-// Encodes the command into the request, prefixed with FENCE and ONCE if it has a fence or an id.
+// Encodes the command into the request. A fence adds the prefix "FENCE lock token DOMAIN n", and an
+// idempotency key (`id`) adds "ONCE id".
 inline void set_command(const Words& words, const Fence* fence, std::string_view id,
                         Request& request) {
   std::string token;
@@ -136,7 +138,8 @@ inline void set_command(const Words& words, const Fence* fence, std::string_view
   append_words(words, request.bytes);
 }
 
-// A request, and the slot for its result. `read` converts the reply to that result.
+// A request, and the shared state through which its Pending receives the result. `read` converts
+// the reply to that result.
 template <class T>
 struct Call {
   RequestRef request = std::make_shared<Request>();
@@ -162,7 +165,8 @@ Pending<T> read_at(Core& core, const Words& words, int slot, const GetOptions& h
       words.front() == "GET" || words.front() == "PTTL" || words.front().starts_with("KV.");
   Words all;
   switch (how.level) {
-    // Without a level, a node with `minority_reads` could return a stale value of a key.
+    // Ask for a linearizable read explicitly. Otherwise a node that is configured with
+    // `minority_reads` could return a stale value.
     case ReadLevel::kLinearizable:
       all = reads_keys ? Words{"READ", "LINEARIZABLE"} : Words();
       break;
@@ -199,7 +203,7 @@ Pending<T> write_of(Core& core, const Words& words, const Target& target,
   return call.pending();
 }
 
-// Returns invalid_argument without sending anything.
+// Returns a Pending that has already failed with invalid_argument. Nothing is sent.
 template <class T>
 Pending<T> refused(std::string why) {
   auto slot = std::make_shared<typename Pending<T>::Slot>();

@@ -143,7 +143,8 @@ Result<std::vector<IndexInfo>> as_indexes(Reply reply) {
 
 // ---- requests -----------------------------------------------------------------------------------
 
-// Returns any key of the transaction, to find its node: all keys are in one group.
+// Returns one key of the transaction, to choose the node. Any key will do, because all must be in
+// one group.
 std::string_view key_of(const Txn& txn) {
   if (!txn.compares.empty()) {
     return txn.compares.front().key;

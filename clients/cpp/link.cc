@@ -15,11 +15,12 @@ namespace asio = boost::asio;
 using asio::ip::tcp;
 
 constexpr size_t kReadBytes = 64u << 10;
-constexpr size_t kWriteBytesMax = 1u << 20;  // a write stops taking more commands at this size
+constexpr size_t kWriteBytesMax = 1u << 20;  // no more commands are added to a write of this size
 constexpr auto kRest = std::chrono::milliseconds(100);
 
-// Appends the command for the next attempt. The cluster may have forgotten the id of an old write,
-// so a retry states its age. The cluster then rejects it instead of applying it twice.
+// Appends the command for the next attempt. A retry of a write adds "AGE ms", the time since the
+// first attempt. If the cluster may have forgotten the idempotency key by then, it rejects the
+// retry instead of applying the write twice.
 void append_attempt(Request& request, std::string& out) {
   const client::LeaseClock::time_point time = client::LeaseClock::now();
   const bool is_first = request.begun == client::LeaseClock::time_point();
@@ -136,8 +137,8 @@ void Link::on_connected() {
       }));
 }
 
-// Requests are held back until the greeting has succeeded, so none is executed with the wrong
-// identity or keyspace.
+// Sends AUTH and KV.USE. Requests are held back until these have succeeded, so that none is
+// executed with the wrong identity or keyspace.
 void Link::greet() {
   read();
   state_ = settings_.greetings == 0 ? State::kOpen : State::kGreeting;
@@ -154,7 +155,7 @@ void Link::write() {
     RequestRef request = std::move(waiting_.front());
     waiting_.pop_front();
     if (!request->done) {
-      continue;  // it has already timed out
+      continue;  // the call has already timed out
     }
     append_attempt(*request, wire_->out);
     request->reached = true;
@@ -209,7 +210,7 @@ void Link::take_replies() {
     }
     const RequestRef request = owed_.front();
     if (request == nullptr || request->stream == nullptr || !reply.ok()) {
-      owed_.pop_front();  // a stream stays at the front until it fails
+      owed_.pop_front();  // a watch gets many replies, so it stays until one is an error
     }
     if (request != nullptr) {
       owner_->on_reply(request, std::move(reply));
@@ -224,7 +225,7 @@ void Link::take_replies() {
       return;
     }
   }
-  // The remaining bytes are the beginning of one reply.
+  // Keep the unparsed bytes, which are the beginning of the next reply.
   std::copy(left.begin(), left.end(), wire->in.begin());
   wire->in_used = left.size();
   is_resting_ = is_full();

@@ -37,9 +37,10 @@ class Stream {
  public:
   virtual ~Stream() = default;
   virtual void on_event(Reply event) = 0;
-  // If this returns false, no more is read until Core::resume().
+  // Backpressure: if this returns false, the connection is not read until Core::resume().
   [[nodiscard]] virtual bool has_room() = 0;
-  // The command for the next attempt.
+  // Returns the command that starts the stream. After a reconnect, it resumes where the stream
+  // ended.
   [[nodiscard]] virtual std::string command() = 0;
 };
 
@@ -51,30 +52,33 @@ struct Request {
   };
 
   std::string bytes;
-  size_t behind_id = 0;  // offset in `bytes` where a retry inserts AGE; 0 if it has no id
-  size_t words = 0;      // number of arguments in `bytes`, if it has an id
-  int slot = -1;         // hash slot of its key; -1: any node
+  // The offset in `bytes` after "ONCE id", where a retry inserts its AGE; 0 if there is no id.
+  size_t behind_id = 0;
+  size_t words = 0;  // number of arguments in `bytes`; a retry needs it to add AGE
+  int slot = -1;     // hash slot of its key; -1: any node
   Again again = Again::kFreely;
   bool writes = false;
   Time deadline;
-  UniqueFunction<void(Parsed)> done;  // empty once it was called
+  UniqueFunction<void(Parsed)> done;  // called once with the result, and empty afterwards
   std::shared_ptr<Stream> stream;     // set for a watch; `done` then reports only its end
   // How long the command may block at the node. Its connection serves nothing else meanwhile.
   std::chrono::milliseconds waits{};
-  // Overrides the silence limit of the connection if it is shorter.
+  // The connection is dropped if the node is silent for this long. This applies only if it is
+  // shorter than the connection's own limit.
   std::chrono::nanoseconds silence_max = std::chrono::nanoseconds::max();
-  // If set, this replaces the core's rule for whether an error is retried.
+  // If set, decides whether an error is retried, in place of the default rule in core.cc.
   bool (*passes)(const Status& error) = nullptr;
 
   // ---- the state of its attempts
   int tries = 0;
   size_t node = 0;  // the node of the last attempt
-  // When its id was first sent, or zero. This clock keeps running while the machine sleeps.
+  // When the request was first sent, or zero. A retry reports its age from this. The clock keeps
+  // running while the machine sleeps.
   client::LeaseClock::time_point begun;
-  bool reached = false;   // a node may have executed it
+  bool reached = false;   // some attempt may have been executed
   bool doubtful = false;  // an earlier attempt has an unknown outcome
   Time next_try;
-  Time next_probe;                                      // for a long blocking call
+  Time next_probe;  // When to ping the node next, during a long blocking call.
   std::list<std::shared_ptr<Request>>::iterator place;  // its position in Core::under_way_
   std::shared_ptr<Link> link;                           // its dedicated connection, if any
 };
@@ -124,7 +128,7 @@ class Link : public std::enable_shared_from_this<Link> {
     boost::asio::ip::tcp::resolver resolver;
     boost::asio::ip::tcp::socket socket;
     std::optional<Stream> tls;
-    std::string out;  // being written
+    std::string out;  // the bytes that are being written
     std::string in;
     size_t in_used = 0;
   };
@@ -148,8 +152,8 @@ class Link : public std::enable_shared_from_this<Link> {
   void read();
   void take_replies();
   [[nodiscard]] bool is_full() const;
-  // Drops the connection and returns all requests. A code that is not retryable marks the failure
-  // as permanent.
+  // Drops the connection, and hands all requests back through Owner::on_lost(). If `code` is not
+  // retryable, the failure is reported as permanent.
   void fail(const std::string& problem, Code code = Code::kUnavailable);
   void forget_connection();
 
@@ -159,14 +163,16 @@ class Link : public std::enable_shared_from_this<Link> {
   const Settings settings_;
   Owner* owner_;
   State state_ = State::kIdle;
-  std::shared_ptr<Wire> wire_;      // null: idle
+  std::shared_ptr<Wire> wire_;      // null while there is no connection
   std::deque<RequestRef> waiting_;  // not written yet
-  std::deque<RequestRef> owed_;     // written and awaiting replies; null for a greeting
+  // Requests that were written and await replies, in order. A null stands for AUTH or KV.USE.
+  std::deque<RequestRef> owed_;
   bool writing_ = false;
   bool is_resting_ = false;  // reading is paused because a stream has no room
   ReplyParser parser_;
-  Time heard_;                              // the start of the current silence
-  std::chrono::nanoseconds silence_max_{};  // the smallest limit of all requests since it was idle
+  Time heard_;  // when the node last responded, or when the wait for it began
+  // The smallest silence limit of all requests since the link was last idle.
+  std::chrono::nanoseconds silence_max_{};
   Time rests_until_;
 };
 

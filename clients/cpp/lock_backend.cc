@@ -13,7 +13,8 @@ std::string new_key() { return client::new_idempotency_key(); }
 
 bool is_forgotten(const Status& status) { return status.reason() == Reason::kForgotten; }
 
-// The session held `item.held` of a lock before the claim, so any excess comes from the claim.
+// Infers the outcome of a claim from the owner's current locks. The session held each lock
+// `item.held` times before the claim, so a higher count means that the claim was granted.
 Result<Backend::Fate> Backend::fate_of(const Claim& claim, Asker asker) {
   std::map<std::string, Owner::Hold> held;
   for (bool more = true; more;) {
@@ -44,7 +45,8 @@ Status Backend::give_back(const Return& what) {
   if (!is_forgotten(status)) {
     return status;
   }
-  // The cluster has forgotten the key. Compare what the owner holds with what it should hold.
+  // The cluster has forgotten the idempotency key. If the owner still has more holds than
+  // `what.kept`, the release was not applied, and is sent again with a new key.
   uint64_t left = 0;
   std::string after;
   for (bool more = true; more;) {
@@ -149,7 +151,7 @@ Owner owner_of(const lock::OwnerDetails& details) {
   return now;
 }
 
-// The verb has no lease, because the session has already opened its owner.
+// The Acquire names no lease, because the session has already opened its owner with one.
 lock::Acquire acquire_of(const Claim& claim, const lock::OwnerRef& who) {
   lock::Acquire acquire{.who = who, .wait = claim.wait, .ticket = lock::Ticket(claim.ticket)};
   for (const Item& item : claim.items) {

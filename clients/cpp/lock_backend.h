@@ -25,7 +25,7 @@ struct Item {
   Mode mode = Mode::kExclusive;
   uint64_t permits = 0;  // `permits` and `limit` are set only for a semaphore
   uint64_t limit = 0;
-  uint64_t held = 0;  // levels or permits that the session held before the claim
+  uint64_t held = 0;  // how often the session held the lock before, or how many permits
 };
 
 // Returns a new idempotency key.
@@ -40,13 +40,14 @@ struct Once {
   client::LeaseClock::time_point sent = {};  // when the key was first sent; zero if never
 };
 
-// Claim: an acquire or an upgrade that is safe to retry under its idempotency key.
+// Claim: a request to acquire or upgrade locks, with the idempotency key that makes it safe to
+// retry.
 struct Claim {
   std::vector<Item> items;
   Duration wait = {};
   bool is_upgrade = false;  // an upgrade has exactly one item
-  Once once = {.key = {}};  // the key of the newest attempt
-  uint64_t ticket = 0;      // the wait that it continues; 0 if none
+  Once once = {.key = {}};  // the idempotency key of the newest attempt
+  uint64_t ticket = 0;      // the queued wait that this attempt continues; 0 if none
 
   void begin(Duration the_wait, uint64_t the_ticket = 0) {
     wait = the_wait;
@@ -55,11 +56,12 @@ struct Claim {
   }
 };
 
-// Return: a release that is applied once, however often it is sent.
+// Return: a request to release a lock. Its idempotency key ensures that it is applied only once.
 struct Return {
   std::string name;
   uint64_t count = 1;
-  // How often the owner holds the lock after the release; UINT64_MAX if that is unknown.
+  // How many holds of the lock the owner should have left after the release; UINT64_MAX if unknown.
+  // It shows whether the release was applied, if the cluster has forgotten the idempotency key.
   uint64_t kept = 0;
   Once once = {.sent = client::LeaseClock::now()};
 };
@@ -75,9 +77,10 @@ struct Owner {
   uint64_t ticket = 0;                    // the pending wait; 0 if none
 };
 
-// Asker: the role in which a call is made. The keeper thread calls renew(), and read_owner() as
-// kKeeper, while the application's thread may be in a call as kSession. give_back() and
-// resolve_claim() run as kSettler on either thread, but never on both at once.
+// Asker: says on whose behalf a call is made, which determines its timeout. kSession is a call of
+// the application. kKeeper is the background thread that renews the lease; it calls renew() and
+// read_owner(), possibly during a kSession call. kSettler is cleanup, give_back() and
+// resolve_claim(), which runs on either thread but never on both at once.
 enum class Asker : uint8_t { kSession, kKeeper, kSettler };
 
 class Backend {
@@ -85,9 +88,11 @@ class Backend {
   virtual ~Backend() = default;
   // Returns the lease of an existing owner with this name; kNotFound if there is none.
   [[nodiscard]] virtual Result<Duration> lease() = 0;
-  // Returns false if the owner already existed; its lease is changed to this one.
+  // Creates the owner. If it already exists, its lease is changed to `lease`, and the result is
+  // false.
   [[nodiscard]] virtual Result<bool> open(Duration lease) = 0;
-  // Renews the lease. Returns the total number of locks that the owner has lost to breaks.
+  // Renews the lease. Returns how many locks have been force-released (broken) from this owner so
+  // far.
   [[nodiscard]] virtual Result<uint64_t> renew() = 0;
   // Returns the page of held locks after the name `after`. The page is empty at the end.
   [[nodiscard]] virtual Result<Owner> read_owner(const std::string& after, Asker asker) = 0;
@@ -98,15 +103,15 @@ class Backend {
   // out the outcome with resolve_claim().
   using IsOver = std::function<bool()>;
   [[nodiscard]] virtual Result<uint64_t> acquire(Claim& claim, const IsOver& is_over) = 0;
-  // Cancels the wait of a claim. Returns the token if the lock had already been granted, otherwise
-  // 0.
+  // Cancels a claim whose outcome is unknown. Returns the token if the lock had already been
+  // granted, and otherwise 0.
   [[nodiscard]] virtual Result<uint64_t> resolve_claim(const Claim& claim) = 0;
   [[nodiscard]] virtual Result<uint64_t> downgrade(const std::string& name) = 0;
   // Releases a lock. Safe to retry for the whole lease: if the cluster has forgotten the
   // idempotency key, the owner's holds show whether the release was applied.
   [[nodiscard]] Status give_back(const Return& what);
 
-  // These are the same as in LockSession.
+  // info(), list() and break_lock() work like those of LockSession.
   [[nodiscard]] virtual Result<LockInfo> info(const std::string& name) = 0;
   [[nodiscard]] virtual Result<std::vector<LockState>> list(const std::string& prefix,
                                                             const std::string& after) = 0;
@@ -131,8 +136,9 @@ class Backend {
                                         const IsOver& is_over);
 };
 
-// VerbBackend: the code that both backends share. It maps each operation to a verb of the lock
-// service and interprets the result. `Self` provides the transport, waits and retries:
+// VerbBackend: the code that both backends share. It maps each operation to a command or query
+// ("verb") of the lock service and interprets the result. `Self` provides the transport, waits and
+// retries:
 //
 //   Result<T> call<T>(verb, asker, once, take)
 //
@@ -144,7 +150,7 @@ namespace lock = service::lock;
 [[nodiscard]] LockInfo lock_info_of(const lock::LockDetails& details);
 [[nodiscard]] std::vector<LockState> states_of(const lock::LockPage& page);
 [[nodiscard]] Owner owner_of(const lock::OwnerDetails& details);
-// The returned verbs contain views into `claim` and `who`.
+// These build the command for a claim. It contains views into `claim` and `who`.
 [[nodiscard]] lock::Acquire acquire_of(const Claim& claim, const lock::OwnerRef& who);
 [[nodiscard]] lock::Upgrade upgrade_of(const Claim& claim, const lock::OwnerRef& who);
 
@@ -226,8 +232,8 @@ class VerbBackend : public Backend {
     using T = std::invoke_result_t<Take, const typename V::Answer&>;
     return static_cast<Self&>(*this).template call<T>(verb, asker, once, take);
   }
-  // Repeats the claim with its key and `background` set, so that it returns at once: granted, or
-  // with the ticket of its wait.
+  // Finds out the state of a claim by repeating it with the same idempotency key. `background`
+  // makes the call return at once, with either the grant or the ticket of the wait.
   Result<Fate> ask_again(const Claim& claim) {
     const auto fate_in = [](const lock::Acquired& said) {
       return said.granted ? Fate{.token = said.token.value()} : Fate{.ticket = said.ticket.value()};

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// LockSession and Barrier for a remote cluster. Each verb is sent as one LOCK.CALL
-// (service/lock/api/resp.cc), through a Core that belongs to the session.
+// LockSession and Barrier for a remote cluster. Each lock request is sent as one LOCK.CALL command
+// (service/lock/api/resp.cc), over connections that belong to the session.
 #include <unistd.h>
 
 #include <algorithm>
@@ -38,7 +38,8 @@ bool passes_for_call(const Status& error) {
   return row_of(error.code()).retry != Retry::kNo && !locks::is_forgotten(error);
 }
 
-// For a claim, a timeout or a deadlock is a final result and is not retried.
+// Returns true if an acquire should be retried after this error. A timeout (the lock did not become
+// free) and a deadlock are final results.
 bool passes_for_claim(const Status& error) {
   return passes_for_call(error) && error.code() != Code::kTimeout &&
          error.code() != Code::kDeadlock;
@@ -97,7 +98,7 @@ class RemoteBackend final : public locks::VerbBackend<RemoteBackend> {
     const bool is_query = V::kVerb.http.starts_with("GET");
     const wire::RequestRef request = request_of(verb, is_query ? "" : once.key);
     request->begun = once.sent;
-    if (asker != locks::Asker::kSession) {  // an attempt that hangs must not cost the lease
+    if (asker != locks::Asker::kSession) {  // a hanging attempt must leave time to renew the lease
       request->deadline = std::min(request->deadline, wire::after(lease_ / 3));
       request->silence_max = nanos(lease_ / 6);
     }
@@ -106,8 +107,8 @@ class RemoteBackend final : public locks::VerbBackend<RemoteBackend> {
     return take(*answer);
   }
 
-  // The fields are encoded as for a route without path parameters, so all but the domain go into
-  // the body.
+  // Builds the LOCK.CALL command. Its JSON is that of an HTTP route without path parameters, so it
+  // has all fields except the domain, which is a separate argument.
   template <class V>
   wire::RequestRef request_of(const V& verb, std::string_view key) {
     static constexpr verb::Verb kBareRoute = {.name = {}, .text = {}, .http = "POST /"};
@@ -144,7 +145,8 @@ class RemoteBackend final : public locks::VerbBackend<RemoteBackend> {
       const Code code = reply.status().code();
       const std::string word = std::string(row_of(code).resp) + " ";
       const std::string& text = reply.status().message();
-      // The caller of a claim would take kTimeout to mean that the lock is held by another owner.
+      // Report a timeout of a request that was never sent as kUnavailable. To the caller of
+      // acquire(), kTimeout would mean that another owner holds the lock.
       return Status(code == Code::kTimeout && !attempted.reached ? Code::kUnavailable : code,
                     text.substr(text.starts_with(word) ? word.size() : 0), reply.status().reason());
     }
@@ -162,8 +164,8 @@ class RemoteBackend final : public locks::VerbBackend<RemoteBackend> {
   const std::string domain_word_;
   const Duration lease_;
   std::mutex mutex_;
-  // The id of the first cluster that responded; guarded by mutex_. Nodes of any other cluster
-  // reject the session.
+  // The identity of the first cluster that responded; guarded by mutex_. It is sent with each later
+  // call, so that nodes of any other cluster reject the session.
   std::string cluster_{kAnyCluster};
   const std::unique_ptr<wire::Core> core_;  // declared last: its thread uses the other members
 };

@@ -17,7 +17,8 @@ Grants::Grant Grants::add(const std::vector<std::string>& names, uint64_t count,
     grant->locks.push_back({name, found == own.end() ? token : found->second});
   }
   const std::lock_guard guard(mutex_);
-  // A token shared by several locks is only their maximum, so it proves nothing about older grants.
+  // For several locks, `token` is only the largest of their tokens. It is then no evidence that an
+  // earlier grant of one of them was lost.
   if (names.size() == 1 || !own.empty()) {
     for (const Held::Grant::Lock& lock : grant->locks) {
       mark_older(lock);
@@ -27,8 +28,8 @@ Grants::Grant Grants::add(const std::vector<std::string>& names, uint64_t count,
   return grant;
 }
 
-// Re-entering a lock returns its current token, so a grant with a smaller token belongs to a hold
-// that was lost.
+// Acquiring a lock that is still held returns the same token. So if the token has grown, the
+// earlier grants of this lock were lost in between.
 void Grants::mark_older(const Held::Grant::Lock& newest) {
   for (const Grant& grant : grants_) {
     for (Held::Grant::Lock& lock : grant->locks) {
@@ -100,7 +101,8 @@ std::set<Grants::Grant> Grants::all() const {
   return grants_;
 }
 
-// A larger token than the known one belongs to a later hold, so this one was lost in between.
+// A lock is lost if the owner no longer holds it, or holds it with a larger token, which means that
+// it was lost and acquired again. An upgrade in progress also raises the token, and is not a loss.
 bool Grants::mark_broken(const std::set<Grant>& asked,
                          const std::map<std::string, uint64_t>& held) {
   const std::lock_guard guard(mutex_);
@@ -122,7 +124,8 @@ bool Grants::mark_broken(const std::set<Grant>& asked,
 
 namespace {
 
-// An error from the cluster counts as a response: there is nothing left to release.
+// Returns true if the cluster gave a definite response. That includes errors such as not_found,
+// after which there is nothing left to release.
 bool is_answered(const Status& status) {
   return status.code() != Code::kUnavailable && status.code() != Code::kUnknownOutcome &&
          status.code() != Code::kTimeout;
@@ -164,8 +167,8 @@ bool PendingReleases::pay(const locks::Return& lock) {
   return is_answered(backend_.give_back(lock));
 }
 
-// If the claim was granted after all, its locks are released. An upgrade is kept instead
-// (docs/decisions/locks.md).
+// Cleans up an acquire whose outcome is unknown. If it was granted after all, its locks are
+// released. A granted upgrade is kept instead (docs/decisions/locks.md).
 bool PendingReleases::pay(const locks::Claim& claim) {
   const Result<uint64_t> token = backend_.resolve_claim(claim);
   const bool is_granted = token.ok() && *token != 0;
@@ -186,7 +189,7 @@ using client::nanos;
 
 // The longest polling interval, at a barrier or while an acquire waits for pending releases.
 constexpr std::chrono::milliseconds kPauseMax(50);
-// After a failure the next attempt follows within this time, however long the lease is.
+// After a failed renewal, the next attempt follows within this time, however long the lease is.
 constexpr std::chrono::nanoseconds kRetryMax = std::chrono::seconds(1);
 
 }  // namespace
@@ -199,8 +202,8 @@ Result<std::unique_ptr<LockSession>> LockSession::State::open(std::unique_ptr<St
   return std::unique_ptr<LockSession>(new LockSession(std::move(state)));
 }
 
-// If the name is in use, its lease is looked up first, because opening the owner again would change
-// the lease.
+// Opens the owner. If the caller chose its name, it may already exist, so its lease is looked up
+// first: opening it again must not shorten the lease of another session.
 Status LockSession::State::begin() {
   const Status taken(Code::kAlreadyExists, "another session goes by the name '" + options.owner +
                                                "', or did and its lease has not expired; see join");
@@ -235,9 +238,10 @@ void LockSession::State::stop() {
   }
 }
 
-// Renews three times per lease, and sooner after a failure. After a successful renewal, the lease
-// is valid for its length from the moment before the request was sent. Once it has expired it stays
-// expired: a later answer may refer to an owner that this session's own acquire has created again.
+// The keeper thread: renews the lease three times per lease period, and sooner after a failure. The
+// lease is counted from just before a successful renewal was sent. Once it has expired, the session
+// stays lost: a later response might refer to a new owner with the same name, which no longer has
+// the locks.
 void LockSession::State::keep() {
   std::unique_lock guard(mutex);
   auto pause = nanos(options.lease) / 3;
@@ -250,7 +254,8 @@ void LockSession::State::keep() {
     if (renewed.ok() && !is_over) {
       good_until = sent + nanos(options.lease);
     }
-    // An upgrade with an unknown outcome looks like a break, so such outcomes are resolved first.
+    // Resolve requests with an unknown outcome before looking for broken locks. An upgrade that was
+    // granted unnoticed has changed the token, which would look as if the lock had been lost.
     const bool is_settled = renewed.ok() && !is_over && pending_releases.try_to_pay();
     pause = is_settled ? nanos(options.lease) / 3 : std::min(nanos(options.lease) / 20, kRetryMax);
     lost = lost || is_over;
@@ -278,7 +283,7 @@ Result<LockSession::State::Tokens> LockSession::State::tokens(locks::Asker asker
   return tokens;
 }
 
-// If no node answers, the next renewal reports the break again.
+// If the query fails, broken_seen stays unchanged, so the check is repeated after the next renewal.
 bool LockSession::State::detect_broken(uint64_t broken) {
   if (broken == broken_seen) {
     return false;
@@ -304,7 +309,8 @@ bool LockSession::State::pay() {
   return false;
 }
 
-// Pending releases are completed first, because they could conflict with this claim.
+// Pending releases are completed first. One that arrived late could otherwise release the lock that
+// this call acquires.
 Result<uint64_t> LockSession::State::acquire_claim(locks::Claim claim) {
   const Clock::time_point end = Clock::now() + nanos(claim.wait);
   bool is_settled = pay();
@@ -327,7 +333,8 @@ Result<uint64_t> LockSession::State::acquire_claim(locks::Claim claim) {
   if (is_lost()) {
     return Status(Code::kLeaseLost, "the lease expired before any node responded");
   }
-  // The claim may still be granted, so it must be cancelled or released later.
+  // The outcome is unknown, and the locks may still be granted. So the request must be cancelled
+  // later, or its locks released.
   if (is_settled) {
     pending_releases.add(std::move(claim));
     (void)pay();
@@ -400,9 +407,10 @@ Result<uint64_t> LockSession::downgrade(const std::string& name) {
   return state_->backend->downgrade(name);
 }
 
-// For several locks, the cluster returns only the largest token. A lock that was already held keeps
-// a smaller one, and writes must use that, or they would fence off the outer critical section. If
-// no node responds to the lookup, the largest token is the fallback.
+// For several locks, the cluster returns only the largest token. A lock that the owner already held
+// keeps its smaller one, so the real tokens are looked up. A write with the larger token would
+// cause later writes under the earlier Held to be rejected. If the lookup fails, the largest token
+// is used.
 Held LockSession::hold(const std::vector<std::string>& names, uint64_t count, uint64_t token) {
   Held held;
   held.session_ = this;
@@ -413,8 +421,8 @@ Held LockSession::hold(const std::vector<std::string>& names, uint64_t count, ui
   return held;
 }
 
-// A broken lock is not released, because it may have been acquired again since. The other locks of
-// the same grant are still held and are released.
+// A lock that was lost is not released, because the session may have acquired it again since, and
+// that hold must stay. The other locks of the same grant are released.
 void LockSession::release(const std::shared_ptr<Held::Grant>& grant) {
   state_->grants.remove(grant);
   for (const Held::Grant::Lock& lock : grant->locks) {

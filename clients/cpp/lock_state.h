@@ -28,15 +28,16 @@ struct Held::Grant {
   struct Lock {
     std::string name;
     uint64_t token = 0;
-    bool is_broken = false;  // the keeper has found that it was taken away
-    bool is_old = false;     // a later grant proves that it was taken; not yet reported
+    bool is_broken = false;  // a renewal has revealed that the lock was force-released
+    bool is_old = false;     // a later grant has a larger token, so this hold was lost
   };
   std::vector<Lock> locks;  // never empty
-  uint64_t count = 1;       // permits
+  uint64_t count = 1;       // semaphore permits; 1 for a lock
 };
 
 // Grants: the locks that a session has acquired and not released. The application's thread adds and
-// removes them. The keeper thread marks those that were taken away by a break.
+// removes them. The thread that renews the lease marks those that another client has force-released
+// (broken).
 class Grants {
  public:
   using Grant = std::shared_ptr<Held::Grant>;
@@ -46,28 +47,30 @@ class Grants {
             const std::map<std::string, uint64_t>& own = {});
   // Returns true if the session already has a grant of any of these locks.
   [[nodiscard]] bool has_any(const std::vector<std::string>& names) const;
-  // Returns the number of levels or permits of the lock that the session holds.
+  // Returns how often the session holds the lock, or how many permits of the semaphore.
   [[nodiscard]] uint64_t count_of(const std::string& name) const;
   void remove(const Grant& grant);
   [[nodiscard]] uint64_t token_of(const Grant& grant) const;
-  // True if one of its locks was taken away.
+  // Returns true if any lock of the grant was lost.
   [[nodiscard]] bool is_broken(const Grant& grant) const;
 
-  // During an upgrade the cluster may have granted a token that is not yet known here.
+  // Between these two calls, a larger token of the lock does not count as a loss, because the
+  // upgrade may have been granted before its response arrives.
   void begin_upgrade(const std::string& name);
   void end_upgrade();
   // Sets the new token in all grants of the lock.
   void set_token(const std::string& name, uint64_t token);
 
-  // Returns a snapshot for mark_broken(). Take it before querying the cluster, whose response does
-  // not cover later grants.
+  // Returns a copy of the current grants for mark_broken(). Take it before querying the cluster: a
+  // grant that is added later may be missing from the response, and must not count as lost.
   [[nodiscard]] std::set<Grant> all() const;
-  // Marks the locks in `asked` that are still unreleased but that the owner no longer holds. `held`
-  // has the owner's locks and tokens. Returns true if it marked any.
+  // Marks as lost the locks in `asked` that the owner no longer holds, unless they have been
+  // released meanwhile. `held` has the owner's locks and tokens according to the cluster. Returns
+  // true if any lock was newly marked.
   bool mark_broken(const std::set<Grant>& asked, const std::map<std::string, uint64_t>& held);
 
  private:
-  // Marks the grants of this lock that have a smaller token.
+  // Marks as lost the grants of this lock whose token is smaller than that of `newest`.
   void mark_older(const Held::Grant::Lock& newest);
 
   mutable std::mutex mutex_;
@@ -75,8 +78,8 @@ class Grants {
   std::string upgrading_;
 };
 
-// PendingReleases: locks that a session must still release because no node responded, and claims
-// whose outcome is unknown.
+// PendingReleases: the locks that a session must still release because no node responded, and the
+// acquires (claims) whose outcome is unknown and which must be undone.
 //
 // A release adds its lock here and tries to release it at once. The keeper thread retries after
 // each renewal. So does the next acquire, which could otherwise conflict with a pending release.
@@ -86,9 +89,10 @@ class PendingReleases {
 
   using PendingRelease = std::variant<locks::Return, locks::Claim>;
   void add(PendingRelease release);
-  // Works through the list until it is empty or no node responds. Returns true if it is empty.
+  // Sends the pending releases until none is left or no node responds. Returns true if none is
+  // left.
   [[nodiscard]] bool pay();
-  // Like pay(), but returns false at once if the other thread is already doing it.
+  // Like pay(), but returns false at once if another thread is already in pay().
   [[nodiscard]] bool try_to_pay();
 
  private:
@@ -119,8 +123,8 @@ struct LockSession::State {
   // Stops the keeper thread. on_lost is not called afterwards.
   void stop();
   void keep();
-  // Returns true if a lock of this session was broken since the last call. `broken` is the count
-  // from the last renewal.
+  // Returns true if a lock of this session was force-released since the last call. `broken` is the
+  // owner's total of such locks, from the last renewal.
   [[nodiscard]] bool detect_broken(uint64_t broken);
   // The tokens of all locks that the owner holds.
   using Tokens = std::map<std::string, uint64_t>;  // by name
@@ -128,7 +132,7 @@ struct LockSession::State {
   // Tries the pending releases. If some remain, wakes the keeper thread to retry them, and returns
   // false.
   [[nodiscard]] bool pay();
-  // Returns the token of the granted lock.
+  // Acquires or upgrades the locks of the claim, and returns the token.
   [[nodiscard]] Result<uint64_t> acquire_claim(locks::Claim claim);
   [[nodiscard]] bool is_lost() const { return lost || Clock::now() >= good_until.load(); }
 
@@ -137,7 +141,7 @@ struct LockSession::State {
   const bool is_named;  // the caller chose the name, so it may be in use
   std::atomic<Clock::time_point> good_until = Clock::time_point();
   std::atomic<bool> lost = false;
-  bool is_joined = false;  // another session created the owner
+  bool is_joined = false;  // the owner was created by another session (see `join`)
   Grants grants;
   PendingReleases pending_releases{*backend, grants};
   uint64_t broken_seen = 0;  // used only by the keeper thread

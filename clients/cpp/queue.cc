@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Queue sends the verbs of the queue service, and copies their results into the public structs.
+// Queue sends the commands of the queue service over the Redis protocol, and copies their results
+// into the public structs.
 #include "quorate/queue.h"
 
 #include <algorithm>
@@ -56,7 +57,7 @@ Result<bool> as_configured(Reply reply) {
 
 Result<std::vector<QueuePartition>> as_partitions(Reply reply) {
   const auto places = wire::answer_of<queue::Partitions>(std::move(reply));
-  if (!places.ok()) {  // the reply is a null
+  if (!places.ok()) {  // an unknown queue gives a null reply
     return Status(Code::kNotFound, "no such queue");
   }
   std::vector<QueuePartition> partitions;
@@ -89,8 +90,8 @@ Pending<uint64_t> send_receipts(wire::Core& core, V verb, std::span<const QueueM
                         wire::as_number<uint64_t>);
 }
 
-// One call of receive(). It first polls over the shared connection. If the queue is empty, it
-// continues with blocking requests on dedicated connections.
+// The state of one receive() call. It first asks without waiting, over the shared connection. If
+// the queue is empty, it continues with blocking requests, each on a dedicated connection.
 class Receiving : public std::enable_shared_from_this<Receiving> {
  public:
   Receiving(wire::Core& core, std::string_view name, const ReceiveOptions& options)

@@ -64,10 +64,12 @@ bool Router::learn(const Reply& slots) {
       !std::all_of(slots.items.begin(), slots.items.end(), is_range)) {
     return false;
   }
-  // A slot without a leader keeps the last known one, which is as good as any other.
+  // A slot that the reply does not list keeps its last known leader, which is as good a guess as
+  // any.
   leaders_.resize(kSlots, static_cast<uint16_t>(kNodesMax));
   for (const Reply& range : slots.items) {
-    // A sticky router may need any node, even one that leads nothing.
+    // Item 2 is the leader, and the others follow. A sticky router also learns the followers,
+    // because it may fail over to any node.
     for (size_t at = 2; at < (stays_ ? range.items.size() : 3); ++at) {
       const Reply& node = range.items[at];
       if (!is_node(node) || node.items[0].text.empty() || nodes_.size() >= kNodesMax) {

@@ -23,8 +23,9 @@ class Router {
  public:
   static constexpr size_t kNodesMax = 1024;
 
-  // With `stays`, the router is sticky: all calls go to one node until it fails. A lock session
-  // needs this, so that its renewals do not keep trying nodes that are down.
+  // With `stays`, the router is "sticky": all calls go to one node until it fails. A lock session
+  // needs this, so that its lease renewals do not keep trying nodes that are down. `seeds` are the
+  // configured nodes.
   explicit Router(std::vector<Address> seeds, bool stays = false)
       : nodes_(std::move(seeds)), seeds_(nodes_.size()), stays_(stays) {}
 
@@ -35,11 +36,13 @@ class Router {
   bool learn(const Reply& slots);
   // Returns the leader of the slot for the first attempt, and the nodes in turn for retries.
   [[nodiscard]] size_t pick(int slot, int tries);
-  // Reports a failed attempt at this node. A sticky router then tries all seeds before each
-  // discovered node, because advertised addresses may be unreachable from here.
+  // Reports a failed attempt at this node, so that a sticky router moves on. It tries all
+  // configured nodes again before each discovered one, because discovered addresses may be
+  // unreachable from this machine.
   void leave(size_t node);
   [[nodiscard]] bool stays() const { return stays_; }
-  // Returns true for a discovered node that a sticky router uses only when the seeds have failed.
+  // Returns true if the router is sticky and the node was discovered, not configured. Such a node
+  // is used only after the configured ones have failed.
   [[nodiscard]] bool is_spare(size_t node) const { return stays_ && node >= seeds_; }
 
  private:
@@ -49,7 +52,7 @@ class Router {
   const size_t seeds_;  // the number of configured nodes, which come first
   const bool stays_;
   size_t current_ = 0;             // the node that a sticky router uses
-  std::vector<uint16_t> leaders_;  // by slot; empty: not known
+  std::vector<uint16_t> leaders_;  // the leader's node number by hash slot; empty until learn()
   size_t next_ = 0;
 };
 

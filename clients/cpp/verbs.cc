@@ -6,7 +6,8 @@
 namespace quorate::wire {
 namespace {
 
-// The strings of this tree may contain any bytes; it is never serialized as JSON.
+// Converts a Redis reply to a JSON value. The strings may contain bytes that are not valid UTF-8,
+// which is safe because the value is never serialized.
 void fill_tree(const Reply& reply, boost::json::value& tree) {
   if (reply.kind == Reply::Kind::kArray) {
     boost::json::array& items = tree.emplace_array();
@@ -28,7 +29,8 @@ Result<std::shared_ptr<client::Body>> body_of(const verb::Verb& verb, const Resu
   if (reply->kind == Reply::Kind::kNull) {
     return Status(Code::kNotFound, "not found");
   }
-  // A batch of messages has thousands of values, which are freed together.
+  // Use an arena allocator: a batch of messages has thousands of values, which are all freed
+  // together.
   const auto body = std::make_shared<client::Body>(client::Body{
       boost::json::value(boost::json::make_shared_resource<boost::json::monotonic_resource>())});
   fill_tree(*reply, verb.reply.empty() ? body->tree : body->tree.emplace_object()[verb.reply]);

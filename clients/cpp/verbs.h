@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// The typed client (src/cli/client/verbs.h) over the connections of a Client.
+// Sends the typed commands and queries of the services (src/cli/client/verbs.h) over the
+// connections of a Client.
 #pragma once
 
 #include <memory>
@@ -12,7 +13,8 @@
 
 namespace quorate::wire {
 
-// Converts a reply to the body of a result. A null reply becomes not_found.
+// Converts a Redis reply to the JSON tree from which a typed result is decoded. A null reply
+// becomes not_found.
 [[nodiscard]] Result<std::shared_ptr<client::Body>> body_of(const verb::Verb& verb,
                                                             const Result<Reply>& reply);
 
@@ -21,8 +23,8 @@ template <verb::Declared V>
   return client::received<client::AnswerOf<V>>(body_of(V::kVerb, reply));
 }
 
-// Asked: a verb in flight. Like Client::command(), it is retried only if it is known not to have
-// been executed.
+// Asked: a command or query that has been sent, and whose result is pending. Like
+// Client::command(), it is retried only if it is known not to have been executed.
 template <verb::Declared V>
 class Asked {
  public:

@@ -53,7 +53,8 @@ class RemoteWatch final : public Watch::State, public wire::Stream {
     if (event.items.size() >= kChangeFields) {
       return deliver(change_of(event));
     }
-    // A short event carries only a cursor. The first one confirms that the watch has started.
+    // A short event reports progress and carries only a cursor. The first one confirms that the
+    // watch has started.
     move_to(cursor_);
     if (const Begun begun = std::exchange(begun_, nullptr)) {
       begun->fill(std::make_unique<Watch>(self_.lock()));
@@ -103,7 +104,7 @@ class RemoteWatch final : public Watch::State, public wire::Stream {
   }
 
   const std::string prefix_;
-  std::string cursor_;  // after the last event received; client's thread only
+  std::string cursor_;  // position after the last event received; I/O thread only
   std::weak_ptr<RemoteWatch> self_;
   Begun begun_;  // null once the watch has started
 

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// A box office: no seat is sold twice, whichever server sells it. A display receives each sale, and
-// continues at another server from the same position.
+// A box office: no seat is sold twice, whichever server sells it. A display watches the sales, and
+// resumes its watch at another server without missing one.
 //   box_office [DIRECTORY]
 #include "clients/cpp/examples/example.h"
 

@@ -32,7 +32,8 @@ inline void check(bool holds, const char* what) {
   }
 }
 
-// Makes a name for this run, so that data of an earlier run in the directory does no harm.
+// Appends the current time to the name, so that it does not collide with data that an earlier run
+// left in the directory.
 inline std::string fresh(const std::string& name) {
   return name + "-" + std::to_string(std::chrono::system_clock::now().time_since_epoch().count());
 }

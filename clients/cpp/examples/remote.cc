@@ -43,7 +43,7 @@ int main(int count, char** arguments) {
   example::check(!example::must(client->set(key, "other", {.if_absent = true}).wait(), "set"),
                  "a condition that does not hold is no failure");
 
-  // All of them share packets and rounds of consensus.
+  // Start all calls before waiting for any, so that they share packets and rounds of consensus.
   std::vector<Pending<int64_t>> visits;
   const std::string page = example::fresh("visits");
   for (int i = 0; i < 1000; ++i) {
