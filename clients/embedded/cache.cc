@@ -24,8 +24,8 @@ struct Cache::State {
   cached::Region region;
   coherence::Front& memory;
 
-  // Calls the verb on the node's thread and waits. `take(answer)` converts the result there, while
-  // its views are still valid.
+  // Runs the cache request on the node's thread and waits for the result. `take(answer)` converts
+  // the result on that thread, while its string views are still valid.
   template <class T, class V, class Take>
   [[nodiscard]] Result<T> ask(const V& verb, const verb::CallOptions& options, Take take) const {
     std::promise<Result<T>> promise;
@@ -190,7 +190,8 @@ Result<std::string> Cache::get_or_load(std::string_view key,
     if (stored.status().code() != Code::kPreconditionFailed) {
       return stored.ok() ? std::move(value) : Result<std::string>(stored.status());
     }
-    // Another client has written the key in the meantime, so the loaded value may be old.
+    // The key was written or the right to load it has expired, so the loaded value may be stale.
+    // Start again.
   }
   return Status(Code::kTimeout, "the value was not loaded in time");
 }

@@ -25,7 +25,8 @@ class LocalWatch final : public Watch::State {
   void leave() override { has_left_ = true; }
   [[nodiscard]] bool has_left() const { return has_left_; }
 
-  // The loop must exist for as long as `wake` is set.
+  // Sets the function that is posted to the node's loop when the queue has room again. The loop
+  // must exist for as long as it is set.
   void set_wake(UniqueFunction<void()> wake) {
     const std::lock_guard lock(wake_mutex_);
     wake_ = std::move(wake);
@@ -57,8 +58,8 @@ class Sink final : public kv::Watches::Sink {
   }
 
   [[nodiscard]] bool has_left() const override { return watch_->has_left(); }
-  // takes_more() clears the queue's backpressure flag, after which the queue would not call
-  // on_room(). So it is called here.
+  // Calling takes_more() clears the queue's "full" flag, so the queue itself would never call
+  // on_room() for the pending wake-up. It is therefore called here.
   [[nodiscard]] bool has_room() const override {
     const bool has_room = watch_->takes_more();
     if (has_room) {

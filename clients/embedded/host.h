@@ -64,7 +64,8 @@ class Host {
     assembly_->loop().post(std::move(action));
   }
 
-  // Ports and loop may be used on any thread, everything else on the node's thread only.
+  // The ports and the loop of the Assembly may be used on any thread; everything else only on the
+  // node's thread.
   [[nodiscard]] server::Assembly& assembly() { return *assembly_; }
   [[nodiscard]] LocalWatches& watches() { return *watches_; }
 
@@ -72,7 +73,8 @@ class Host {
   Host(server::Config config, Sink sink);
   void run(bool http, std::promise<Status> opened);
 
-  // Protects the node's cache lines against readers on other threads. It is held only for a lookup.
+  // Protects the node's cache, which application threads read directly on a cache hit. They hold
+  // the lock only for one lookup.
   class LineLock final : public coherence::Exclusion {
    public:
     void begin() override { mutex_.lock(); }
@@ -86,7 +88,7 @@ class Host {
   const os::Clock clock_;
   const server::Log log_;
   LineLock line_lock_;
-  server::Assembly* assembly_ = nullptr;  // this and watches_ are owned by the thread
+  server::Assembly* assembly_ = nullptr;  // assembly_ and watches_ are owned by run(), on thread_
   LocalWatches* watches_ = nullptr;
   std::thread thread_;
 };

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// The calls of a Database on keys and keyspaces. Each posts a typed call of the store to the node's
-// thread, and the blocking form waits for its callback.
+// The calls of a Database on keys and keyspaces. Each one posts a call of the key-value API to the
+// node's thread; the blocking forms then wait for its callback.
 #include <string>
 
 #include "clients/cpp/command.h"
@@ -19,7 +19,7 @@ namespace {
 
 // ---- conversions between the public types and those of the store -------------------------------
 
-// Converts the fields that both kinds of options have.
+// Converts the fields that PutOptions and WriteOptions have in common.
 template <class Options>
 kv::WriteOptions common_options(const Options& options) {
   kv::WriteOptions write;
@@ -93,7 +93,8 @@ Entry entry_of(const kv::Item& item, const state::Origin& origin) {
 
 using Entries = std::vector<std::optional<Entry>>;
 
-// A callback that fulfils a promise, for the blocking calls and the futures.
+// Returns a callback and a future that receives what the callback gets. The blocking calls and the
+// *_future calls are built from the asynchronous ones with this.
 template <class T>
 std::pair<Database::Done<T>, std::future<Result<T>>> promised() {
   auto promise = std::make_shared<std::promise<Result<T>>>();
@@ -499,8 +500,8 @@ Result<std::vector<KeyspaceInfo>> Database::keyspaces() {
 
 // ---- transactions -------------------------------------------------------------------------------
 //
-// A transaction goes through the parser and the reply writer of KV.TXN, so that it supports the
-// same commands as with a Client (docs/decisions/redis.md).
+// A transaction is encoded as a KV.TXN command and goes through the server's parser and reply
+// writer, so that it supports the same commands as with a Client (docs/decisions/redis.md).
 
 using resp::TxnWords;
 

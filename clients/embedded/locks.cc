@@ -69,9 +69,9 @@ class EmbeddedBackend final : public locks::VerbBackend<EmbeddedBackend> {
  private:
   friend VerbBackend;
 
-  // Makes the call on the node's thread and waits for the result. The keeper thread also makes
-  // cleanup calls (kSettler); their timeout is short, so that one that hangs does not cost the
-  // lease.
+  // Makes the call on the node's thread and waits for the result. Cleanup calls (kSettler) get a
+  // short timeout: they may run on the thread that renews the lease, and must not block it until
+  // the lease expires.
   template <class T, class V, class Take>
   Result<T> call(const V& verb, locks::Asker asker, const locks::Once& once, Take take) {
     verb::CallOptions options;
@@ -90,7 +90,9 @@ class EmbeddedBackend final : public locks::VerbBackend<EmbeddedBackend> {
     return promise.get_future().get();
   }
 
-  // The age of a retry includes the timeout, because the command may take that long to be applied.
+  // Returns the idempotency key. A retry also carries its age, so that the cluster rejects it if it
+  // may have forgotten the key. The age includes the timeout, because the command may take that
+  // long to be applied.
   static state::CommandKey key_of(const locks::Once& once, bool is_repeated) {
     const auto key = state::CommandKey::of(once.key);
     const Duration age = Duration::nanos((Clock::now() - once.sent).count());
