@@ -10,7 +10,8 @@ namespace quorate::sim {
 namespace {
 
 constexpr MutantRow kTable[] = {
-    // Durability: messages that leave too early, and state that is forgotten.
+    // Bugs in durability: a message is sent before its state is on disk, or a restart forgets
+    // state.
     {"ack_before_persist", "torn_writes", 20, "an append is acknowledged before it is durable"},
     {"single_ack_before_persist", "torn_writes", 20, "... where one command needs no Ready"},
     {"flush_answers_before_sync", "torn_writes", 20, "the log answers before it has synced"},
@@ -22,7 +23,7 @@ constexpr MutantRow kTable[] = {
     {"snapshot_counts_before_sync", "torn_snapshots", 60,
      "the log is cut before its snapshot is durable"},
     {"snapshot_counts_before_rename_sync", "torn_snapshots", 60, "... before its name is"},
-    // Commits.
+    // Bugs in replicating and committing entries.
     {"commit_old_term_by_counting", "figure_8", 100, "figure 8: counting an older term's entry"},
     {"partial_batch_counted_whole", "figure_8", 40, "a cut batch counts as replicated whole"},
     {"appends_without_agreeing", "figure_8", 20, "an append is taken without the entry before it"},
@@ -32,19 +33,19 @@ constexpr MutantRow kTable[] = {
     {"snapshot_index_off", "snapshots", 60, "a snapshot counts for one entry more than it has"},
     {"hole_votes", "lost_disks", 60, "a replica that lost its disk votes at once"},
     {"founds_without_asking", "lost_disks", 60, "an empty directory founds the cluster anew"},
-    // Membership.
+    // Bugs in membership changes.
     {"joint_counts_one_majority", "membership", 200, "joint consensus asks one majority"},
     {"config_applied_late", "membership", 20, "a configuration counts from its commit"},
     {"config_survives_truncation", "membership", 60,
      "a configuration stays when its entry is replaced"},
     {"removed_leader_stays", "membership", 60, "a leader that was removed leads on"},
     {"destroys_members", "exodus", 20, "a replica goes before the group has let it go"},
-    // Releases.
+    // Bugs in clusters that run two releases at once.
     {"unknown_commands_are_refused", "releases", 20,
      "a replica of an older release refuses what the others apply"},
     {"newer_commands_need_one_node", "releases", 20,
      "a leader proposes what only its own release knows"},
-    // Reads.
+    // Bugs in leader leases and reads.
     {"skip_lease_check", "leases", 20, "a leader reads without looking at its lease"},
     {"lease_ignores_drift", "leases", 60, "the lease leaves no room for clocks that drift"},
     {"lease_of_own_timeout", "presets", 20, "the lease is as long as the leader's own timeout"},
@@ -56,26 +57,26 @@ constexpr MutantRow kTable[] = {
     {"follower_reads_without_asking", "leases", 20, "a follower reads without asking the leader"},
     {"stale_round_serves_reads", "late_answers", 60, "an old read index serves a newer read"},
     {"bounds_are_ignored", "leases", 20, "a bounded read is as old as it likes"},
-    // Applying and answering.
+    // Bugs in applying entries and in recognizing retries.
     {"forgotten_dedup_in_snapshot", "snapshots", 20, "the session table is not in the snapshot"},
     {"answers_are_not_kept", "crashes", 20, "a group keeps nothing to recognise a retry"},
     {"snapshot_misses_changed_entry", "snapshots", 20, "what changes under a freeze is lost"},
     {"apply_twice_after_snapshot", "snapshots", 20,
      "the first entry after a snapshot is in it already"},
-    // Time.
+    // Bugs in handling wrong clocks.
     {"leaps_count_as_time", "clocks_lost", 40, "a clock that is ahead ends idempotency keys"},
     {"clocks_are_not_compared", "clocks_at_start", 20,
      "a node that starts goes by its own clock, and its keys end early"},
     {"time_waits_for_the_clock", "clocks_at_start", 60,
      "keys stay until the clock has reached the last leader's"},
-    // Indexes and watches.
+    // Bugs in indexes and watches.
     {"index_keeps_old_entries", "documents", 20, "an index keeps the value that a key has lost"},
     {"index_lets_twins_in", "documents", 20, "a unique index lets a second key in"},
     {"index_builds_without_writers", "documents", 20,
      "while an index is built, changes of keys pass it by"},
     {"watch_ignores_compaction", "documents", 40, "a watch goes on behind what is forgotten"},
     {"watch_skips_what_is_left", "documents", 20, "a page that is cut counts as whole"},
-    // The store.
+    // Bugs in the key-value store: batches, TTLs, quotas and rate limits.
     {"unique_ignores_batches", "store", 20, "a batch is not held against a unique index"},
     {"batch_drops_its_last_item", "store", 20, "the last item of a batch is not written"},
     {"ttl_ignores_stamp_order", "store", 20, "a key ends before its time"},
@@ -83,7 +84,7 @@ constexpr MutantRow kTable[] = {
     {"quota_of_keys_unasked", "store", 20, "a keyspace grows beyond its quota"},
     {"bucket_forgets", "store_snapshots", 20, "what was taken from a bucket is not kept"},
     {"watch_begins_anew", "store", 20, "a watch goes on from now, not from where it was"},
-    // Locks.
+    // Bugs in the lock service.
     {"lease_without_grace", "locks", 40, "a new leader ends leases that it has not heard of"},
     {"ends_what_it_has_not_seen", "lock_heirs", 300,
      "a new leader ends leases before it has applied what it found"},
@@ -102,21 +103,21 @@ constexpr MutantRow kTable[] = {
     {"lock_edges_name_one", "lock_deadlocks", 40,
      "of several who hold a lock, those who seek cycles hear of one"},
     {"lock_cycles_unconfirmed", "lock_phantoms", 120, "a cycle is not read a second time"},
-    // Queues.
+    // Bugs in the queue service.
     {"queue_keys_overtake", "queues", 20, "messages of a key do not wait for each other"},
     {"queue_takes_stale_receipts", "queues", 40, "any receipt of a message counts"},
     {"queue_forgets_ids", "queues", 20, "a message that is sent again is taken again"},
     {"queue_forgets_the_dead", "queues", 40, "what was delivered too often is gone"},
     {"queue_queries_trust_the_copy", "partitions", 200,
      "a node that lags shows one partition as the whole queue"},
-    // Streams.
+    // Bugs in the stream service.
     {"stream_takes_stale_tokens", "streams", 40, "a worker that lost its job goes on with it"},
     {"stream_forgets_checkpoints", "streams", 20, "a restart begins from the start"},
     {"stream_skips_checkpoints", "streams", 20, "any number of a checkpoint counts"},
     {"stream_repeats_the_hopeless", "streams", 20, "a job that cannot work is tried again"},
     {"stream_loses_jobs", "streams", 20, "the jobs of a lost worker wait for an hour"},
     {"stream_ignores_heartbeats", "streams", 20, "a worker is lost though it was heard"},
-    // Caches: the rules of docs/internals/cache.md, by their numbers.
+    // Bugs in the cache. Each breaks the rule of docs/internals/cache.md whose number it names.
     {"cache_serves_without_a_lease", "cached", 20, "1: a line is served after its lease"},
     {"cache_leases_ignore_drift", "cached", 60, "2: a holder counts its lease too long"},
     {"cache_deposed_homes_renew", "cached_exiles", 60, "3: who lost a group renews leases there"},
@@ -141,7 +142,8 @@ constexpr MutantRow kTable[] = {
      "19: a home that is gone writes over what came later"},
     {"cache_takes_grants_of_others", "cached_heirs", 60,
      "17: a lease of the process before counts"},
-    // Commands of Redis: pauses, trials and repeats.
+    // Bugs in Redis commands: long commands that yield, speculative execution of scripts
+    // ("trials"), and retries.
     {"reads_see_trials", "redis", 20, "the machine is read during a pause"},
     {"trials_answer_without_a_lease", "redis", 200, "a deposed leader answers a reading script"},
     {"stand_ins_are_other_requests", "redis", 20, "the key of a script counts for its effects"},
@@ -152,7 +154,7 @@ constexpr MutantRow kTable[] = {
     {"rows_are_swept_early", "redis", 20, "a renamed collection loses its rows"},
     {"writes_draw_by_the_seed", "redis", 20, "the effects of a script draw other members"},
     {"scripts_have_all_rights", "redis", 20, "the calls of a script are not checked"},
-    // The Redis connection: retries, order and redelivery.
+    // Bugs in Redis connections: retries, the order of commands, and redelivery.
     {"pipeline_retries_unknown_outcomes", "redis_outages", 100,
      "a command that may have been applied is sent again"},
     {"pipeline_reports_lost_leader", "redis_outages", 20,
@@ -162,7 +164,7 @@ constexpr MutantRow kTable[] = {
     {"sent_pops_count_as_delivered", "redis", 20, "a reply that is lost does not put its job back"},
     {"subscriber_repeats_buffered_messages", "redis_outages", 20,
      "a confirmation is followed by the earlier messages instead of the later ones"},
-    // These rules decide which worker runs a task, and which result counts.
+    // Bugs in the task service: which worker runs a task, and which result counts.
     {"task_counts_late_results", "tasks", 40, "the result of any attempt counts"},
     {"task_loses_tasks_of_lost_workers", "tasks", 20, "what a lost worker had waits for a day"},
     {"task_ignores_locks", "tasks", 20, "two tasks with the same lock run at a time"},
@@ -180,7 +182,8 @@ struct Hunt {
   std::string how;
 };
 
-// A seed that also fails without the mutant proves nothing: then the plan, or the code, is broken.
+// Runs seeds with the mutant enabled until one fails. That seed is then run without the mutant. If
+// it still fails, it proves nothing about the mutant, and reveals a bug in the plan or in the code.
 Hunt hunt(const std::vector<Plan>& plans, const Plan& plan, const MutantRow& row, size_t jobs) {
   RunnerOptions options;
   options.plan = row.plan;

@@ -88,9 +88,10 @@ std::string Promises::check(NodeId id, GroupId group, const raft::Node& raft) co
 
 namespace {
 
-// Digests older than this are forgotten: a replica that lags so far is compared at the end.
+// The number of state digests kept per group. A replica that lags further behind is compared only
+// at the end of the simulation.
 constexpr size_t kDigestsMax = 4096;
-// A new leader is compared with this many of the newest committed entries.
+// Leader completeness is checked for at most this many of the newest committed entries.
 constexpr uint64_t kLeaderCheckEntriesMax = 2000;
 
 std::string text(Index index) { return std::to_string(index.value()); }
@@ -157,7 +158,8 @@ void Observer::observe(NodeId id) {
   }
 }
 
-// Checks the data that a new process, or a new replica, has found on its disk.
+// Checks that a restarted or newly created replica still has the votes and entries that it has
+// promised to others.
 void Observer::meet(NodeId id, const node::Group& group) {
   if (group.raft().suspect()) {
     promises_.forget(id, group.id());  // the replica knows that its disk was lost
@@ -308,9 +310,9 @@ void Observer::check_commit(NodeId id, const node::Group& group, Seen& seen) {
   seen.commit = raft.commit();
 }
 
-// Two majorities only have a member in common if each replica uses a new configuration as soon as
-// it has the entry. Waiting for the commit only does harm if several replicas restart between two
-// changes and two elections happen in one term. So it is checked here directly.
+// Checks that the replica uses the newest configuration in its log, even if that is not committed.
+// Raft needs this so that any two majorities overlap. A violation would cause visible harm only in
+// a rare sequence of restarts and elections, so the rule itself is checked.
 void Observer::check_config(NodeId id, const node::Group& group, Seen& seen) {
   const raft::Node& raft = group.raft();
   for (Index i = seen.last; i > seen.commit; i = Index(i.value() - 1)) {
@@ -336,7 +338,7 @@ void Observer::check_digest(NodeId id, const node::Group& group, Seen& seen) {
     report(id, group, "got a command that this release has never known");
   }
   if (group.state().is_halted()) {
-    return;  // it lacks the state of a snapshot that a newer release wrote
+    return;  // a halted replica may lack a snapshot that a newer release wrote
   }
   if (!group.state().is_between_entries()) {
     return;

@@ -46,9 +46,9 @@ class Promises {
   [[nodiscard]] std::string note(NodeId from, NodeId to, std::string_view frame);
   // Checks a replica of a new process. Returns "" or the promise that it has forgotten.
   [[nodiscard]] std::string check(NodeId id, GroupId group, const raft::Node& raft) const;
-  // The replica or its disk was lost, so its promises do not count any more. It will not vote
-  // before it has entries of the last term in which it may have voted, and then it only votes for
-  // candidates that have them too.
+  // Discards the promises of a replica that was removed or has lost its disk. That is safe because
+  // such a replica does not vote until it has entries of the last term in which it may have voted,
+  // and then votes only for candidates that have those entries too.
   void forget(NodeId id, GroupId group) { made_.erase({id, group}); }
 
  private:
@@ -68,10 +68,10 @@ class Observer {
  public:
   explicit Observer(Cluster& cluster);
 
-  // Called after an event of this node's process.
+  // Checks all replicas of a node. Called after each event of its process.
   void observe(NodeId id);
-  // Compares all running replicas of each group, which must have applied the same entries and be
-  // equal. Returns "" or the differences.
+  // Checks that the cluster has converged: each group has a leader, and all its members have
+  // applied the same entries and have equal digests. Returns "" or the first difference.
   [[nodiscard]] std::string differences();
   [[nodiscard]] const std::string& breach() const { return breach_; }
   [[nodiscard]] uint64_t committed() const;
@@ -79,8 +79,8 @@ class Observer {
  private:
   struct Committed {
     Term term;
-    Term committed_in;  // of the leader that committed it
-    uint64_t hash = 0;  // zero: no replica has shown the entry yet
+    Term committed_in;  // the term in which the entry was first seen committed
+    uint64_t hash = 0;  // hash of the entry; zero until it is seen in a replica's memory
     NodeId first_seen_at;
   };
   // Everything known about a group, over all nodes and times.

@@ -26,14 +26,15 @@ namespace quorate::sim {
 namespace {
 
 constexpr Duration kHealStep = Duration::millis(100);
-// Queues take 12 to 20 s to run empty.
+// How long the workloads get to finish after the cluster has healed. It is long because the queues
+// take 12 to 20 s to drain.
 constexpr Duration kLastReadsMax = Duration::seconds(60);
 
 class Simulation {
  public:
   Simulation(const Plan& plan, uint64_t seed, const RunOptions& options)
       : plan_(plan),
-        // The same seed gives other random choices in each plan.
+        // Mix in the plan's name, so that one seed gives different random choices in each plan.
         world_(mix64(seed ^ hash64_of(plan.name))),
         tracing_(world_, options),
         cluster_(world_, plan_, simulated_services()),
@@ -59,8 +60,8 @@ class Simulation {
     cluster_.end_all();
   }
 
-  // A run has three phases: load with faults, healing without either, and the last reads. The
-  // histories are checked only if all three succeed. Returns the first failure, or nothing.
+  // Runs the three phases: load with faults, healing without either, and the final reads. The
+  // recorded histories are checked only if all three succeed. Returns the first failure, or "".
   [[nodiscard]] std::string run() {
     for (const NodeId id : cluster_.ids()) {
       world_.after(world_.between(Duration(), Duration::millis(200)),
@@ -124,7 +125,8 @@ class Simulation {
   void after_event(LifeId life) {
     const NodeId id = cluster_.node_of(life);
     if (!id.none()) {
-      // A node whose disk is frozen has already crashed, so its state is not checked.
+      // A node that crashed in the middle of this event runs on until the event ends. Its state
+      // does not count any more, so it is not checked.
       if (cluster_.speaks(id)) {
         observer_.observe(id);
         for (const Load& load : loads_) {
@@ -159,7 +161,8 @@ class Simulation {
             "a healed cluster " + std::string(load.when_left) + ": " + load.workload.unfinished();
       }
     }
-    // The replicas only have to be equal once, because a group's background work may never stop.
+    // It is enough that the replicas are equal at one instant. A group's background work may keep
+    // appending entries, so they need not stay equal.
     const Instant last = world_.now() + Duration::seconds(2);
     std::string why = observer_.differences();
     while (world_.now() < last && broken().empty() && !why.empty()) {

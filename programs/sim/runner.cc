@@ -20,7 +20,8 @@ namespace {
 
 using WallClock = std::chrono::steady_clock;
 
-// How often the gate runs more seeds of a plan that has not reached all of its counters.
+// With --gate, a plan that has not triggered all its must_reach counters gets up to this many more
+// rounds of seeds.
 constexpr uint64_t kMoreRounds = 4;
 
 double seconds_since(WallClock::time_point begin) {
@@ -136,7 +137,7 @@ class Sums {
       std::fflush(stdout);
     }
   }
-  // The counters that a plan should have reached by now, and has not.
+  // Returns the plan's must_reach counters that are still zero although enough seeds have run.
   std::vector<std::string> unreached(const Plan& plan) {
     std::vector<std::string> paths;
     for (const std::string& path : plan.must_reach) {
@@ -172,12 +173,12 @@ Report wait_for_one(std::vector<std::unique_ptr<Worker>>& workers) {
   }
 }
 
-// The running workers, at most one per job.
+// The pool of running child processes, at most RunnerOptions::jobs at a time.
 class Crew {
  public:
   Crew(const RunnerOptions& options, Sums& sums) : options_(options), sums_(sums) {}
 
-  // Waits for a free place before it starts a worker.
+  // Starts a simulation in a child process. If all jobs are busy, it first waits for one to end.
   void begin(const Plan& plan, uint64_t seed) {
     while (workers_.size() >= options_.jobs) {
       end_one();
@@ -251,7 +252,8 @@ Totals run_many(const std::vector<Plan>& plans, const RunnerOptions& options) {
   for (uint64_t round = 0; is_gate && round < kMoreRounds; ++round) {
     for (const Plan* const plan : chosen) {
       for (uint64_t i = 0; i < plan->reach_seeds && !sums.unreached(*plan).empty(); ++i) {
-        // One at a time: otherwise the seeds would depend on which worker is done first.
+        // Run one seed at a time. Otherwise the seeds that are used would depend on which process
+        // finishes first, and would not be reproducible.
         crew.begin(*plan, next++);
         crew.finish();
       }

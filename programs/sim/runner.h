@@ -2,9 +2,10 @@
 // Runner: runs many seeds of many plans, each in a child process, so that a failed assertion ends
 // only one seed.
 //
-// Seed i runs plan i mod count, or the one plan that was requested. Each failure is printed with
-// the command that replays it. The must_reach counters of a plan are summed over its seeds. If one
-// of them is still zero, the plan gets more seeds before it fails.
+// Seed i runs plan number i modulo the number of plans, or the one plan that was requested. Each
+// failure is printed with the command that replays it. A plan lists counters of rare events that it
+// must trigger (must_reach), which are summed over its seeds. If one of them stays zero, the plan
+// fails; with --gate it first gets more seeds.
 #pragma once
 
 #include <cstdint>
@@ -20,13 +21,15 @@ namespace quorate::sim {
 
 struct RunnerOptions {
   uint64_t first = 1;
-  uint64_t seeds = 0;  // zero: the gate, which runs until each plan has reached its counters
+  // The number of seeds. Zero (--gate) runs each plan until it has triggered all its must_reach
+  // counters.
+  uint64_t seeds = 0;
   std::string plan;    // empty: all
   std::string mutant;  // the deliberate bug to run with; empty: none
   size_t jobs = 2;
   bool stop_at_failure = false;
   bool quiet = false;         // print nothing
-  uint64_t seconds_max = 20;  // of processor time; a seed that needs more is in an endless loop
+  uint64_t seconds_max = 20;  // CPU time per seed; a seed that needs more counts as hung
 };
 
 struct Totals {
@@ -39,13 +42,13 @@ struct Totals {
   uint64_t faults = 0;
   double simulated_hours = 0;
   double wall_seconds = 0;
-  std::vector<std::string> unreached;  // "plan: counter"
+  std::vector<std::string> unreached;  // must_reach counters that stayed zero, as "plan: counter"
   std::string first_failure;
   uint64_t first_failure_seed = 0;
 };
 
-// The checker gives up on a register whose history has too many possible orders. One such register
-// is tolerated per this many seeds.
+// The linearizability checker gives up on a register whose history has too many possible orders.
+// One such undecided register is tolerated per this many seeds.
 inline constexpr uint64_t kSeedsPerUndecided = 100;
 
 [[nodiscard]] bool passed(const Totals& totals);
@@ -55,8 +58,8 @@ inline constexpr uint64_t kSeedsPerUndecided = 100;
 // Runs one seed in a child process. Returns its report, or how it died.
 [[nodiscard]] Report run_isolated(const Plan& plan, uint64_t seed, const RunnerOptions& options);
 
-// A deliberate bug, and how soon a plan must catch it. A mutant that survives its bound shows a gap
-// in the checkers or in the plan.
+// A mutant (a deliberate bug), and the number of seeds within which a plan must detect it. If it
+// goes undetected, the checks or the plan have a gap.
 struct MutantRow {
   std::string_view name;  // as in MUTANT(name)
   std::string_view plan;  // the plan that must catch it
@@ -64,8 +67,8 @@ struct MutantRow {
   std::string_view mistake;
 };
 
-// Runs the mutation table, prints it, and returns the number of survivors. A seed that catches a
-// mutant counts only if it passes without the mutant.
+// Tests all mutants, or only the one named `only`, prints the results, and returns the number that
+// went undetected. A failing seed counts as a detection only if it passes without the mutant.
 [[nodiscard]] size_t run_mutants(const std::vector<Plan>& plans, std::string_view only,
                                  size_t jobs);
 

@@ -64,7 +64,7 @@ bool parse(const std::vector<std::string_view>& words, Arguments& out) {
       return false;
     }
   }
-  // Without a number of seeds the runner takes as many as the gate wants.
+  // To run many seeds, exactly one of --gate and --seeds must be given.
   return out.replay || out.mutants || out.list || out.gate == (out.runner.seeds == 0);
 }
 

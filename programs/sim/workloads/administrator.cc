@@ -13,7 +13,8 @@ constexpr std::string_view kAdministeredKeys[] = {"a", "b", "c", "d", "e", "f"};
 
 }  // namespace
 
-// A node may lag only just after a change, so half of the requests follow at once.
+// Schedules the next request. A node's copy of the settings is stale only just after a change, so
+// half of the requests follow within a millisecond.
 void Administrator::attempt_later() {
   ++attempt_;
   world_.after(Duration::millis(prng_.bernoulli(1, 2) ? 1 : prng_.between(1, 600)),

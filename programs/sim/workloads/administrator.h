@@ -9,8 +9,8 @@
 //   purge      a purged queue has no messages
 //   drop       a dropped queue is not found
 //
-// An attempt without a result may take effect later. In a round that had one, only what such an
-// attempt cannot undo is checked.
+// A request that timed out may still take effect later. After such a request, the round checks only
+// what a late request cannot change.
 #pragma once
 
 #include <cstdint>
@@ -23,7 +23,8 @@
 
 namespace quorate::sim {
 
-// It needs no polls, because the administrator sends no request that waits.
+// The administrator's access to the queue API of one node. It needs no polling, because the
+// administrator sends no blocking requests.
 class AdministratorFrontend final : public Frontend {
  public:
   explicit AdministratorFrontend(node::Node& node) : queues(node) {}
@@ -62,8 +63,8 @@ class Administrator final : public Workload {
   uint64_t round_ = 0;
   std::string queue_ = "administered-0";
   Step step_ = Step::kCreate;
-  uint64_t attempt_ = 0;  // the answers to earlier ones are ignored
-  bool is_sure_ = true;   // every command of this round has had its result
+  uint64_t attempt_ = 0;  // numbers the attempts; responses to earlier ones are ignored
+  bool is_sure_ = true;   // no command of this round has an unknown outcome
 };
 
 }  // namespace quorate::sim

@@ -18,8 +18,10 @@ constexpr int64_t kSetMembers = 70;
 constexpr int64_t kPipelineCommandsMax = 48;
 constexpr Duration kAuditEvery = Duration::seconds(1);
 
-// The field is negative while the script runs. The member that the last script drew must be the one
-// that the replicas have removed.
+// A script that increments the field n, and exposes two kinds of bugs. The field is -1 while the
+// script runs, so a read of a half-done script is detected. The script also pops a random member of
+// a set, and the next run returns -2 if that member is still there, as on a replica that popped
+// another.
 constexpr char kAddingScript[] = R"(
   local sum = (redis.call('HGET', KEYS[1], 'n') or 0) + 1
   redis.call('HSET', KEYS[1], 'n', -1)
@@ -34,13 +36,15 @@ constexpr char kReadingScript[] = "return redis.call('HGET', KEYS[1], 'n')";
 
 Shape shape_of(uint32_t key) { return static_cast<Shape>(key % kShapes); }
 
-// A command of a pipeline, and the text of its reply; "" stands for a null.
+// A command of a pipeline, and the text of the reply that it must get; "" stands for a null reply.
 struct Expectation {
   RedisConnection::Words command;
   std::string reply;
 };
 
-// The commands take different paths: a Run, a local read, a typed write, and the session itself.
+// Returns a random command and its expected reply. The commands take different paths through the
+// server: the session answers ECHO itself, GET can be a local read, SET and INCR are logged as
+// Redis commands, and KV.MPUT uses the typed API.
 Expectation next_in_pipeline(Prng& prng, const std::string& key, int64_t& value) {
   switch (prng.below(16)) {
     case 0: return {{"ECHO", key}, key};
@@ -237,7 +241,8 @@ int64_t Commands::value_in(uint32_t key, const RedisReply& reply) {
   return value;
 }
 
-// A pause lasts only microseconds, so clients seldom arrive during one. This reader waits for it.
+// Reads a key while a long command has yielded, to check that its partial changes are not visible.
+// Such a pause lasts only microseconds, so ordinary clients would rarely hit one.
 void Commands::after_event(NodeId id) {
   if (clients_.empty()) {
     return;
@@ -264,7 +269,8 @@ void Commands::after_event(NodeId id) {
              });
 }
 
-// Speculative execution must also restore the data that the machine derives from its rows.
+// Checks the invariants of the leaders' state machines periodically. Undoing a speculatively
+// executed script must also restore the data that is derived from the stored records.
 void Commands::audit() {
   for (uint32_t number = 1; number <= cluster_.plan().groups; ++number) {
     if (const NodeId leader = cluster_.leader_of(GroupId(number)); !leader.none()) {
@@ -316,7 +322,8 @@ void Commands::send_pipeline(Client& client) {
                       });
 }
 
-// The hash tag puts the other key into the slot of the declared one.
+// Checks that a script cannot read a key to which its user has no rights. The hash tag puts the
+// forbidden key into the same slot as the declared key, so that only access control can reject it.
 void Commands::exceed_rights(Client& client) {
   if (!connect(client, kGuest)) {
     return rest(client);

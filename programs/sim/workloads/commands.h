@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 // Commands: Redis clients that send long commands, scripts, transactions and pipelines.
 //
-// Each key is a number, stored in a way that needs many rows or a script, so that commands pause:
+// Each key represents one number. It is stored in a way that needs many elements or a script, so
+// that the commands are long enough to yield to the event loop:
 //
 //   list    its length in hundreds          RPUSH, DEL, LLEN
 //   hash    a field                         HINCRBY, HGET, scripts that add and that only read
@@ -64,7 +65,7 @@ class Commands final : public Workload {
   size_t resting_ = 0;
   std::vector<std::string> names_;                 // by key
   std::vector<std::vector<Operation>> histories_;  // by key
-  int64_t numbers_ = 0;                            // the last one used for a value or a name
+  int64_t numbers_ = 0;                            // a counter for unique values and names
 };
 
 }  // namespace quorate::sim

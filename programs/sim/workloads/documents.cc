@@ -47,7 +47,8 @@ void Documents::start() {
 
 void Documents::rest(Client& client) {
   const uint64_t step = ++client.step;
-  // The watcher sometimes sleeps for long, so that its revision may be compacted meanwhile.
+  // The watcher (client 0) sometimes sleeps long enough for the history to be compacted past its
+  // revision.
   const bool sleeps = client.number == 0 && !stopped_ && prng_.bernoulli(1, 30);
   const Duration max = sleeps ? Duration::seconds(4) : cluster_.plan().think * 2;
   world_.after(Duration::nanos(prng_.between(0, max.nanos())), [this, &client, step] {
@@ -73,7 +74,8 @@ LockFrontend* Documents::any_lock_frontend() {
 }
 
 void Documents::begin(Client& client) {
-  if (stopped_ && idle() && client.number != 0) {  // a late answer may be behind the watcher
+  // The watcher goes on, for writes acknowledged late.
+  if (stopped_ && idle() && client.number != 0) {
     return;
   }
   const uint64_t step = ++client.step;
@@ -124,7 +126,7 @@ void Documents::write(Client& client, LockFrontend& via) {
   }
   std::string value = R"({"owner":"o)" + std::to_string(prng_.below(kDocumentOwners)) +
                       R"(","badge":)" + std::to_string(prng_.below(kBadges));
-  if (prng_.bernoulli(1, 6)) {  // long enough to be kept compressed
+  if (prng_.bernoulli(1, 6)) {  // long enough to be stored compressed
     value += R"(,"text":")" + std::string(1'500, 'x') + '"';
   }
   value += '}';
@@ -144,7 +146,7 @@ void Documents::note_written(Revision revision, const Document& document) {
   world_.count("document_written");
   newest_ = std::max(newest_, revision);
   if (revision <= begun_) {
-    return;  // the watcher was told that this revision is compacted
+    return;  // the watch has restarted after this revision, so it need not see it
   }
   written_[revision] = document;
   if (revision <= watched_) {
@@ -173,7 +175,8 @@ void Documents::declare(Client& client, LockFrontend& via) {
   }
 }
 
-// Other clients write meanwhile, so that the index is built while keys change.
+// Counts how often an index is seen while it is still being built. That shows that the plan really
+// tests building an index during concurrent writes.
 void Documents::check_building() {
   LockFrontend* const via = any_lock_frontend();
   if (via == nullptr) {
@@ -206,7 +209,7 @@ void Documents::compare(Client& client, LockFrontend& via) {
       next(client, step);
     }
   };
-  // Both are requested in one turn, so that they mostly see the same revision.
+  // Send the index lookup and the scan together, so that they usually see the same revision.
   via.kv().find({.keyspace = kSpace, .index = comparison->index},
                 {.mode = mode, .timeout = kTimeout},
                 [this, comparison, end](const Result<kv::Hits>& hits, const state::Origin&) {
@@ -268,7 +271,8 @@ void Documents::end_comparison(const Comparison& comparison) {
   compared_ = compared_ || stopped_;
 }
 
-// An index of badges that answers is ready, and keeps badges unique from then on.
+// Checks that no two documents share a badge. This must hold once the unique index serves lookups,
+// because it is complete by then.
 void Documents::check_unique(const Comparison& comparison) {
   if (comparison.index != kBadge || comparison.found_at != comparison.scanned_at) {
     return;
@@ -338,7 +342,8 @@ void Documents::check_for_lost(Revision from, Revision through) {
   }
 }
 
-// Starts at the newest revision. The watch was told that the changes in between are lost.
+// Restarts the watch at the newest revision, after it was told that its position is compacted. The
+// writes in between need not be seen any more.
 void Documents::restart_watch(Client& client, LockFrontend& via) {
   const uint64_t step = client.step;
   via.kv().stats_of(kHome, {.keyspace = kSpace}, {.timeout = kTimeout},

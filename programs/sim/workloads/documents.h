@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Documents: clients of the store that keep JSON texts under indexes, and one that watches them.
+// Documents: clients that write JSON documents with secondary indexes, and one client that watches
+// the changes.
 //
 // All keys are of one keyspace in one group. Each document has an owner, whom several share, and a
 // badge, which an index keeps unique; the index of owners is dropped and rebuilt now and then. The
@@ -31,8 +32,9 @@ class Documents final : public Workload {
   explicit Documents(Cluster& cluster);
 
   void start() override;
-  // True if, in the healed cluster, an index was compared with a scan and the watcher has caught
-  // up. Until then clients continue to read, if necessary an index that they create for that.
+  // Returns true once, after the faults have stopped, an index has been compared with a scan and
+  // the watcher has caught up. Until then the clients keep reading, and create an index if there is
+  // none.
   [[nodiscard]] bool idle() override;
   [[nodiscard]] std::string unfinished() override;
 
@@ -45,12 +47,13 @@ class Documents final : public Workload {
   // An index and a scan that were requested at the same time.
   struct Comparison {
     std::string index;
-    Revision least;  // the minimum revision of a linearizable read
+    Revision least;  // the read must see at least this revision
     bool failed = false;
     int answers_left = 2;
     Revision found_at;
     Revision scanned_at;
-    std::vector<std::string> found;  // ordered value and key
+    // For each hit of the index: the encoded field value, then the key.
+    std::vector<std::string> found;
     std::vector<Document> scanned;
   };
 
@@ -76,15 +79,15 @@ class Documents final : public Workload {
   std::vector<Client> clients_;
   // The acknowledged writes. A document without a value was deleted.
   std::map<Revision, Document> written_;
-  std::map<Revision, Document> seen_;  // by the watcher
+  std::map<Revision, Document> seen_;  // the changes that the watcher has received
   Revision newest_;                    // the newest acknowledged revision
-  Revision begun_;                     // where the watch last started
+  Revision begun_;                     // the revision at which the watch last restarted
   Revision watched_;
-  bool watch_is_lost_ = false;  // compacted: the watch must start again
-  // No client writes before the index of badges exists. If it were created later, it would mostly
-  // be refused, because two documents would already have the same badge.
+  bool watch_is_lost_ = false;  // the watch fell behind the compacted history and must restart
+  // While this is set, clients only try to create the unique index on badges. If they wrote first,
+  // creating the index would usually fail, because two documents would already share a badge.
   bool needs_badges_ = false;
-  bool compared_ = false;  // since stop()
+  bool compared_ = false;  // an index has been compared with a scan since stop()
 };
 
 }  // namespace quorate::sim

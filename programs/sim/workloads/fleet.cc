@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// The users, who submit runs, cancel some, and follow all of them to their ends. The workers are in
-// workers.cc.
+// The users of the task workload, who submit runs, cancel some, and follow all of them until they
+// end. The workers are in workers.cc.
 #include "programs/sim/workloads/fleet.h"
 
 #include <algorithm>
@@ -17,7 +17,7 @@ constexpr std::string_view kPools[] = {"near", "far"};
 constexpr uint64_t kFleetLocks = 2;
 constexpr uint64_t kTasksMax = 8;
 constexpr Duration kFleetTimeout = Duration::seconds(1);
-// A request whose answer may never come is repeated.
+// A request is repeated after this time, because its response may never arrive.
 constexpr Duration kAgain = Duration::millis(1'200);
 
 }  // namespace
@@ -73,7 +73,7 @@ void Fleet::submit() {
   }
 }
 
-// Sends the tasks in parts, and repeats each part until it is acknowledged.
+// Submits the run's tasks in several batches, and repeats each batch until it is acknowledged.
 void Fleet::send(uint64_t number) {
   Run& run = runs_.at(number);
   if (run.sent == run.tasks.size()) {
@@ -112,7 +112,8 @@ void Fleet::send(uint64_t number) {
                       send(number);
                     } else if (!answer.ok() && sent.is_cancelled &&
                                answer.status().code() == Code::kPreconditionFailed) {
-                      sent.tasks.resize(sent.sent);  // the rest will never come
+                      // The run was cancelled; the rest cannot be submitted.
+                      sent.tasks.resize(sent.sent);
                     }
                   });
 }

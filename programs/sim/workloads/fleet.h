@@ -14,7 +14,8 @@
 //   events       a client that follows a run, at any nodes, sees the end of each task exactly once
 //   leases       a worker whose heartbeat arrived is not lost before its lease has expired
 //
-// Answers arrive in any order, so they are compared by the index at which the group gave them.
+// Responses arrive in any order, so the checks order them by the log index at which they were
+// produced.
 #pragma once
 
 #include <cstdint>
@@ -39,14 +40,15 @@ class Fleet final : public Workload {
   explicit Fleet(Cluster& cluster);
 
   void start() override;
-  // Submits no new runs and ends no worker any more; existing runs continue until idle().
+  // Stops submitting runs and killing workers. Existing runs continue until idle().
   void stop() override;
   [[nodiscard]] bool idle() override { return workers_.empty() || unfinished().empty(); }
   [[nodiscard]] std::string unfinished() override;
 
  private:
   using Attempt = service::task::Attempt;
-  using Named = std::pair<std::string_view, Attempt>;  // each pool has numbers of its own
+  // Pool and attempt; attempt ids are unique only within a pool.
+  using Named = std::pair<std::string_view, Attempt>;
   using TaskNumber = service::task::TaskNumber;
   using Sequence = service::task::Sequence;
 
@@ -54,7 +56,7 @@ class Fleet final : public Workload {
     uint64_t cpu = 1;
     std::string lock = {};
     std::vector<TaskNumber> after = {};
-    bool needs_success = false;  // of the tasks that it waits for
+    bool needs_success = false;  // the tasks in `after` must succeed, not just end
     Attempt counted = {};
   };
   struct Run {
@@ -62,19 +64,19 @@ class Fleet final : public Workload {
     std::string_view pool = {};
     std::vector<Task> tasks = {};
     uint64_t retries = 0;
-    uint64_t sent = 0;          // tasks that the cluster has
-    bool is_cancelled = false;  // a user has requested that
-    Sequence seen = {};         // the last event that its follower has seen
+    uint64_t sent = 0;          // how many of the tasks the cluster has acknowledged
+    bool is_cancelled = false;  // a user has asked to cancel the run
+    Sequence seen = {};         // the last event seen by the client that follows the run
     std::set<TaskNumber> ended = {};
     bool is_over = false;
   };
-  // An attempt that a worker was given. While it is certain, only its worker can have ended it: the
-  // worker has neither died, nor been lost, nor given it back.
+  // An attempt that a worker has received. `is_certain` means that the cluster cannot have
+  // reassigned the task: the worker has not died, lost its lease or been told to stop the attempt.
   struct Lease {
     uint64_t run = 0;
     Index at = {};
     bool is_certain = true;
-    Sequence instance = {};  // of the worker
+    Sequence instance = {};  // the worker's registration when it got the attempt
     service::task::Verdict reported = {};
   };
   struct Worker {
@@ -84,13 +86,13 @@ class Fleet final : public Workload {
     uint64_t cpu = 1;
     Sequence instance = {};
     uint64_t takes = 0;
-    bool is_pushed = false;  // it gets tasks without asking ...
-    Sequence last = {};      // ... after this lease
+    bool is_pushed = false;  // the worker is in push mode, and fetches its tasks with Next
+    Sequence last = {};      // the cursor for Next: the newest lease received
     Instant heard = {};      // when the last acknowledged heartbeat was sent; zero: never
     std::set<Attempt> running = {};
-    std::set<Attempt> done = {};  // their results are on the disk
+    std::set<Attempt> done = {};  // finished; the results are on the worker's simulated disk
     std::set<Attempt> stopping = {};
-    std::set<Attempt> refused = {};  // they were stopped before they came
+    std::set<Attempt> refused = {};  // attempts that were cancelled before the worker received them
   };
 
   void submit();
@@ -117,17 +119,19 @@ class Fleet final : public Workload {
   void finish(Worker& worker, const Attempt& attempt);
   void report(Worker& worker);
   void on_fate(const Named& attempt, service::task::Fate fate, Index at);
-  // The worker's tasks may have been given to others by now.
+  // Marks the worker's attempts as uncertain, because the cluster may have given their tasks to
+  // other workers.
   void doubt(const Worker& worker);
 
   [[nodiscard]] Task& task_of(const Named& attempt);
-  // Runs the action if the worker is still alive then; later if it stalls.
+  // Runs the action after `delay`, as an event of the worker's process: never if the worker has
+  // died, and late if it is stalled.
   void later(const Worker& worker, Duration delay, World::Action action) {
     world_.after(worker.life, delay, std::move(action));
   }
 
   std::vector<Worker> workers_;
-  std::map<uint64_t, Run> runs_;  // by their names
+  std::map<uint64_t, Run> runs_;  // by run number, which is also the run's name
   std::map<Named, Lease> leases_;
   std::map<uint64_t, std::map<TaskNumber, service::task::Proof>> proofs_;
 };

@@ -15,10 +15,11 @@ using stream::Outcome;
 constexpr std::string_view kJobPools[] = {"near", "far"};
 constexpr uint64_t kSteadyNames = 4;
 constexpr uint64_t kFailuresPerJobMax = 2;
-// Requests that are under way are repeated: the answer may never come.
+// A request is repeated after this time, because its response may never arrive.
 constexpr Duration kRepeat = Duration::millis(400);
 constexpr Duration kJobTimeout = Duration::seconds(1);
-// Stamps of the cluster and the time of a worker differ by this at most.
+// The tolerance for the difference between the cluster's timestamps and a worker's clock, when
+// checking that a lease did not expire early.
 constexpr Duration kLeaseMargin = Duration::millis(20);
 
 std::string state_of(Token token, uint64_t number) {
@@ -50,8 +51,9 @@ void Jobs::stop() {
 
 // ---- what people do -----------------------------------------------------------------------------
 
-// Jobs with fixed names are submitted again and again. Only the others may be cancelled: a late
-// command would otherwise cancel the next job of the name.
+// Submits a random job. The "steady" names are reused again and again. Only the jobs with unique
+// "brief" names are ever cancelled, because a delayed Cancel would otherwise hit the next job of
+// the same name.
 void Jobs::submit() {
   if (stopped_) {
     return;
@@ -241,7 +243,8 @@ void Jobs::on_beat(Worker& worker, const Beat& beat, const Result<stream::Beaten
     const auto known = worker.missing.find(job.token);
     const Instant since = known == worker.missing.end() ? world_.now() : known->second;
     missing[job.token] = since;
-    // The response to request_jobs() may still arrive until its timeout.
+    // The worker has not received this job. The response to its Take may still arrive, so the job
+    // is handed back only after that request has timed out.
     if (world_.now() - since > kJobTimeout * 3) {
       return_job(worker, job.name, job.token);
     }
@@ -281,7 +284,7 @@ void Jobs::work(Worker& worker, Token token) {
     ++job.failures;
     end(worker, token, Outcome::kBroken);
   } else {
-    // Some workers do not wait for the answer before they send the next one.
+    // Sometimes send two checkpoints at once, without waiting for the first response.
     const uint64_t count = prng_.bernoulli(1, 4) ? 2 : 1;
     const uint64_t next = attempt->second.complete + 1;
     attempt->second.sent = next + count - 1;
@@ -291,7 +294,7 @@ void Jobs::work(Worker& worker, Token token) {
   }
 }
 
-// Repeats until the checkpoint is known to be complete, or the job is gone.
+// Sends the checkpoint repeatedly, until it is acknowledged or the worker has lost the job.
 void Jobs::complete(Worker& worker, Token token, uint64_t number) {
   const auto attempt = worker.attempts.find(token);
   if (attempt == worker.attempts.end() || attempt->second.complete >= number) {
@@ -422,7 +425,8 @@ std::string Jobs::active() {
   return "";
 }
 
-// Once no job is active, a worker or a user must have ended each of them.
+// Returns "" if no job is active any more and each submitted job was ended by a worker or a user. A
+// job that disappeared otherwise was lost.
 std::string Jobs::unfinished() {
   if (std::string active = this->active(); !active.empty()) {
     return active;

@@ -12,7 +12,8 @@
 //   leases       a worker whose heartbeat arrived is not lost before its lease has expired
 //   no loss      a healed cluster brings every job to its end
 //
-// Answers arrive in any order, so they are compared by the index at which the group gave them.
+// Responses arrive in any order, so the checks order them by the log index at which they were
+// produced.
 #pragma once
 
 #include <cstdint>
@@ -35,31 +36,33 @@ class Jobs final : public Workload {
   explicit Jobs(Cluster& cluster);
 
   void start() override;
-  // Submits no new jobs and ends no worker any more; existing jobs continue until idle().
+  // Stops submitting jobs and killing workers. Existing jobs continue until idle().
   void stop() override;
   [[nodiscard]] bool idle() override { return workers_.empty() || unfinished().empty(); }
   [[nodiscard]] std::string unfinished() override;
 
  private:
-  // An answer of the cluster about a job, at one index of its group.
+  // One response of the cluster about a job, with the log index (`at`) at which it was produced.
   struct Event {
     Index at;
-    Token token;  // of the attempt
+    Token token;  // the fencing token of the attempt
     uint64_t checkpoint = 0;
     bool is_end = false;
   };
-  // One job per submission; the number of the submission is its script.
+  // One submitted job. Its script is just its number, so that a worker can tell apart jobs with the
+  // same name.
   struct Job {
     std::string name = {};
     std::string_view pool = {};
-    uint64_t length = 0;   // in checkpoints
-    bool is_slow = false;  // a checkpoint takes longer than a lease
+    uint64_t length = 0;   // the job finishes after this many checkpoints
+    bool is_slow = false;  // the time between checkpoints is longer than a lease
     bool is_hopeless = false;
     bool is_submitted = false;    // the submission was acknowledged
-    bool may_have_ended = false;  // a client has requested its end
+    bool may_have_ended = false;  // a request to cancel or end the job has been sent
     uint64_t failures = 0;
     std::vector<Event> events = {};
-    std::map<uint64_t, std::string> states = {};  // of the complete checkpoints
+    // The state of each completed checkpoint, by number.
+    std::map<uint64_t, std::string> states = {};
   };
   struct Attempt {
     uint64_t job = 0;
@@ -75,7 +78,9 @@ class Jobs final : public Workload {
     Duration lease = {};
     Instant heard = {};  // when the last acknowledged heartbeat was sent; zero: never
     std::map<Token, Attempt> attempts = {};
-    std::map<Token, Instant> missing = {};  // jobs that only the cluster lists, and since when
+    // Jobs that the cluster has assigned to the worker but that it has not received, and since
+    // when.
+    std::map<Token, Instant> missing = {};
   };
 
   struct Beat {
@@ -99,9 +104,10 @@ class Jobs final : public Workload {
 
   void note(uint64_t job, const Event& event);
   void note_state(uint64_t job, uint64_t number, std::string_view state);
-  // A job that is active according to the replicas that have applied most, or "".
+  // Describes a job that is still waiting or running on the most advanced replicas, or returns "".
   [[nodiscard]] std::string active();
-  // Runs the action if the worker is still alive then; later if it stalls.
+  // Runs the action after `delay`, as an event of the worker's process: never if the worker has
+  // died, and late if it is stalled.
   void later(const Worker& worker, Duration delay, World::Action action) {
     world_.after(worker.life, delay, std::move(action));
   }

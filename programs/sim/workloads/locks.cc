@@ -100,8 +100,10 @@ bool Given::may_have_entered(const Acquire& asked, Token token) const {
   return is_of_one;
 }
 
-// The owner itself may have received a larger token, for this lock and another one at once. But
-// changing a shared lock to an exclusive one takes an upgrade, from which on it has another token.
+// Returns true if the owner can still have the hold `own`, judging by the later grants of the lock.
+// A conflicting grant to another owner shows that the hold has ended. So does an exclusive grant to
+// the same owner after a shared hold, because an upgrade changes the token. Other later tokens of
+// the same owner come from acquiring this lock together with another one.
 bool Given::has_still(const Tokens& tokens, Tokens::const_iterator own) {
   const Told& mine = own->second;
   return !mine.is_over && std::none_of(std::next(own), tokens.end(), [&](const auto& entry) {
@@ -115,7 +117,8 @@ namespace {
 
 namespace lock = service::lock;
 
-// Longer than any wait: after this time the client considers its request lost.
+// A client considers a request lost if there is no response this long after its wait should have
+// ended.
 constexpr Duration kLockTimeout = Duration::seconds(2);
 constexpr std::string_view kSemaphore = "permits";
 constexpr uint64_t kPermits = 3;
@@ -223,8 +226,8 @@ void Locks::on_beat(Client& client, uint32_t domain, Instant sent, const Status&
   }
 }
 
-// A heartbeat that was sent while the client already had a lock must find the lock alive, until its
-// lease has expired.
+// Called when a heartbeat has failed with lease_lost. That is a violation if the client held a lock
+// when it sent the heartbeat, and its lease has not run out by its own clock.
 void Locks::check_lease(const Client& client, uint32_t domain, Instant sent) {
   for (const Held& held : client.held) {
     if (held.key.first == domain && held.since <= sent && believes(client, held)) {
@@ -234,8 +237,9 @@ void Locks::check_lease(const Client& client, uint32_t domain, Instant sent) {
   }
 }
 
-// An expired lease stays expired: if a later answer finds the owner alive, it may be a new one of
-// the same name, which the client's own acquire has created since.
+// Extends the client's belief in its lease. If the lease had already expired, its locks stay lost:
+// the response may refer to a new owner of the same name, which the client's own acquire has
+// created.
 void Locks::renew(Client& client, uint32_t domain, Instant sent) {
   Instant& until = client.valid[domain];
   if (world_.now() >= until) {
@@ -293,9 +297,9 @@ void Locks::write(Client& client) {
   }
 }
 
-// Releases one lock and requests another as soon as that is acknowledged. A waiter for the first
-// lock is then granted it just when this client begins to wait. The order matters, because a
-// waiting owner releases nothing.
+// Releases one lock, and requests another as soon as the release is acknowledged. This provokes a
+// race: a waiter gets the first lock just as this client begins to wait. The release must come
+// first, because the checks assume that a waiting owner releases nothing.
 void Locks::part_with_one(Client& client) {
   LockFrontend* const via = frontend(client);
   if (via == nullptr) {
@@ -318,7 +322,7 @@ void Locks::part_with_one(Client& client) {
       });
   world_.after(kLockTimeout, [this, &client, step] {
     if (client.step == step) {
-      give_back(client);  // the outcome is unknown
+      give_back(client);  // no response to the release, so end the session
     }
   });
 }
@@ -475,8 +479,8 @@ void Locks::granted(Client& client, Token token) {
   step(client);
 }
 
-// Returns false if the client entered a lock that it still has. Then it can only have waited for
-// more permits.
+// Checks that the token was not granted before. Returns false if the client has only re-acquired a
+// lock that it still held. That is legal only without waiting, or when adding semaphore permits.
 bool Locks::is_given_first(const Client& client, Token token) {
   const GroupId group = group_of(client.asked.who.domain.value());
   const Given::Kind kind = given_.note(group, client.asked, token, world_.now());
@@ -491,8 +495,9 @@ bool Locks::is_given_first(const Client& client, Token token) {
   return kind == Given::Kind::kNew;
 }
 
-// An owner that was in a queue before this one made a conflicting request must have a smaller
-// token. The other one may learn its token only later, so both remember the conflict.
+// Checks fairness: a client that was queued before this client sent a conflicting request must get
+// a smaller token. That client may receive its token later, so the conflict is recorded in its
+// `overtakers` and checked at its grant.
 void Locks::check_fair(const Client& client, Token token) {
   for (const auto& [number, theirs] : client.overtakers) {
     if (theirs < token) {
@@ -523,8 +528,8 @@ void Locks::check_fair(const Client& client, Token token) {
 void Locks::give_back(Client& client) {
   if (LockFrontend* const via = frontend(client)) {
     const auto heard_by_nobody = [](const auto&, const state::Origin&) {};
-    // Some locks are released by name, and late: a client that lost its lock must not release the
-    // hold of the next owner.
+    // Release some locks by name, without a token. The client may have lost them by now, and the
+    // release must not affect the next holder.
     for (const Held& held : client.held) {
       const lock::OwnerRef who{lock::DomainId(held.key.first), client.owner};
       if (prng_.bernoulli(1, 2)) {
@@ -539,7 +544,8 @@ void Locks::give_back(Client& client) {
   rest(client);
 }
 
-// Simulates a client that died, or slept for longer than its leases and then released its locks.
+// Simulates a client that stops its heartbeats for longer than its lease. It then writes under its
+// stale tokens, and either releases its locks late or never.
 void Locks::abandon(Client& client) {
   world_.count("lock_abandoned");
   client.silent = true;
@@ -567,8 +573,8 @@ bool Locks::has_fault(std::string_view kind) const {
 
 bool Locks::idle() { return clients_.empty() || unfinished().empty(); }
 
-// After a wall clock has jumped, the stamps of a group stand still until the clocks have caught up,
-// and so do its leases.
+// Leftover locks are not reported in plans with clock jumps. After a jump, the timestamps of a
+// group may stand still until the clocks have caught up, so its leases do not expire.
 std::string Locks::unfinished() {
   for (const Client& client : clients_) {
     if (!client.resting) {
@@ -605,7 +611,8 @@ namespace {
 namespace lock = service::lock;
 
 constexpr Duration kWaitCheckInterval = Duration::millis(10);
-// How long a deadlock may last on a healthy cluster in one region.
+// The longest time for which a deadlock across domains may last in a plan without faults or network
+// distances.
 constexpr Duration kDeadlockMax = Duration::millis(100);
 
 void add(const lock::State& state, uint32_t domain, std::string_view name, Waits& waits) {
@@ -615,7 +622,7 @@ void add(const lock::State& state, uint32_t domain, std::string_view name, Waits
   }
 }
 
-// The waits in a domain, according to one replica.
+// Returns the holders and waiters of the contended locks of a domain, as one replica has them.
 Waits waits_in(const lock::State& state, uint32_t domain) {
   Waits waits;
   const lock::Answer answer = state.query(lock::List{.domain = lock::DomainId(domain)}, Stamp());
@@ -647,7 +654,8 @@ const lock::State* Locks::state_of(GroupId group) {
   return state::typed<lock::State>(newest(group, state::ServiceId::kLock).machine);
 }
 
-// A deadlock begins when an owner begins to wait, so it is only checked then.
+// Records which owners are deadlocked. A deadlock can only arise when an owner begins to wait, so
+// the graph is computed only after the number of queued waits has changed.
 void Locks::after_event(NodeId id) {
   const node::Node* const node = clients_.empty() ? nullptr : cluster_.node(id);
   if (node == nullptr) {
@@ -739,7 +747,7 @@ void Locks::judge_deadlock(const Client& client, const Status& status,
   const bool waited = client.queued != Instant::never();
   world_.count(waited ? "lock_deadlock_between_domains" : "lock_deadlock_in_domain");
   if (ever_stuck_.contains(client.owner)) {
-    return;  // the wait may have been too short to be observed
+    return;  // the deadlock was real, even if this client was never seen queued
   }
   if (waited) {
     complain(client.owner + " is called deadlocked and never was: " + status.message());
@@ -748,8 +756,8 @@ void Locks::judge_deadlock(const Client& client, const Status& status,
   }
 }
 
-// A wait is refused when it begins, and a refusal changes nothing. So as long as no other entry has
-// been applied since, the cause of the refusal is still in the state.
+// Verifies that a wait which was rejected at once would really have deadlocked. A rejection changes
+// nothing, so the state can be examined as long as no later entry has been applied.
 void Locks::check_refused(const Client& client, const Status& status, const state::Origin& origin) {
   const GroupId group = group_of(client.asked.who.domain.value());
   const state::LocalRead here = newest(group, state::ServiceId::kLock);

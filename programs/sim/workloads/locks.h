@@ -6,8 +6,8 @@
 // uses them, and releases them. Meanwhile it renews its lease by heartbeats, waits, cancels waits
 // and runs into deadlocks. Now and then it dies, or continues with locks that it has lost.
 //
-// A client believes that it holds a lock from the answer until it releases it, but no longer than
-// its lease after the last request that was answered. The checks are:
+// A client "believes" that it holds a lock from the grant until it releases the lock, but for no
+// longer than one lease after it sent its last successful request. The checks are:
 //
 //   exclusion   no two clients believe in conflicting holds, and a token is larger than every token
 //               of that lock that a client had received when it was requested. So a resource that
@@ -47,8 +47,8 @@
 
 namespace quorate::sim {
 
-// Fenced: keys that clients of the locks write while they believe that they hold one, and sometimes
-// later.
+// Fenced: checks fencing tokens. Lock clients write keys while they believe that they hold a lock,
+// and sometimes after they have lost it.
 //
 // Each write has a fence with the token of its lock, which is mostly in another group than the key.
 // The checks, of the writes that were acknowledged, are:
@@ -61,15 +61,15 @@ class Fenced {
 
   explicit Fenced(World& world) : world_(world) {}
 
-  // Writes through a running process. The token is that of an exclusive hold, which may have
-  // expired.
+  // Writes the lock's key through the node `via`, fenced with `token`. The token is from an
+  // exclusive hold, which may have expired.
   void write(LockFrontend& via, const LockKey& lock, Token token);
-  // The first problem, or "".
+  // Returns the first violation, or "".
   [[nodiscard]] const std::string& complaint() const { return complaint_; }
 
  private:
   struct Resource {
-    Token sent;                         // the largest
+    Token sent;                         // the largest token sent with any write
     std::map<Revision, Token> written;  // the acknowledged writes
   };
 
@@ -81,11 +81,12 @@ class Fenced {
   std::string complaint_;
 };
 
-// Given: the tokens of locks that clients received, with their owners and locks.
+// Given: checks that no fencing token is granted twice, by recording each token that a client
+// receives, with its owner and locks.
 //
-// A token is granted once. An owner may receive it again if it enters a lock that it has. Clients
-// do that when the lease has expired by their own clock but not by the cluster's. All of the
-// following must hold then, or a token was granted twice:
+// An owner may legitimately receive a token again by acquiring a lock that it still holds
+// (re-entrance). Clients do that when the lease has expired by their own clock but not by the
+// cluster's. In that case all of the following must hold; otherwise the token was granted twice:
 //
 //   owner    the same owner received the token before, and was not told since that it is lost
 //   locks    for each requested lock, the owner has received this token or a smaller one, and for
@@ -99,15 +100,16 @@ class Given {
   using LockKey = Fenced::LockKey;
   enum class Kind : uint8_t { kNew, kEntered, kTwice };
 
-  // The owner receives the token now: it belongs to the group, and is the answer to this request.
+  // Records that the request `asked` was granted with `token`. Returns whether the token is new, is
+  // repeated because of re-entrance, or was wrongly granted twice. Tokens are unique per group.
   [[nodiscard]] Kind note(GroupId group, const service::lock::Acquire& asked, Token token,
                           Instant now);
-  // True if the owner already had this item of the request with the new token, and entered it
-  // before all waiters.
+  // Returns true if the owner already held the lock `item` when its request was granted with
+  // `token`. Such a re-entrant acquire may overtake the waiters.
   [[nodiscard]] bool was_entered(const service::lock::Acquire& asked,
                                  const service::lock::Acquire::Item& item, Token token) const;
-  // The owner, as requested at `asked`, does not exist any more: it has lost all locks that it
-  // received until then.
+  // Records that a request sent at the time `asked` found the owner expired. It has lost all locks
+  // that it had received until then.
   void lost(const std::string& owner, uint32_t domain, Instant asked);
 
  private:
@@ -131,10 +133,10 @@ class Locks final : public Workload {
   explicit Locks(Cluster& cluster);
 
   void start() override;
-  // Checks after each event, because a deadlock may arise and be broken between two periodic
-  // checks.
+  // Looks for deadlocks after each event, because one may arise and be resolved between two
+  // periodic checks.
   void after_event(NodeId id) override;
-  // Every client releases its locks; idle() is true when the machines have no trace of them.
+  // Returns true once all clients have ended and no lock or owner is left in the state machines.
   [[nodiscard]] bool idle() override;
   [[nodiscard]] std::string unfinished() override;
 
@@ -148,25 +150,28 @@ class Locks final : public Workload {
   };
   struct Client {
     uint32_t number = 0;
-    uint64_t session = 0;  // responses to earlier sessions are ignored
-    uint64_t step = 0;     // likewise
+    uint64_t session = 0;  // numbers the sessions; responses to earlier ones are ignored
+    uint64_t step = 0;     // numbers the steps; responses to earlier ones are ignored
     std::string owner;
     NodeId node;
     Duration lease;
     int steps_left = 0;
-    bool silent = false;  // it sends no heartbeats
+    bool silent = false;  // the client has stopped sending heartbeats
     bool resting = true;
     std::map<uint32_t, Instant> valid;  // until when the client relies on its lease, by domain
     std::vector<Held> held;
-    std::set<LockKey> parted;  // released in this session, and not requested again
+    std::set<LockKey> parted;  // locks released in this session, which it will not request again
     // The present acquire or upgrade.
     service::lock::Acquire asked;
-    std::vector<std::string> names;  // the bytes that `asked` refers to
+    std::vector<std::string> names;  // owns the strings that `asked` points to
     bool is_upgrade = false;
     Instant sent;
-    std::map<LockKey, Token> floors;  // the largest tokens granted before the request
-    Instant queued;                   // when it was first seen in the queue
-    std::vector<std::pair<uint32_t, Token>> overtakers;  // later requests, by client and token
+    // The largest token of each lock before the request; the grant must exceed it.
+    std::map<LockKey, Token> floors;
+    Instant queued;  // when the request was first seen in a lock's queue
+    // Conflicting requests that were sent later but whose grants were seen first, by client and
+    // token. Their tokens must turn out to be larger than this client's.
+    std::vector<std::pair<uint32_t, Token>> overtakers;
   };
   struct Told {
     Token greatest;
@@ -195,9 +200,10 @@ class Locks final : public Workload {
   void check_waits();
   void check_domain(const Waits& waits);
   void check_cycles(const std::set<std::string>& owners);
-  // One for each domain in which clients may wait.
+  // Returns the holders and waiters of each domain, as the most advanced replicas have them.
   [[nodiscard]] std::vector<Waits> waits_by_domain();
-  // According to the replica that has applied most; null if there is none.
+  // Returns the lock state machine of the group's most advanced replica, or null if none is
+  // running.
   [[nodiscard]] const service::lock::State* state_of(GroupId group);
   void judge_deadlock(const Client& client, const Status& status, const state::Origin& origin);
   void check_refused(const Client& client, const Status& status, const state::Origin& origin);
@@ -213,10 +219,12 @@ class Locks final : public Workload {
   std::vector<Client> clients_;
   std::map<LockKey, Told> told_;
   Given given_;
-  std::map<std::pair<std::string, uint64_t>, Instant> stuck_since_;  // by owner and step
-  std::set<std::string> ever_stuck_;                                 // owners
-  std::map<NodeId, uint64_t> applied_;  // entries of all groups, when last seen
-  uint64_t queued_ = 0;                 // waits begun in all groups, at the last check
+  // When each deadlocked wait was first seen, by owner and step.
+  std::map<std::pair<std::string, uint64_t>, Instant> stuck_since_;
+  std::set<std::string> ever_stuck_;  // the owners that were ever seen in a deadlock
+  // Per node, the sum of its applied indexes at the last check.
+  std::map<NodeId, uint64_t> applied_;
+  uint64_t queued_ = 0;  // waits begun in all groups, at the last check
 };
 
 }  // namespace quorate::sim

@@ -126,7 +126,8 @@ void Messages::run_subscriber(Subscriber& subscriber) {
   }
 }
 
-// The pattern is the name of the channel, which matches only itself.
+// Subscribes to the channel or unsubscribes from it. With PSUBSCRIBE, the pattern is simply the
+// channel's name.
 void Messages::toggle(Subscriber& subscriber, size_t channel) {
   Subscription& subscription = subscriber.subscriptions[channel];
   std::string command = subscriber.uses_patterns ? "P" : "";
@@ -135,7 +136,7 @@ void Messages::toggle(Subscriber& subscriber, size_t channel) {
     command += "SUBSCRIBE";
   } else if (subscription.state == Subscription::State::kActive) {
     subscription.state = Subscription::State::kLeaving;
-    // The last message may still be on its way to the group.
+    // The last message need not arrive, because its PUBLISH may still be in flight.
     subscription.end = std::max<size_t>(channels_[channel].is_acknowledged.size(), 1) - 1;
     command += "UNSUBSCRIBE";
   } else {
@@ -170,8 +171,9 @@ void Messages::on_push(Subscriber& subscriber, const RedisReply& push) {
   }
 }
 
-// An acknowledged message was published before the next one was sent. A message with an unknown
-// outcome may be published at any later time, or never.
+// Checks the order of a received message. An acknowledged message was published before the next one
+// was sent, so it must arrive in order. One with an unknown outcome may arrive at any later time,
+// or never.
 void Messages::on_message(const Channel& channel, Subscription& subscription, size_t number) {
   world_.count("redis_message");
   const std::string message = "message " + std::to_string(number) + " of " + channel.name;
@@ -207,7 +209,9 @@ void Messages::track_later(Tracker& tracker) {
   }
 }
 
-// The tracker caches each reply, and so relies on the node to send an invalidation only after it.
+// Reads a counter and caches it, as a client with CLIENT TRACKING does. If the node sent an
+// invalidation before the reply that it refers to, the stale value would stay cached and be
+// detected.
 void Messages::track(Tracker& tracker) {
   if (!is_connected(tracker.connection)) {
     tracker = {

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Messages: what a node pushes to Redis clients, which are published messages and invalidations.
+// Messages: tests what a node pushes to Redis clients: Pub/Sub messages, and the invalidations of
+// client-side caching.
 //
 // Each channel has one publisher. It sends numbered messages one at a time, and increments a
 // counter with each. Subscribers join and leave channels, stop reading, and break their
@@ -37,16 +38,16 @@ class Messages final : public Workload {
   static constexpr size_t kChannels = 2;
 
   struct Channel {
-    std::string name;  // also the key of its counter
+    std::string name;  // the channel's name, and also the key of its counter
     std::shared_ptr<RedisConnection> publisher;
-    std::vector<bool> is_acknowledged;  // for each message that was sent
+    std::vector<bool> is_acknowledged;  // whether PUBLISH succeeded, by message number
     int64_t counter = 0;                // the highest value that the publisher has seen
   };
   struct Subscription {
     enum class State : uint8_t { kNone, kJoining, kActive, kLeaving };
     State state = State::kNone;
-    size_t begin = 0;  // the first message that must still arrive, if it was acknowledged
-    size_t end = 0;    // while leaving: the first message that need not arrive
+    size_t begin = 0;  // messages from this number on must arrive, if they were acknowledged
+    size_t end = 0;    // after UNSUBSCRIBE, messages from this number on need not arrive
     std::set<size_t> received;
   };
   struct Subscriber {

@@ -5,9 +5,11 @@ namespace quorate::sim {
 namespace {
 
 constexpr size_t kPopWorkers = 6;
-// A node does not return a job to its queue so soon after the pop, unless the connection breaks.
+// For at least this long after a pop, the node does not put the job back into its queue unless the
+// connection breaks.
 constexpr Duration kHeldForCertain = Duration::millis(900);
-// Longer than the second after which a node releases the jobs that it has delivered.
+// The longest time for which a worker stops reading. It exceeds the one second for which a node
+// keeps track of a delivered job.
 constexpr Duration kWorkerStallMax = Duration::seconds(2);
 
 }  // namespace
@@ -61,7 +63,8 @@ void Pops::pop_later(Worker& worker) {
   world_.after(pause(), [this, &worker] { pop(worker); });
 }
 
-// After the faults, workers block without a timeout, so that a lost wake-up leaves a job behind.
+// Sends one or several blocking pops. After the faults have stopped, they have no timeout, so that
+// a lost wake-up leaves a job undelivered and is detected.
 void Pops::pop(Worker& worker) {
   if (worker.connection == nullptr || !worker.connection->is_open()) {
     worker.connection = RedisConnection::open(cluster_, cluster_.any_entry_node(prng_), prng_,
@@ -88,7 +91,8 @@ void Pops::pop(Worker& worker) {
         complain("a blocking pop got an error: " + reply->text);
       } else if (reply != nullptr && !reply->elements.empty()) {
         const Delivery delivery{leading_number(reply->elements.at(1).text), asked};
-        // Each pop of a pipeline has its own hold, and the next pop replaces only the last one.
+        // The next pop acknowledges only the last job of a pipeline, so only that one is
+        // remembered.
         worker.last = left == 1 ? delivery : Delivery();
         on_job(delivery, previous);
       }
@@ -99,9 +103,11 @@ void Pops::pop(Worker& worker) {
   }
 }
 
-// The worker had received `previous` on the same connection before it sent this pop.
+// Records a delivered job. `previous` is the job that the worker had received on the same
+// connection before it sent this pop, which the pop acknowledges.
 void Pops::on_job(const Delivery& delivery, const Delivery& previous) {
-  // A stalled worker may receive an old delivery late, so only later pops count.
+  // A stalled worker may receive an old delivery late. So a delivery is wrong only if its pop was
+  // sent after the acknowledgement.
   const auto acknowledged = acknowledged_.find(delivery.job);
   if (acknowledged != acknowledged_.end() && acknowledged->second < delivery.asked) {
     complain("job " + std::to_string(delivery.job) + " was delivered after it was acknowledged");

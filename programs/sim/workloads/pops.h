@@ -31,13 +31,13 @@ class Pops final : public Workload {
 
  private:
   struct Delivery {
-    int64_t job = 0;  // zero: none
+    int64_t job = 0;  // zero: no job
     Instant asked;    // when the pop was sent
   };
   struct Worker {
     bool uses_list = false;
     std::shared_ptr<RedisConnection> connection;
-    Delivery last;  // on this connection
+    Delivery last;  // the last job received on this connection
   };
 
   void push_later();
@@ -50,9 +50,11 @@ class Pops final : public Workload {
   std::shared_ptr<RedisConnection> producer_;
   std::vector<Worker> workers_;
   int64_t jobs_ = 0;
-  std::set<int64_t> undelivered_;  // jobs whose push was acknowledged
+  std::set<int64_t> undelivered_;  // jobs that were pushed successfully and not yet delivered
   std::set<int64_t> delivered_;
-  std::map<int64_t, Instant> acknowledged_;  // jobs that the group no longer holds, and since when
+  // Jobs that a worker has acknowledged by popping the next one, and when. They must not come
+  // again.
+  std::map<int64_t, Instant> acknowledged_;
 };
 
 }  // namespace quorate::sim

@@ -8,7 +8,8 @@ namespace {
 
 namespace queue = service::queue;
 
-// In the second queue messages can die; the third one has partitions.
+// The three queues. "patient" has no delivery limit, "strict" has one and so produces dead
+// messages, and "spread" has partitions.
 constexpr std::string_view kNames[] = {"patient", "strict", "spread"};
 constexpr size_t kStrict = 1;
 constexpr size_t kSpread = 2;
@@ -19,7 +20,8 @@ constexpr std::string_view kLock = "leader";
 // Longer than any request: after this time the client repeats it.
 constexpr Duration kQueueTimeout = Duration::seconds(2);
 
-// Most bodies are long enough to be stored in a file.
+// Returns the body of a message. Most are too long to be stored inline, so that the spill files are
+// tested.
 std::string body_of(uint64_t number) {
   return std::to_string(number) + std::string(1 + number * 37 % 900, ' ');
 }
@@ -96,7 +98,7 @@ void Queues::consume(uint32_t client) {
     return;
   }
   const size_t at = prng_.below(std::size(kNames));
-  // Once all other consumers have stopped, fences would only cause refusals.
+  // No fences are used in the final phase, because rejections would only delay draining the queues.
   const bool is_fenced = !stopped_ && at != kSpread && prng_.bernoulli(1, 4);
   const Token token = is_fenced ? ++last_token_ : Token();
   verb::Fence fence;
@@ -117,7 +119,8 @@ void Queues::consume(uint32_t client) {
           on_consumed(client, at, token, delivered, origin);
         }
       });
-  // Some consumers leave before they get an answer, and the process may end.
+  // One consumer in ten disconnects early. The others give up after a timeout, because the node may
+  // have crashed.
   const bool leaves = prng_.bernoulli(1, 10);
   world_.after(leaves ? Duration::millis(prng_.between(1, 300)) : kQueueTimeout * 2,
                [=, this, life = cluster_.life(node)] {
@@ -160,7 +163,8 @@ void Queues::check_delivery(Message& message, const queue::MessageView& view, In
   if (message.done != Index() && message.done < at) {
     complain(name + " came after it was acknowledged");
   }
-  // A message that died and was sent again has another number.
+  // A message must keep its id. The exception is the strict queue, where a dead message gets a new
+  // id when it is redriven.
   if (message.queue != kStrict && !message.id.none() && message.id != view.id) {
     complain(name + " is there twice");
   }
@@ -175,7 +179,8 @@ void Queues::check_delivery(Message& message, const queue::MessageView& view, In
   check_order(message);
 }
 
-// If an earlier message's end was requested, the request may have succeeded without an answer.
+// Checks that no earlier message with the same key is still pending. A message for which an Ack was
+// sent counts as done, because the Ack may have succeeded without a response.
 void Queues::check_order(const Message& message) {
   if (message.key.empty() || message.queue == kStrict) {
     return;
@@ -296,7 +301,8 @@ uint64_t Queues::left_in(std::string_view name) {
   return left;
 }
 
-// Once no messages are left, a client must have ended each of them.
+// Returns "" if the queues are empty and an Ack was sent for every message. A message that
+// disappeared without one was lost.
 std::string Queues::unfinished() {
   for (const auto& [number, message] : messages_) {
     if (!message.is_taken) {

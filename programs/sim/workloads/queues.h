@@ -13,7 +13,8 @@
 //   receipts    a consumer cannot settle a message that another one has received since
 //   fences      a consumer cannot acknowledge once a later token of its lock has been used
 //
-// Answers arrive in any order, so they are compared by the index at which the group gave them.
+// Responses arrive in any order, so the checks order them by the log index at which they were
+// produced.
 #pragma once
 
 #include <cstdint>
@@ -44,22 +45,23 @@ class Queues final : public Workload {
     uint64_t number = 0;
     size_t queue = 0;
     std::string key = {};
-    service::queue::MessageId id = {};  // none: no client has seen it yet
-    bool is_taken = false;              // it was acknowledged to the producer
-    bool is_settling = false;           // a client has requested its end
-    Index done = {};                    // the index of its end; zero: it is not known to have ended
-    service::queue::DeliveryNumber last = {};  // of the deliveries that were seen
+    // The id that the queue assigned; unset until a client sees it.
+    service::queue::MessageId id = {};
+    bool is_taken = false;     // the queue has confirmed the message to its producer
+    bool is_settling = false;  // an Ack has been sent, but may not have succeeded
+    Index done = {};           // log index of the successful Ack; zero if none is known
+    service::queue::DeliveryNumber last = {};  // the newest delivery that a consumer has seen
     Index last_at = {};
-    // The delivery number of the receipt with which it was acknowledged, and the fence.
+    // The delivery number in the receipt of the successful Ack.
     service::queue::DeliveryNumber done_by = {};
   };
   struct Taken {
     uint64_t message = 0;
     service::queue::Receipt receipt;
-    Token token;  // of the fence; none: there is none
+    Token token;  // the consumer's fencing token; unset if it used no fence
   };
   struct Fences {
-    std::map<Index, Token> used;  // the largest token seen up to each index
+    std::map<Index, Token> used;  // the largest fencing token of a Consume at each log index
   };
 
   void produce(uint32_t client);
@@ -73,15 +75,15 @@ class Queues final : public Workload {
   void acknowledge(const Taken& taken);
   void on_acknowledged(const Taken& taken, Index at);
   void redrive();
-  // According to the replicas that have applied most.
+  // Returns the number of messages left in the queue, according to the most advanced replicas.
   [[nodiscard]] uint64_t left_in(std::string_view queue);
 
   const uint64_t clients_;
   std::map<uint64_t, Message> messages_;
-  std::vector<Fences> fences_;  // of each queue
+  std::vector<Fences> fences_;  // one per queue
   Token last_token_;
   uint64_t last_number_ = 0;
-  bool has_partitions_ = false;  // the third queue has got its partitions
+  bool has_partitions_ = false;  // the third queue has been configured with its partitions
 };
 
 }  // namespace quorate::sim

@@ -60,7 +60,8 @@ class RedisFrontend final : public Frontend, private resp::Topology, private lis
     options.server.at_end_of_turn = [&timer = parts.timer](UniqueFunction<void()> callback) {
       timer.defer(std::move(callback));
     };
-    // Every second process stops serving a slow reader after a few replies.
+    // In every second process, the output buffer limit is tiny, so that a slow reader causes
+    // backpressure after a few replies.
     if (parts.life.value() % 2 == 0) {
       options.server.unread_bytes_max = 512;
     }
@@ -142,7 +143,8 @@ std::string key_in(const Plan& plan, GroupId group, std::string_view name) {
 
 // ---- the server's end ---------------------------------------------------------------------------
 
-// Its callbacks run as events of the server's process, so they wait while that is paused.
+// The server's side of the simulated socket. Its callbacks run as events of the server's process,
+// so they are delayed while that process is paused.
 class RedisConnection::ServerEnd final : public listener::Stream {
  public:
   explicit ServerEnd(std::shared_ptr<RedisConnection> link)
@@ -193,7 +195,8 @@ class RedisConnection::ServerEnd final : public listener::Stream {
   size_t unacknowledged() override { return link_->in_flight_.size() + lost_bytes_; }
   std::string peer() const override { return "192.0.2.1:4000"; }
 
-  // The read callback may destroy this object, so it comes last.
+  // Delivers bytes from the client. The read callback may destroy this object, so it is called
+  // last.
   void on_arrival(std::string_view bytes, bool is_last) {
     arrived_.append(bytes);
     has_peer_left_ = is_last;
@@ -206,7 +209,7 @@ class RedisConnection::ServerEnd final : public listener::Stream {
     const listener::IoError end = boost::asio::error::eof;
     std::exchange(reading_, nullptr)(size == 0 ? end : listener::IoError(), size);
   }
-  // A write ends when the rest of its bytes fit into the send buffer.
+  // Completes the pending write once its remaining bytes fit into the simulated send buffer.
   void continue_write() {
     if (writing_ && has_peer_left_) {
       complete(std::exchange(writing_, nullptr), boost::asio::error::broken_pipe, 0);
@@ -216,7 +219,8 @@ class RedisConnection::ServerEnd final : public listener::Stream {
   }
 
  private:
-  // A process that has crashed in the middle of an event runs on, but sends nothing.
+  // Sends bytes to the client. After a simulated crash in the middle of an event, the process runs
+  // on until the event ends, so its bytes are discarded.
   size_t transmit(boost::asio::const_buffer bytes) {
     if (link_->cluster_.speaks(link_->node_)) {
       link_->in_flight_.append(static_cast<const char*>(bytes.data()), bytes.size());
@@ -364,7 +368,8 @@ void RedisConnection::carry_downstream() {
   }
 }
 
-// A client handles all that it has acknowledged, unless a callback closes the connection.
+// Passes all complete replies to their callbacks, unless one of the callbacks closes the
+// connection.
 void RedisConnection::dispatch_replies() {
   std::string_view rest = received_;
   while (is_open()) {
@@ -387,7 +392,7 @@ void RedisConnection::dispatch_replies() {
 
 Duration RedisConnection::delay() { return Duration::nanos(prng_.between(20'000, 200'000)); }
 
-// Returns how many of the waiting bytes arrive together.
+// Returns how many of the waiting bytes arrive in one TCP segment: usually all, sometimes a part.
 size_t RedisConnection::segment_of(size_t size) {
   return size > 1 && prng_.bernoulli(1, 8) ? 1 + prng_.below(size - 1) : size;
 }

@@ -23,7 +23,7 @@
 namespace quorate::sim {
 
 struct RedisReply {
-  char kind = 0;  // see redis::Part
+  char kind = 0;  // the RESP type byte, such as '+', '-', ':' or '*'
   std::string text;
   int64_t number = 0;
   std::vector<RedisReply> elements;
@@ -31,7 +31,7 @@ struct RedisReply {
 
 // Removes one reply from the front of `bytes`. Returns nothing if the reply is incomplete.
 [[nodiscard]] std::optional<RedisReply> parse_reply(std::string_view& bytes);
-// Returns the error of a reply. A missing reply is an unknown outcome.
+// Returns the error in a reply, or ok. A null pointer (the connection ended) gives unknown_outcome.
 [[nodiscard]] Status status_of(const RedisReply* reply);
 // Returns the number at the beginning of a text such as "17:padding", or -1.
 [[nodiscard]] int64_t leading_number(std::string_view text);
@@ -39,16 +39,18 @@ struct RedisReply {
 // Prefixes the name with a hash tag that places the key in this group.
 [[nodiscard]] std::string key_in(const Plan& plan, GroupId group, std::string_view name);
 
-// In plans with `redis_clients`, nodes control access. This user may only use its own name as key.
+// Access control is on in plans with `redis_clients`. This user may access only keys that begin
+// with "guest".
 inline constexpr std::string_view kGuest = "guest";
 
-// The resp::Frontend of one process, with all that it needs.
+// Creates the Redis protocol server (resp::Frontend) of one simulated process.
 [[nodiscard]] std::unique_ptr<Frontend> open_redis_frontend(const Frontend::Parts& parts);
 
 class RedisConnection : public std::enable_shared_from_this<RedisConnection> {
  public:
   using Words = std::vector<std::string>;
-  // The reply is null if the connection has ended first. The callback must not own the connection.
+  // The reply is null if the connection ended before it arrived. The callback must not hold a
+  // shared_ptr to the connection, which would be a reference cycle.
   using OnReply = UniqueFunction<void(const RedisReply* reply)>;
   using OnPush = UniqueFunction<void(const RedisReply& push)>;
   struct Login {
@@ -61,14 +63,14 @@ class RedisConnection : public std::enable_shared_from_this<RedisConnection> {
                                                              Prng& prng, const Login& login);
   RedisConnection(Cluster& cluster, NodeId node, Prng prng);
 
-  // Sends a command without waiting for earlier ones. The callback runs once, in a later event. It
-  // is null for a command that is answered by push messages. REQUIRES: is_open().
+  // Sends a command without waiting for earlier ones. `on_reply` runs once, in a later event. Pass
+  // a null `on_reply` for a command that is answered by push messages. REQUIRES: is_open().
   void send(const Words& words, OnReply on_reply);
   // Sends several commands, and passes on the reply to the last one.
   void send_all(const std::vector<Words>& commands, OnReply on_reply);
   // Sets the receiver of push messages. Without one, such a message fails the run.
   void on_push(OnPush on_push) { on_push_ = std::move(on_push); }
-  // Receives nothing for this long.
+  // Makes the client stop reading for this long, which causes backpressure at the server.
   void stall(Duration time);
   // Closes the connection when all commands have been answered.
   void close_when_idle();
@@ -94,7 +96,7 @@ class RedisConnection : public std::enable_shared_from_this<RedisConnection> {
   Cluster& cluster_;
   World& world_;
   const NodeId node_;
-  const LifeId life_;  // of the server's process
+  const LifeId life_;  // the server's process, in which the server's events run
   Prng prng_;
   State state_ = State::kOpen;
   ServerEnd* server_ = nullptr;  // null once the server has closed its end

@@ -12,11 +12,13 @@
 namespace quorate::sim {
 namespace {
 
-// The client's timeout, relative to the plan's `attempt`, which is the timeout of the node.
+// The client's timeout, in thousandths of the node's timeout (Plan::attempt). It is longer, so that
+// the node normally times out first.
 constexpr int64_t kTimeoutPerMille = 1250;
 constexpr Duration kGiveUpAfter = Duration::seconds(8);
 constexpr Duration kBounds[] = {Duration::millis(50), Duration::millis(300), Duration::seconds(2)};
-// The error of the clocks that measure a bound, in per mille.
+// The tolerance for clock error when checking the staleness of a bounded read, in thousandths of
+// the bound.
 constexpr int64_t kBoundSlackPerMille = 100;
 
 bool is_counter(uint32_t key) { return key % 2 == 1; }
@@ -50,7 +52,9 @@ Registers::Registers(Cluster& cluster)
   }
 }
 
-// The older of two releases cannot add, and only the RegisterMachine has two releases.
+// Returns true if the register is a Redis key, and false if it is in the RegisterMachine. In plans
+// with two releases, the counters are in the RegisterMachine, because addition is the command that
+// its older release lacks.
 bool Registers::is_in_redis(uint32_t key) const {
   if (!cluster_.has_services()) {
     return false;
@@ -68,7 +72,8 @@ void Registers::start() {
 
 void Registers::rest(Client& client) {
   Duration rest = pause() * client.pauses;
-  // All clients are idle together at the beginning of each period, so that groups can go quiet.
+  // All clients pause together at the beginning of each period, so that groups become idle and stop
+  // their heartbeats.
   const Duration period = Duration::seconds(8);
   const int64_t into = (world_.now() - Instant()).nanos() % period.nanos();
   const int64_t idle = period.nanos() / 100 * static_cast<int64_t>(cluster_.plan().idle_percent);
@@ -78,7 +83,8 @@ void Registers::rest(Client& client) {
   world_.after(rest, [this, &client] { begin(client); });
 }
 
-// Starts one request, or a pipeline of a few. The next rest is longer in proportion.
+// Starts one request, or a pipeline of a few. The pause afterwards grows with their number, so that
+// the average load stays the same.
 void Registers::begin(Client& client) {
   if (stopped_) {
     return;
@@ -129,7 +135,8 @@ void Registers::choose_read(Request& request) {
   }
 }
 
-// A transaction must be alone on its connection, because any EXEC ends a WATCH.
+// Chooses a random write. It can be a transaction only if it is not pipelined with other requests
+// (`is_alone`), because any EXEC on the connection ends a WATCH.
 void Registers::choose_write(Request& request, bool is_alone) {
   const uint64_t way = prng_.below(4);
   if (way == 0) {
@@ -153,7 +160,7 @@ void Registers::choose_write(Request& request, bool is_alone) {
   written_to_.push_back(request.key);
   op.argument = static_cast<int64_t>(written_to_.size());
   op.kind = draw < 5 ? OpKind::kWrite : OpKind::kCas;
-  // A compare-and-swap mostly expects the last value that this workload has seen.
+  // Let a compare-and-swap usually expect the last known value, so that it often succeeds.
   const std::vector<Operation>& past = histories_[request.key];
   if (op.kind == OpKind::kCas) {
     const bool expects_absent =
@@ -164,7 +171,8 @@ void Registers::choose_write(Request& request, bool is_alone) {
   }
 }
 
-// The padding gives logs and snapshots a size. A retry must send the same bytes.
+// Returns padding, which makes logs and snapshots realistically large. It depends only on `number`,
+// because a retry must send the same bytes.
 std::string Registers::padding_of(uint64_t number) const {
   return std::string(mix64(number) % (2 * cluster_.plan().value_bytes + 1), 'p');
 }
@@ -192,7 +200,8 @@ void Registers::attempt(Request& request) {
   if (is_in_redis(request.key) && !request.is_cached) {
     return send_to_redis(request, attempt);
   }
-  // The call is an event of the node's process: a paused node answers late, a dead one never.
+  // Run the call as an event of the node's process, so that a paused node responds late and a dead
+  // one never.
   world_.after(cluster_.life(client.node), Duration(), [this, attempt] {
     const Request* const current = find(attempt);
     if (current != nullptr && current->is_cached) {
@@ -222,8 +231,9 @@ void Registers::retry(Request& request) {
   });
 }
 
-// A node works on a Redis command for much longer than a client waits. The client goes on with a
-// new connection, and mostly keeps the old one open: a late reply tells the checker more than none.
+// Handles a client timeout. A node keeps retrying a Redis command for much longer than the client
+// waits. The client continues on a new connection, but usually keeps the old one open, because a
+// late reply gives the linearizability check more information than an unknown outcome.
 void Registers::on_timeout(Request& request) {
   Client& client = *request.client;
   if (const std::shared_ptr<RedisConnection> old = std::move(client.connection)) {
@@ -395,7 +405,8 @@ void Registers::on_reply(const Attempt& attempt, const RedisReply* reply) {
     return on_failure(*request, status);
   }
   if (request->is_transaction && reply->elements.empty()) {
-    // The key has changed since WATCH, perhaps to the same value, so the history learns nothing.
+    // EXEC was aborted because the key was written since WATCH, perhaps with the same value. That
+    // says nothing about the value, so the operation is left out of the history.
     world_.count("redis_exec_aborted");
     ++answered_;
     return end(*request);
@@ -418,7 +429,7 @@ void Registers::on_failure(Request& request, const Status& status) {
     return retry(request);
   }
   if (advice == Retry::kSafe) {
-    return end(request);  // nothing was done, and its client has gone on
+    return end(request);  // the write had no effect, and its client no longer waits
   }
   if (advice == Retry::kWithKey && request.dedup == Dedup::kKey) {
     world_.count("retried_by_key");

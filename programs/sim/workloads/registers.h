@@ -44,18 +44,19 @@ class Registers final : public Workload {
 
  private:
   using Words = RedisConnection::Words;
-  // How the group recognises the retry of a write.
+  // Selects the side that retries a write with an unknown outcome, and how the group recognizes
+  // the retry.
   enum class Dedup : uint8_t {
-    kSlot,  // the node retries it; the client does not
+    kSlot,  // the node retries it under its session id; the client does not
     kKey,   // the client retries it on another node, with the same idempotency key
     kNone,  // nobody retries it once it may have been applied
   };
   struct Client {
     uint32_t number = 0;
-    NodeId node;  // none: the next attempt chooses one
+    NodeId node;  // the node that the client uses; if unset, a random one is chosen
     std::shared_ptr<RedisConnection> connection;
-    size_t awaited = 0;  // requests that must end before the client rests
-    int64_t pauses = 1;  // the length of that rest
+    size_t awaited = 0;  // requests that must end before the client pauses
+    int64_t pauses = 1;  // scales the next pause; equals the number of requests just sent
   };
   struct Request {
     uint64_t id = 0;
@@ -66,7 +67,7 @@ class Registers final : public Workload {
     Dedup dedup = Dedup::kSlot;
     bool is_cached = false;       // a read through the node's cache
     bool is_transaction = false;  // a write in MULTI; a compare-and-swap also uses WATCH
-    bool is_awaited = false;      // it counts in Client::awaited
+    bool is_awaited = false;      // the client still waits for it; see Client::awaited
     Instant give_up = Instant::never();
     uint64_t attempt = 0;
   };
@@ -113,9 +114,10 @@ class Registers final : public Workload {
   std::map<uint64_t, Request> requests_;           // those that have not ended, by id
   std::vector<std::string> names_;                 // the key of each register in Redis
   std::vector<std::vector<Operation>> histories_;  // by register
-  // The highest index that eventual reads have seen, by process, group and birth of its replica.
+  // The highest log index that eventual reads have seen, by process, group and incarnation of the
+  // replica (Cluster::birth()). It must never decrease.
   std::map<std::tuple<LifeId, GroupId, uint64_t>, Index> seen_index_;
-  std::vector<uint32_t> written_to_;  // for each value, the register that it was sent to
+  std::vector<uint32_t> written_to_;  // for each unique value, the register that it was written to
   uint64_t operations_ = 0;
   uint64_t answered_ = 0;
   uint64_t unknown_ = 0;

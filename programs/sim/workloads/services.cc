@@ -23,7 +23,7 @@ void add_machine(const Plan&, state::SpillDisk&, state::Registry& registry) {
 }
 
 void add_queues(const Plan&, state::SpillDisk& disk, state::Registry& registry) {
-  // Small blocks, and no memory for them: most bodies go through files.
+  // Use small blocks, so that most message bodies are written to spill files and read back.
   const service::queue::State::Options options = {.disk = &disk, .spill_block_bytes = 4096};
   registry.add(state::ServiceId::kQueue,
                [options] { return state::host<service::queue::State>(options); });

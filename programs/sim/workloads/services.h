@@ -11,8 +11,8 @@
 
 namespace quorate::sim {
 
-// LockFrontend: the Api of the locks, the search for deadlocks, and the keys that are written under
-// locks.
+// LockFrontend: the lock API of one node, its deadlock detector, and a key-value API for the writes
+// that are fenced by locks.
 class LockFrontend final : public Frontend {
  public:
   explicit LockFrontend(node::Node& node) : api_(node), detector_(node), kv_(node) {}
@@ -32,8 +32,8 @@ class LockFrontend final : public Frontend {
   kv::Api kv_;
 };
 
-// StoreFrontend: the Api of the keys and their watches. Each group has a keyspace with the group's
-// number, because unique indexes and revisions need a keyspace of one group.
+// StoreFrontend: the key-value API of one node, and its watches. Each group gets a keyspace of its
+// own, with the group's number, because unique indexes and revisions work only within one group.
 class StoreFrontend final : public Frontend {
  public:
   explicit StoreFrontend(node::Node& node) : api_(node), watches_(api_) {
@@ -52,7 +52,8 @@ class StoreFrontend final : public Frontend {
   kv::Watches watches_;
 };
 
-// VerbFrontend: the Api of a machine with declared verbs, and the clients that wait at it.
+// VerbFrontend: the generic API (verb::Api) of one service on one node. It is polled, so that
+// blocking calls are served.
 template <class Machine>
 class VerbFrontend final : public Frontend {
  public:

@@ -11,8 +11,8 @@ namespace {
 
 constexpr uint64_t kWatchers = 4;
 constexpr uint64_t kStoreKeys = 16;
-// This includes the pair of keys that transactions write. It is less than all keys, so that the
-// quota is reached.
+// The keyspace's quota of keys, including the two that transactions write. The clients use more
+// keys than this, so that the quota is reached.
 constexpr uint64_t kKeysMax = 14;
 constexpr uint64_t kNumbers = 4;
 constexpr uint64_t kStoreOwners = 8;
@@ -26,8 +26,8 @@ kv::KeyspaceId keyspace_of(GroupId group) { return kv::KeyspaceId(group.value())
 
 }  // namespace
 
-// Receives the events of one node for a watcher. It ignores them once the watcher uses another
-// node, or the node is cut off.
+// Receives the watch events of one node for a watcher. It ignores them once the watcher has moved
+// to another node, or the node has crashed.
 class Store::Ear : public kv::Watches::Sink {
  public:
   Ear(Store& store, Watcher& watcher) : store_(store), watcher_(watcher), node_(watcher.node) {}
@@ -111,7 +111,8 @@ void Store::begin(Client& client) {
   }
   client.busy = true;
   ++operations_;
-  // The request is an event of that node's process: a paused node answers late, a dead one never.
+  // Run the request as an event of the node's process, so that a paused node responds late and a
+  // dead one never.
   world_.after(cluster_.life(client.node), Duration(), [this, &client, operation] {
     StoreFrontend* const frontend = cluster_.frontend<StoreFrontend>(client.node);
     if (client.operation == operation && frontend != nullptr && cluster_.speaks(client.node)) {
@@ -236,8 +237,7 @@ void Store::put(Client& client, kv::Api& api) {
         if (written.ok()) {
           group.told.push_back({written->revision.value(), key, text});
           if (lasts > Duration()) {
-            // This is about the time at which the key expires, and before the leader has removed
-            // it.
+            // Read the key at about the time at which it expires, before the leader has removed it.
             world_.after(lasts - Duration::micros(prng_.between(0, 4'000)),
                          [this, at = client.group, key] { background_read(at, key); });
           }
@@ -253,7 +253,7 @@ void Store::put(Client& client, kv::Api& api) {
 
 void Store::put_many(Client& client, kv::Api& api) {
   const std::string first = "k" + std::to_string(prng_.below(kStoreKeys));
-  const std::string last = first + "0";  // k10 is among the others, the rest come here only
+  const std::string last = first + "0";  // "k10" is also used by put(); the others only here
   const std::string text = make(any_value());
   kv::PutMany command{.keyspace = keyspace_of(client.group)};
   const std::string other = make(any_value());
@@ -304,7 +304,7 @@ void Store::remove(Client& client, kv::Api& api) {
             });
 }
 
-// Creates or drops the third index, which is as large as the first.
+// Creates or drops the third index at random, so that indexes are built and removed under load.
 void Store::turn_index(Client& client, kv::Api& api) {
   const kv::WriteOptions options{.timeout = cluster_.plan().attempt};
   const auto done = [this, &client, operation = client.operation, node = client.node](
@@ -318,7 +318,8 @@ void Store::turn_index(Client& client, kv::Api& api) {
   }
 }
 
-// The buckets gain nothing during a run, so the number of tokens is known.
+// Tests the rate limiter. A bucket gains one token a year, so it must allow exactly kBurst requests
+// during a simulation.
 void Store::take_token(Client& client, kv::Api& api) {
   Bucket& bucket = buckets_[client.group];
   if (bucket.sent == kTakesPerBucket) {
@@ -372,7 +373,8 @@ void Store::get(Client& client, kv::Api& api) {
           });
 }
 
-// The clock of a node. Clients must not rely on it in plans with wrong clocks.
+// Returns the wall clock of a node, or zero in plans with wrong clocks, where the checks must not
+// rely on it.
 Stamp Store::clock_of(NodeId node) {
   const std::vector<FaultRule>& faults = cluster_.plan().faults;
   const bool is_right = std::none_of(faults.begin(), faults.end(), [](const FaultRule& rule) {

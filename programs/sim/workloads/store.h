@@ -27,7 +27,7 @@ class Store final : public Workload {
 
   void start() override;
   void after_event(NodeId id) override;
-  // No client waits, and every watcher has come to the end.
+  // Returns true if no client has a request in flight, and every watcher has seen all changes.
   [[nodiscard]] bool idle() override;
   [[nodiscard]] std::string unfinished() override;
   // Returns a description of the first violation, or "".
@@ -42,7 +42,7 @@ class Store final : public Workload {
     bool busy = false;
     NodeId node;
     GroupId group;
-    uint64_t floor = 0;  // the revision known to be applied when it was sent
+    uint64_t floor = 0;  // the newest revision applied anywhere when the request was sent
   };
   struct Watcher {
     uint64_t number = 0;
@@ -51,7 +51,7 @@ class Store final : public Workload {
     NodeId node;
     LifeId life;
     std::shared_ptr<Ear> ear;
-    bool started = false;  // there is a position
+    bool started = false;  // the watch has a revision from which it can resume
     StoreJudge::Watched watched;
   };
   struct Bucket {
@@ -62,7 +62,8 @@ class Store final : public Workload {
 
   void rest(Client& client);
   void begin(Client& client);
-  // Steps that a keyspace needs before its first key, each until it is done.
+  // Runs one of the setup steps that precede the random load: creating the two indexes, writing the
+  // first pair, and setting the quota. Each is repeated until it succeeds.
   void prepare(Client& client, kv::Api& api, uint64_t step);
   void act(Client& client, kv::Api& api);
   void put(Client& client, kv::Api& api);
@@ -77,7 +78,8 @@ class Store final : public Workload {
   void turn_index(Client& client, kv::Api& api);
   [[nodiscard]] std::string make(StoreValue value);
   [[nodiscard]] StoreValue any_value();
-  // True for the answer that the client still waits for; it rests then.
+  // Returns true if this is the response that the client is waiting for, and then schedules its
+  // next operation. Returns false for a late response, or one from a crashed node.
   [[nodiscard]] bool hears(Client& client, uint64_t operation, NodeId node, const Status& status);
   void prepared(Client& client, uint64_t step, const Status& status);
 
@@ -88,7 +90,7 @@ class Store final : public Workload {
   StoreJudge judge_;
   std::vector<Client> clients_;
   std::vector<Watcher> watchers_;
-  std::map<GroupId, uint64_t> prepared_;  // steps
+  std::map<GroupId, uint64_t> prepared_;  // the number of setup steps that have succeeded, by group
   std::map<GroupId, Bucket> buckets_;
   std::map<std::pair<NodeId, GroupId>, Index> applied_;
   uint64_t next_value_ = 1;

@@ -10,11 +10,13 @@ namespace {
 
 using Kind = kv::Change::Kind;
 
-// Clocks approach each other by this share of the time that passes.
+// While a node's clock is being corrected, it runs up to 1/kSlewShare fast or slow. The TTL checks
+// allow for that.
 constexpr int64_t kSlewShare = 8;
-// Two nodes whose clocks count as equal may differ by this, which shows when the leader changes.
+// The tolerance for a key that expires early because the clocks of two successive leaders differ.
 constexpr Duration kApart = Duration::millis(200);
-// A new leader learns the newest stamp after the delay of the network.
+// The tolerance for a key that expires late because a new leader learns the newest timestamp only
+// after a network delay.
 constexpr Duration kHandover = Duration::millis(500);
 
 bool is_of_a_key(Kind kind) {
@@ -98,7 +100,8 @@ std::string StoreJudge::judge(const Truth& truth, const Group& group) const {
   return why;
 }
 
-// Applies one more change to the keys.
+// Replays the change with this revision on the model of the keys, and checks it. Returns a
+// violation, or "".
 std::string StoreJudge::happen(Case& it, uint64_t revision) const {
   const Event& event = it.truth.events[revision - 1];
   if (!event.is_ours || !is_of_a_key(event.kind)) {
@@ -166,7 +169,8 @@ std::string StoreJudge::judge(const Case& it, const Search& search) const {
     return name + " was read" + at(search.revision) + ", behind " + std::to_string(search.floor);
   }
   std::set<std::string> seen;
-  // The reader had applied this change, and so knew that it was at least this late.
+  // The replica had applied this revision, so its clock was at least at the revision's timestamp.
+  // Keys that had expired by then must not be in the result.
   const Stamp now = search.revision == 0 ? Stamp() : it.truth.events[search.revision - 1].at;
   for (const Hit& hit : search.hits) {
     const auto live = it.keys.find(hit.key);
@@ -219,7 +223,9 @@ std::string StoreJudge::judge(const Case& it, const Got& got) {
       return got.key + " was read long after its end" + at(got.floor);
     }
   }
-  // If the value that existed when the read began still exists, the read must return it.
+  // Check for a stale read: if the key had a change after the returned value but before the read
+  // began, the read should have seen it. A missing key is accepted if the key may have expired or
+  // been deleted.
   for (uint64_t revision = got.floor; revision > got.modified; --revision) {
     const Event& event = it.truth.events[revision - 1];
     if (event.is_ours && event.key == got.key && is_of_a_key(event.kind)) {

@@ -33,13 +33,14 @@
 
 namespace quorate::sim {
 
-// The contents of a value that a client wrote; the text of each value is written only once.
+// The fields of a JSON value that a client wrote. Each value also has a unique id, so its text
+// identifies the write.
 struct StoreValue {
-  std::optional<uint64_t> number;  // field "n"
-  std::optional<uint64_t> owner;   // field "u", unique
-  uint64_t pair = 0;               // a transaction that wrote two keys, one after the other
+  std::optional<uint64_t> number;  // the field "n", which has a plain index
+  std::optional<uint64_t> owner;   // the field "u", which has a unique index
+  uint64_t pair = 0;               // identifies the transaction that wrote this value and another
   int part = 0;
-  Instant made;  // before it was sent
+  Instant made;  // when the value was created, just before it was sent
 };
 
 class StoreJudge {
@@ -51,10 +52,10 @@ class StoreJudge {
     std::string value;
   };
   struct Got {
-    uint64_t floor = 0;     // applied somewhere when it was asked
-    Stamp asked;            // by the node's clock; zero in plans where clocks are wrong
-    Instant when;           // the same, in the world's time
-    uint64_t modified = 0;  // zero: there is no such key
+    uint64_t floor = 0;     // the newest revision applied anywhere when the read began
+    Stamp asked;            // when the read began, by the node's clock; zero if clocks are wrong
+    Instant when;           // when the read began, in simulated time
+    uint64_t modified = 0;  // revision of the value that was read; zero if there was none
     std::string key;
     std::string value;
   };
@@ -67,10 +68,10 @@ class StoreJudge {
     uint64_t floor = 0;
     uint64_t revision = 0;
     bool by_owner = false;
-    std::optional<uint64_t> wanted;  // none: every key that has the field
+    std::optional<uint64_t> wanted;  // the value searched for; if unset, all keys with the field
     std::vector<Hit> hits;
   };
-  struct Refusal {  // a write that violated the unique index
+  struct Refusal {  // a write that was rejected by the unique index
     uint64_t floor = 0;
     Instant answered;
     std::string key;
@@ -82,7 +83,7 @@ class StoreJudge {
     std::string key;
     std::string value;
   };
-  // A watch, with all nodes on which it continued.
+  // The changes that one watch has received, across all nodes at which it was resumed.
   struct Watched {
     std::string prefix;
     uint64_t begin = 0;
@@ -100,21 +101,22 @@ class StoreJudge {
   explicit StoreJudge(uint64_t keys_max) : keys_max_(keys_max) {}
 
   void made(const std::string& text, const StoreValue& value) { made_[text] = value; }
-  // Takes over the changes that this replica was the first to apply.
+  // Copies from the replica's change history the changes that are not recorded yet. They are the
+  // reference for all checks.
   void learn(GroupId group, const kv::State& state, Instant now);
-  // The last revision that is known to be applied.
+  // Returns the newest revision that some replica is known to have applied.
   [[nodiscard]] uint64_t known(GroupId group) const;
   [[nodiscard]] Group& of(GroupId group) { return groups_[group]; }
-  // Returns the first problem, or "".
+  // Runs all checks. Returns the first violation, or "".
   [[nodiscard]] std::string judge() const;
-  // True if a replica was ahead of all others and gone before it was examined: that group is not
-  // checked.
+  // Returns true if some changes had already left a replica's history before learn() could copy
+  // them. The reference is then incomplete, and that group is not checked.
   [[nodiscard]] bool has_gap() const;
 
  private:
   struct Event {
     Change::Kind kind = Change::Kind::kPut;
-    bool is_ours = false;  // of the keyspace with the group's number
+    bool is_ours = false;  // the change is in the keyspace that this workload uses
     std::string key;
     std::string value;
     Stamp at;
@@ -122,7 +124,7 @@ class StoreJudge {
     Instant seen;
   };
   struct Truth {
-    std::vector<Event> events;  // the first has revision 1
+    std::vector<Event> events;  // events[i] has revision i + 1
     bool gap = false;
   };
   struct Live {
@@ -132,7 +134,7 @@ class StoreJudge {
     uint64_t modified = 0;
   };
   using Keys = std::map<std::string, Live>;
-  // The key that held a value of the unique index, and the range of revisions.
+  // The range of revisions during which a key held one value of the unique index.
   struct Tenure {
     std::string key;
     uint64_t begin = 0;

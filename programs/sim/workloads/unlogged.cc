@@ -46,7 +46,8 @@ void Unlogged::rest(Client& client) {
   });
 }
 
-// Asks a node, as an event of that node's process: a paused one answers late, a dead one never.
+// Sends a request to a random node. It runs as an event of the node's process, so a paused node
+// responds late and a dead one never.
 void Unlogged::begin(Client& client) {
   const NodeId id = cluster_.any_entry_node(prng_);
   if (!cluster_.running(id)) {

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 // Unlogged: clients of cached values that are in no log, and live only in the memory of a leader.
 //
-// Each client counts up a key of its own and reads those of others, at any node. A value may be
-// lost with its leader. What is checked: a read returns nothing, or at least
+// Each client increments a key of its own and reads those of others, at any node. A value may be
+// lost when its leader changes. The check is that a read returns either nothing, or at least:
 //
 //   - the largest number that was acknowledged before the read began
 //   - the largest number that an earlier read has seen; if that one saw nothing, something newer
@@ -28,8 +28,10 @@ class Unlogged final : public Workload {
  private:
   struct Client {
     uint32_t number = 0;
-    uint64_t step = 0;   // responses to earlier steps are ignored
-    uint64_t epoch = 0;  // of the key: a write of unknown outcome may come at any time later
+    uint64_t step = 0;  // numbers the requests; responses to earlier ones are ignored
+    // Part of the key's name. After a write with an unknown outcome, the client switches to a new
+    // key, because that write may still take effect at any time.
+    uint64_t epoch = 0;
     uint64_t written = 0;
     uint64_t acknowledged = 0;
     uint64_t floor = 0;  // the minimum that later reads must return

@@ -32,7 +32,7 @@ void Waits::join(const Waits& other) {
   waits_.insert(other.waits_.begin(), other.waits_.end());
 }
 
-// An upgrade goes before all others, except earlier upgrades.
+// An upgrade is queued ahead of all other waiters, but behind earlier upgrades.
 void Waits::ask(const lock::Acquire& asked, bool is_upgrade) {
   const Who who(asked.who.owner, asked.who.domain.value());
   for (const lock::Acquire::Item& item : asked.items) {
@@ -115,9 +115,9 @@ bool Waits::exclude(const Place& one, const Place& other) {
   return one.mode != lock::Mode::kShared || other.mode != lock::Mode::kShared;
 }
 
-// The owners that block `owner`: those before it in the queue that cannot share the lock with it,
-// and the holders of the lock. For permits its own hold counts too, because owners keep their
-// permits while they wait.
+// Returns the owners that block `owner`: conflicting waiters ahead of it in the queue, and
+// conflicting holders. For a semaphore, `owner` can block itself, because it keeps its permits
+// while it waits.
 std::set<std::string> Waits::in_the_way(const Lock& lock, const std::string& owner) {
   std::set<std::string> names;
   const auto mine = std::find_if(lock.queue.begin(), lock.queue.end(),
@@ -125,7 +125,7 @@ std::set<std::string> Waits::in_the_way(const Lock& lock, const std::string& own
   const bool has_it = std::any_of(lock.holders.begin(), lock.holders.end(),
                                   [&owner](const Place& holder) { return holder.owner == owner; });
   if (has_it && lock.limit == 0 && !mine->is_upgrade) {
-    return names;  // it enters once more
+    return names;  // a re-entrant acquire never waits
   }
   for (auto at = lock.queue.begin(); at != mine; ++at) {
     if (exclude(*at, *mine)) {

@@ -5,7 +5,7 @@
 // that does not wait releases its locks, and every owner that is no longer blocked gets its lock.
 // Owners that still wait when nothing changes any more are stuck.
 //
-// Owners of one name are one client, in whatever domains it holds and waits.
+// Owners with the same name count as one client, across all domains.
 #pragma once
 
 #include <cstdint>
@@ -25,14 +25,16 @@ class Waits {
   using LockKey = std::pair<uint32_t, std::string>;  // domain and name
   using Who = std::pair<std::string, uint32_t>;      // owner, and the domain in which it waits
 
-  // A lock that was added before stays as it was.
+  // Adds a lock with its holders and waiters. A lock that was added before is left unchanged.
   void add(const LockKey& key, const service::lock::LockDetails& shown);
   // Adds the waits of other domains.
   void join(const Waits& other);
-  // Adds a hypothetical wait. REQUIRES: those of its locks that are in use were added.
+  // Adds a wait that the service has not queued, to find out whether it would deadlock. REQUIRES:
+  // those of its locks that are in use have been added.
   void ask(const service::lock::Acquire& asked, bool is_upgrade);
 
-  // All waiting owners, including those that wait for no other one.
+  // all() returns every waiting owner. needless() returns those that nobody blocks, which the
+  // service should have granted.
   [[nodiscard]] std::set<Who> all() const;
   [[nodiscard]] std::set<Who> needless() const;
   // The owners that can never continue.
@@ -48,9 +50,9 @@ class Waits {
     bool is_upgrade = false;
   };
   struct Lock {
-    uint64_t limit = 0;  // of a semaphore; else 0
+    uint64_t limit = 0;  // total permits of a semaphore; 0 for a lock
     std::vector<Place> holders;
-    std::vector<Place> queue;  // in the order of service
+    std::vector<Place> queue;  // in the order in which they will be served
   };
 
   [[nodiscard]] static bool exclude(const Place& one, const Place& other);

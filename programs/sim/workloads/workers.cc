@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The workers of a fleet.
+// The simulated workers of the task workload. The users who submit the tasks are in fleet.cc.
 #include <algorithm>
 #include <utility>
 
@@ -13,12 +13,14 @@ namespace task = service::task;
 constexpr Duration kWorkerLease = Duration::millis(1'500);
 constexpr Duration kWorkerTimeout = Duration::seconds(1);
 constexpr Duration kBeatInterval = Duration::millis(300);
-// Stamps of the cluster and the time of a worker differ by this at most.
+// The tolerance for the difference between the cluster's timestamps and a worker's clock, when
+// checking that a lease did not expire early.
 constexpr Duration kWorkerMargin = Duration::millis(20);
 
 }  // namespace
 
-// A process that begins finds the results that an earlier one has written to the disk.
+// Starts a new worker process. `worker.done` is kept, because it stands for the results that the
+// previous process wrote to its disk.
 void Fleet::begin(Worker& worker) {
   worker.life = world_.begin_life();
   worker.cpu = 2 + prng_.below(3);
@@ -37,7 +39,8 @@ void Fleet::begin(Worker& worker) {
         [this, &worker] { disturb(worker); });
 }
 
-// It stalls for longer than its lease, or it dies.
+// Injects a worker failure: the worker stalls for at least its lease, or it is killed and
+// restarted.
 void Fleet::disturb(Worker& worker) {
   if (stopped_) {
     return;
@@ -106,7 +109,7 @@ void Fleet::request_tasks(Worker& worker) {
   }
   ++worker.takes;
   const bool is_next = worker.is_pushed && !prng_.bernoulli(1, 4);
-  worker.is_pushed = is_next;  // the response to a request for tasks decides that again
+  worker.is_pushed = is_next;  // after a Take, its response says whether push mode is on
   const auto heard = std::make_shared<bool>(false);
   const auto on_answer = [this, &worker, heard, life = worker.life, number = worker.takes](
                              const Result<task::Taken>& taken, const state::Origin& origin) {
@@ -116,7 +119,9 @@ void Fleet::request_tasks(Worker& worker) {
     }
     if (taken.ok()) {
       worker.last = taken->last;
-      // A wait without a result names no lease. The next request for tasks compares both sides.
+      // A response without a lease number, such as that of an expired wait, ends push mode. The
+      // next request is then a Take, which reconciles the attempts of the worker with those of the
+      // cluster.
       worker.is_pushed = !taken->last.none();
       on_taken(worker, *taken, origin.index);
     } else if (taken.status().code() == Code::kNotFound) {
@@ -178,13 +183,15 @@ void Fleet::on_taken(Worker& worker, const task::Taken& taken, Index at) {
   }
 }
 
-// True if the cluster cannot have lost the worker yet.
+// Returns true if the worker's lease is certainly still valid, so that the cluster cannot have
+// given its tasks to others.
 bool Fleet::is_registered(const Worker& worker) const {
   return !worker.instance.none() && worker.heard != Instant() &&
          world_.now() + kWorkerMargin < worker.heard + kWorkerLease;
 }
 
-// A process begins. No other one in the pool may have its lock.
+// Called when a worker starts an attempt. Checks that no other running attempt in the pool has the
+// same lock.
 void Fleet::check_locks(const Worker& worker, const Attempt& attempt) {
   const std::string& lock = task_of({worker.pool, attempt}).lock;
   if (lock.empty() || !is_registered(worker)) {
@@ -207,7 +214,7 @@ void Fleet::check_locks(const Worker& worker, const Attempt& attempt) {
 
 void Fleet::beat(Worker& worker) {
   if (worker.instance.none()) {
-    return;  // enlist() begins again
+    return;  // not registered; enlist() restarts the heartbeats
   }
   later(worker, kBeatInterval, [this, &worker, instance = worker.instance] {
     if (worker.instance == instance) {
@@ -259,7 +266,8 @@ void Fleet::on_beat(Worker& worker, Instant sent, const Result<task::Beaten>& be
   }
 }
 
-// The process needs some time for its end.
+// Stops the process of a cancelled attempt. It takes a random time to exit, during which it still
+// uses its lock.
 void Fleet::stop_process(Worker& worker, const Attempt& attempt) {
   if (!worker.stopping.insert(attempt).second) {
     return;
@@ -274,7 +282,8 @@ void Fleet::stop_process(Worker& worker, const Attempt& attempt) {
   });
 }
 
-// If this is lost, the next request for tasks reports the same.
+// Tells the cluster that a cancelled attempt no longer runs. No retry is needed: the next Take
+// omits the attempt, which has the same effect.
 void Fleet::confirm_stop(const Worker& worker, const Attempt& attempt) {
   NodeId node;
   if (TaskFrontend* const via = any_frontend<TaskFrontend>(node)) {
@@ -284,7 +293,9 @@ void Fleet::confirm_stop(const Worker& worker, const Attempt& attempt) {
   }
 }
 
-// Records the attempts of the worker that the cluster considered current at this index.
+// Checks the attempts that a heartbeat response confirmed as current at the log index `at`. None
+// may share its task or its lock with an attempt that was leased later, and together they must fit
+// the worker.
 void Fleet::check_living(const Worker& worker, const std::vector<Attempt>& living, Index at) {
   uint64_t cpu = 0;
   for (const Attempt& attempt : living) {
@@ -314,7 +325,7 @@ void Fleet::check_living(const Worker& worker, const std::vector<Attempt>& livin
 
 void Fleet::finish(Worker& worker, const Attempt& attempt) {
   if (worker.running.erase(attempt) == 0) {
-    return;  // it was stopped
+    return;  // the attempt was stopped before it finished
   }
   worker.done.insert(attempt);
   leases_.at({worker.pool, attempt}).reported =

@@ -34,7 +34,7 @@ void WrittenBack::start() {
   }
 }
 
-// Repeats the request until it has succeeded. Only then do the clients begin.
+// Creates the cache region, retrying until that succeeds. The clients start only afterwards.
 void WrittenBack::configure() {
   if (is_configured_ || stopped_) {
     return;
@@ -45,7 +45,8 @@ void WrittenBack::configure() {
     return;
   }
   world_.after(cluster_.life(id), Duration(), [this, id] {
-    // The settings of regions are in the cluster's catalogue. This request is idempotent.
+    // Region settings are stored in the meta group, which must be bootstrapped first. Repeating the
+    // bootstrap is harmless.
     meta::Bootstrap cluster;
     cluster.settings.cluster_id = 1;
     cluster.groups = static_cast<uint32_t>(cluster_.plan().groups);
@@ -68,8 +69,9 @@ void WrittenBack::configure() {
   });
 }
 
-// An administrator drops and recreates the settings through any node, whatever the outcome of the
-// last request. The values move between the cache and the log each time.
+// Simulates an administrator who keeps dropping and recreating the region's settings through random
+// nodes, without waiting for the outcome. Each change moves the values between the leaders' memory
+// and the log.
 void WrittenBack::move() {
   if (stopped_) {
     return;
@@ -107,7 +109,8 @@ void WrittenBack::rest(Client& client) {
   });
 }
 
-// Asks a node, as an event of that node's process: a paused one answers late, a dead one never.
+// Sends a request to a random node. It runs as an event of the node's process, so a paused node
+// responds late and a dead one never.
 void WrittenBack::begin(Client& client) {
   const NodeId id = cluster_.any_entry_node(prng_);
   if (!cluster_.running(id)) {
@@ -179,7 +182,8 @@ void WrittenBack::read(Client& client, CacheFrontend& frontend) {
       });
 }
 
-// The version of a value in the log has the term zero. No later read may fall behind such a value.
+// Checks that a read did not go back. A value from a leader's memory binds only the reads in the
+// same term. A value from the log has term zero in its version, and binds all later reads.
 void WrittenBack::judge(const Client& owner, const Floors& floors, Term term, uint64_t seen) {
   for (const auto& [floor_term, floor] : floors) {
     if ((floor_term == term || floor_term.none()) && seen < floor) {

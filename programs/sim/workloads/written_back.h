@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// WrittenBack: clients of a cache region that answers writes before they are saved, through the API
-// that servers use.
+// WrittenBack: clients of a write-back cache region, which acknowledges writes before they are
+// saved. They use the same API as the server's protocols.
 //
 // Each client counts up a key of its own and reads those of others, at any node. The region has
 // room for a few values only, so most reads load a value from the keyspace behind it. Writes that
@@ -32,11 +32,14 @@ class WrittenBack final : public Workload {
   void start() override;
 
  private:
-  using Floors = std::map<Term, uint64_t>;  // what reads must reach, by the leader's term
+  // The smallest value that a read may return, by the leader's term.
+  using Floors = std::map<Term, uint64_t>;
   struct Client {
     uint32_t number = 0;
-    uint64_t step = 0;   // responses to earlier steps are ignored
-    uint64_t epoch = 0;  // of the key: a write of unknown outcome may come at any time later
+    uint64_t step = 0;  // numbers the requests; responses to earlier ones are ignored
+    // Part of the key's name. After a write with an unknown outcome, the client switches to a new
+    // key, because that write may still take effect at any time.
+    uint64_t epoch = 0;
     uint64_t written = 0;
     Floors floors = {};
   };

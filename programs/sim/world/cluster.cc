@@ -68,7 +68,7 @@ void Cluster::retire(NodeId id) {
   std::erase(ids_, id);
 }
 
-// The order is that of server::Assembly.
+// Shuts the parts down in the same order as the real server (server::Assembly).
 Cluster::Process::~Process() {
   for (const std::unique_ptr<Frontend>& frontend : frontends) {
     frontend->close_connections();
@@ -116,7 +116,8 @@ node::Options Cluster::options_of(NodeId id, uint64_t start) const {
   options.snapshot_log_bytes = plan_.snapshot_log_bytes;
   options.snapshot_machine_percent = 0;
   options.snapshot_step_bytes = plan_.chunk_bytes;
-  // Every second process treats even a few groups as many, so that both kinds of turns are tested.
+  // In every second process, even a few groups are processed in blocks, as thousands would be. Both
+  // code paths of the event loop are thus tested.
   if ((start + id.value()) % 2 == 0) {
     options.crowd = 1;
     options.block = 2;
@@ -136,8 +137,8 @@ bool Cluster::start(NodeId id) {
   if (m.process != nullptr || m.retired) {
     return m.process != nullptr;
   }
-  // A power cut restarts the clock of the machine. A process that was only killed finds the same
-  // one.
+  // After a power cut the machine boots, and its monotonic clock starts at a new value. After a
+  // mere kill, the clock runs on.
   if (std::exchange(m.is_off, false)) {
     m.clock.boot(prng_);
     ++m.boots;
@@ -159,7 +160,8 @@ bool Cluster::start(NodeId id) {
       {*process->clock, *process->timer, *process->disk, *process->net, process->registry},
       options);
   if (!opened.ok() || m.image.frozen()) {
-    // A process whose disk is frozen is already dead, so its result does not matter.
+    // If the disk is frozen, the machine lost power during startup, and the result of open() does
+    // not count.
     const Status status =
         m.image.frozen() ? Status(Code::kUnavailable, "crashed") : opened.status();
     world_.end_life(process->life);
@@ -187,7 +189,8 @@ bool Cluster::start(NodeId id) {
   return true;
 }
 
-// Gives a new process its peers and its replicas.
+// Sets up a new process: opens its frontends, and either starts placement or tells the node its
+// peers.
 void Cluster::enter(NodeId id, Process& process) {
   for (const SimulatedService& service : services_) {
     if (service.open != nullptr && service.is_used(plan_)) {
@@ -238,7 +241,8 @@ void Cluster::open_failed(NodeId id, const Status& status) {
     }
     return;
   }
-  // The cause is an environment error: an injected fault, a full disk, a crash during recovery.
+  // The start failed for a temporary reason (an injected I/O error, a full disk, a crash during
+  // recovery), so try again later.
   world_.after(Duration::millis(prng_.between(50, 500)), [this, id] { start(id); });
 }
 
@@ -294,7 +298,8 @@ void Cluster::invite(GroupId group, const raft::Config& config) {
   }
 }
 
-// The count grows when a replica appears and when it disappears, so it is odd while one exists.
+// Updates the counters behind birth(). Each grows when the replica appears and when it disappears,
+// so it is odd while the replica exists.
 void Cluster::count_births(Machine& machine) {
   for (uint32_t g = 0; g < machine.births.size(); ++g) {
     const bool here = machine.process->node->group(GroupId(g)) != nullptr;
@@ -314,7 +319,7 @@ std::string Cluster::unsettled() {
   }
   for (const meta::Node& one : map->nodes) {
     if (one.evicted && machine(one.id).retired) {
-      continue;  // the checks of the groups show whether its replicas have moved
+      continue;  // lost for good; the group checks below verify that it was replaced
     }
     if (one.state == meta::NodeState::kJoining || one.state == meta::NodeState::kDraining) {
       return "node " + std::to_string(one.id.value()) + " comes or goes";
@@ -342,7 +347,8 @@ std::string Cluster::unsettled() {
   return "";
 }
 
-// With fewer than three zones, no placement could prevent it.
+// Returns true if one zone holds at least half of the voters, so that losing it would stop the
+// group. With fewer than three zones this cannot be avoided, and is not reported.
 bool Cluster::is_exposed(const std::vector<NodeId>& voters, const meta::Map& map) const {
   std::set<uint64_t> zones;
   for (const meta::Node& node : map.nodes) {
@@ -378,7 +384,8 @@ std::string Cluster::unsettled(NodeId id, const meta::Map& map) {
   return "";
 }
 
-// Adds the counters of a process to those of the run. They are lost when the process ends.
+// Adds the counters of a process to those of the simulation. This must happen before the process
+// ends, or they are lost.
 void Cluster::collect_counters(const node::Node& node) {
   const node::Counters& counters = node.counters();
   world_.count("snapshot_taken", counters.snapshots_taken);
@@ -519,8 +526,8 @@ void Cluster::after_event(LifeId life) {
     count_births(m);
   }
   if (m.image.frozen()) {
-    // The disk freezes at a crash in the middle of an event. The process can only end after that
-    // event.
+    // The disk has frozen, which simulates a power cut in the middle of the event. The process
+    // could not be destroyed while it was running, so that happens now.
     restart_after(id, End::kPowerCut, Duration::millis(prng_.between(10, 2000)));
   } else if (!m.process->node->failure().ok()) {
     world_.count("node_failed");

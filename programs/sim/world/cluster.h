@@ -31,8 +31,8 @@
 
 namespace quorate::sim {
 
-// The interface through which clients reach a service in one process: its Api, and whatever a timer
-// drives. The node outlives it.
+// Frontend: the interface through which simulated clients reach a service in one process. It holds
+// the service's Api and anything that must be polled. The node outlives it.
 class Frontend {
  public:
   struct Parts {
@@ -49,7 +49,8 @@ class Frontend {
   virtual void close_connections() {}
 
  protected:
-  // Polls only when a server's timer would, so that a lost wake-up delays a client here, too.
+  // Polls only when a real server's timer would fire. If the service forgets to ask for a poll, the
+  // simulated client is then delayed too, and the bug shows.
   static void poll_if_due(auto& polled, Instant now) {
     if (polled.next_poll() <= now) {
       polled.poll(now);
@@ -62,7 +63,7 @@ struct SimulatedService {
   bool (*is_used)(const Plan& plan);
   // Adds the state machine. Null if another entry adds it.
   void (*add)(const Plan& plan, state::SpillDisk& disk, state::Registry& registry) = nullptr;
-  // Null if clients need no frontend.
+  // Creates the frontend for one process. Null if the service needs none.
   std::unique_ptr<Frontend> (*open)(const Frontend::Parts& parts) = nullptr;
   // Adds the caching rule. Null if no node caches the service's responses.
   void (*cached)(coherence::Rules& rules) = nullptr;
@@ -73,8 +74,8 @@ class Cluster {
  public:
   // How a process ends.
   enum class End : uint8_t {
-    kKill,      // only the process; its writes stay in the page cache
-    kPowerCut,  // the machine; unsynced writes may be lost or torn
+    kKill,      // only the process dies; its writes stay in the page cache
+    kPowerCut,  // the machine loses power; unsynced writes may be lost or torn
   };
 
   // The processes run those of the `services` that the plan uses.
@@ -82,20 +83,22 @@ class Cluster {
   ~Cluster();
 
   // ---- processes ------------------------------------------------------------------------------
-  // Starts the processes of the machine that are not running. Returns false if the node refused its
-  // disk.
+  // Starts the machine's process unless it is running. Returns false if the node could not start,
+  // for example because its disk is damaged.
   bool start(NodeId id);
   void end(NodeId id, End how);
-  // A node that ends answers its pending requests, so this must be called while their callers live.
+  // Ends all processes. A node fails its pending requests when it ends, so this must be called
+  // while the workloads that made those requests still exist.
   void end_all();
   void pause(NodeId id);
   void resume(NodeId id);
-  // Ends the process, and restarts it after the delay unless it was restarted before.
+  // Ends the process, and starts it again after `delay` unless something else has started it by
+  // then.
   void restart_after(NodeId id, End how, Duration delay);
-  // For plans with two releases: restarts the node with the other one, unless it already runs the
-  // requested one.
+  // For plans with two releases: restarts the node with the newer or the older release, unless it
+  // already runs that one.
   void run_release(NodeId id, bool is_newer);
-  // Ends with the newer release on all nodes, and prevents further changes.
+  // In plans with two releases, moves all nodes to the newer one and prevents further downgrades.
   void upgrade();
   // Commands of the newer release need this format level.
   static constexpr uint8_t kNewerLevel = state::kFormatLevel + 1;
@@ -107,22 +110,24 @@ class Cluster {
   void retire(NodeId id);
 
   // ---- views ----------------------------------------------------------------------------------
-  // Null while no process runs.
+  // Returns the node of the machine, or null while its process is not running.
   [[nodiscard]] node::Node* node(NodeId id);
   [[nodiscard]] LifeId life(NodeId id) const;
   [[nodiscard]] bool running(NodeId id) const;
   [[nodiscard]] bool is_paused(NodeId id) const;
-  // True if messages that the process sends now may still arrive.
+  // Returns true if the process is running and has not crashed in the middle of the current event.
+  // After such a crash it runs on until the event ends, but nothing that it does may count.
   [[nodiscard]] bool speaks(NodeId id) const;
-  // The node found damage on its disk that it cannot work around, and waits for an operator.
+  // Returns true if the node refused to start because of damage on its disk that it cannot repair.
   [[nodiscard]] bool refused(NodeId id) const { return machine(id).refused; }
-  // True if the newer of two releases has run here, so that other nodes may know that it supports
-  // more.
+  // Returns true if the newer release has ever run on this machine. Other nodes may then still
+  // assume that it supports the newer commands.
   [[nodiscard]] bool has_run_newer(NodeId id) const { return machine(id).has_run_newer; }
-  // Null while no process runs, and without placement.
+  // Returns the node's Placement. It is null while the process is not running, and in plans without
+  // placement.
   [[nodiscard]] node::Placement* placement(NodeId id);
-  // The frontend of this type. Null while no process runs, and in plans that do not use its
-  // service.
+  // Returns the node's frontend of type D. It is null while the process is not running, and in
+  // plans that do not use the service.
   template <class D>
   [[nodiscard]] D* frontend(NodeId id) {
     const Machine& m = machine(id);
@@ -138,11 +143,11 @@ class Cluster {
   [[nodiscard]] const std::vector<NodeId>& ids() const { return ids_; }
   // A random machine that a client may use.
   [[nodiscard]] NodeId any_entry_node(Prng& prng) const;
-  // Grows when a process creates a replica of the group again. Earlier observations of the replica
-  // are void then.
+  // Returns a number that changes whenever the node's replica of the group is created or destroyed.
+  // Observations made under an earlier number do not apply to the current replica.
   [[nodiscard]] uint64_t birth(NodeId id, GroupId group) const;
-  // With placement: the differences between the cluster and its map, over all nodes and groups. ""
-  // if there are none and no replica lacks anything.
+  // For plans with placement: returns "" if every replica is where the cluster map wants it and
+  // none may be missing data. Otherwise describes the first difference.
   [[nodiscard]] std::string unsettled();
   [[nodiscard]] bool is_spare(NodeId id) const { return id.value() > plan_.nodes; }
   // Returns the node that acts as the group's leader in the highest term, or none.
@@ -153,19 +158,20 @@ class Cluster {
   [[nodiscard]] const Plan& plan() const { return plan_; }
   [[nodiscard]] bool has_services() const { return !services_.empty(); }
   [[nodiscard]] World& world() { return world_; }
-  // The reason to end a run early: an impossible state of a process, or damage that no fault has
-  // caused.
+  // Returns why the simulation was ended early, or "": a process was in an impossible state, or
+  // found damage that no injected fault caused.
   [[nodiscard]] const std::string& complaint() const { return complaint_; }
 
-  // Ends the run with this complaint.
+  // Ends the simulation as failed, with this reason.
   void complain(std::string what) {
     complaint_ = std::move(what);
     world_.stop();
   }
 
-  // Must be called after each event: ends processes that died in it.
+  // Must be called after each event. If the process crashed or failed during it, ends the process
+  // and schedules a restart.
   void after_event(LifeId life);
-  // The node whose process this life is; zero if none is.
+  // Returns the node whose process has this LifeId, or zero if there is none.
   [[nodiscard]] NodeId node_of(LifeId life) const;
   // Adds the counters of all running processes to the world's; those of ended processes are there
   // already.
@@ -192,11 +198,11 @@ class Cluster {
     ClockModel clock;
     DiskImage image;
     std::unique_ptr<Process> process;
-    std::vector<uint64_t> births;  // by group; odd while a replica exists
+    std::vector<uint64_t> births;  // by group; see birth(). Odd while the replica exists.
     uint64_t starts = 0;
     uint64_t boots = 0;
-    bool is_off = true;     // it boots before its next process
-    bool is_newer = false;  // the release that started last
+    bool is_off = true;     // the machine must boot before its next process starts
+    bool is_newer = false;  // the last process ran the newer release
     bool wants_newer = false;
     bool has_run_newer = false;
     bool retired = false;
@@ -214,9 +220,9 @@ class Cluster {
   void count_births(Machine& machine);
   [[nodiscard]] std::string unsettled(NodeId id, const meta::Map& map);
   [[nodiscard]] bool is_exposed(const std::vector<NodeId>& voters, const meta::Map& map) const;
-  // Replaces the placement of a real cluster. Each node that is a member of a group, by the
-  // configuration of any replica (the leader that proposed it may be gone), gets a replica of that
-  // group.
+  // Stands in for node::Placement in plans without it: creates a replica on each node that is a
+  // member of a group. It looks at the configurations of all replicas, because the leader that
+  // proposed one may be gone.
   void place();
   void invite(GroupId group, const raft::Config& config);
   void collect_counters(const node::Node& node);
@@ -229,7 +235,7 @@ class Cluster {
   bool upgraded_ = false;
   Prng prng_;
   std::vector<std::unique_ptr<Machine>> machines_;  // by number, from 1 on
-  std::vector<NodeId> lives_;                       // by life: the node of that process
+  std::vector<NodeId> lives_;                       // the node of each process, indexed by LifeId
   std::vector<NodeId> ids_;
   std::string complaint_;
 };

@@ -109,7 +109,7 @@ class File : public env::File {
   bool writable_;
   std::deque<Submitted> submitted_;
   Instant busy_until_;
-  // Completions find the file by this token, which is destroyed with the file.
+  // Pending completions hold a weak_ptr to this, to detect that the File has been destroyed.
   std::shared_ptr<int> token_ = std::make_shared<int>(0);
 };
 
@@ -160,7 +160,8 @@ Status File::complete(const Submitted& submitted) {
   if (!image_.admit()) {
     return gone();
   }
-  // This is not simply the first: the writes of a closed file stay in progress until a crash.
+  // Search by number. The write need not be the first in the list, because the writes of a file
+  // that was closed early stay there until a crash.
   const auto mine = std::find_if(
       inode_->under_way.begin(), inode_->under_way.end(),
       [&submitted](const DiskImage::Change& one) { return one.number == submitted.number; });
@@ -169,7 +170,7 @@ Status File::complete(const Submitted& submitted) {
   inode_->under_way.erase(mine);
   const Status status = image_.check(false);
   if (!status.ok()) {
-    // It is unknown how much of the write reached the page cache.
+    // A failed write leaves a random prefix of its bytes in the page cache.
     change.bytes.resize(image_.prng_.below(change.bytes.size() + 1));
     (void)image_.change(*inode_, std::move(change));
     return status;
@@ -280,7 +281,8 @@ void DiskImage::process_exit() {
 }
 
 void DiskImage::resolve_unsynced() {
-  // Inodes come first: a file may be reachable by its durable name, its present one, or both.
+  // Resolve the contents of the files before their names. A file may be reachable by its durable
+  // name, its current name or both, and must be resolved only once.
   std::vector<InodeRef> inodes;
   for (const Tree* tree : {&durable_, &now_}) {
     for (const auto& [path, inode] : *tree) {
@@ -350,7 +352,8 @@ void DiskImage::settle_change(Inode& inode, const Change& change) {
   }
 }
 
-// A change of a name is lost if an earlier change that it depends on was lost.
+// Keeps or loses each unsynced create, rename and remove at random. A change is always lost if an
+// earlier change to the same path, or to a parent directory, was lost.
 void DiskImage::settle_names() {
   std::vector<std::string> lost;
   const auto hit = [&lost](const std::string& path) {
@@ -393,8 +396,8 @@ void DiskImage::rename_change(NameChange change) {
 std::string DiskImage::rot(const std::string& part) { return damage(part, 1); }
 
 std::string DiskImage::garble(const std::string& part) {
-  // This is shorter than the smallest item of the log, so that one of two copies always stays
-  // intact.
+  // Garble at most 16 bytes. That is less than the smallest record of the log, so that of two
+  // copies of a record, one stays intact.
   return damage(part, 2 + prng_.below(15));
 }
 
@@ -422,7 +425,8 @@ std::string DiskImage::damage(const std::string& part, size_t bytes) {
   return "";
 }
 
-// True if file and disk agree in the whole span, which means that a sync covers it.
+// Returns true if the span may be damaged: its bytes must be durable. Damage of more than one byte
+// must also avoid the most recently synced writes; see garble().
 bool DiskImage::may_damage(const Inode& inode, Span span) const {
   if (span.end > std::min(inode.now.size(), inode.durable.size()) ||
       !std::equal(inode.now.begin() + static_cast<std::ptrdiff_t>(span.first),
@@ -543,7 +547,8 @@ Status Disk::sync_directory(const std::string& raw) {
   }
   RETURN_IF_ERROR(image_.check(true));
   const std::string path = clean(raw);
-  // A sync covers changes in this directory, and earlier changes of the same names.
+  // The sync makes durable the creates, renames and removes in this directory, but not those in
+  // others.
   std::vector<DiskImage::NameChange> kept;
   for (DiskImage::NameChange& change : image_.names_unsynced_) {
     const bool covered = parent_of(change.source) == path ||

@@ -7,10 +7,10 @@
 // some of its sectors), in any order. The changes of a failed sync are never covered by a later one
 // (Linux treats dirty pages that could not be written in the same way).
 //
-// A crash in the middle of an event is not random but armed. After `n` more operations the image
-// freezes in the state that a power cut would leave, every later operation of the process fails,
-// and the owner kills the process when the event is over. So sequences of blocking steps (write,
-// sync, rename, sync the directory) are interrupted too.
+// A crash in the middle of an event is scheduled with arm_freeze(n). After n more disk operations
+// the image freezes in the state that a power cut would leave. Every later operation of the process
+// fails, and the Cluster kills the process when the event is over. In this way, sequences of
+// blocking steps (write, sync, rename, sync the directory) can be interrupted too.
 //
 // Latency: a file's asynchronous writes complete in order, files are independent of each other;
 // blocking calls take no time.
@@ -35,13 +35,14 @@ struct DiskModel {
   Duration sync_min = Duration::micros(80);
   Duration sync_max = Duration::micros(600);
   uint64_t bytes_per_second = 500'000'000;
-  // The failure rates apply to asynchronous writes and to blocking ones.
+  // Failure rates in parts per million. They apply to both asynchronous and blocking operations.
   uint32_t write_fails_ppm = 0;
   uint32_t sync_fails_ppm = 0;
   uint32_t read_fails_ppm = 0;
   // The total size of all files; a write that would exceed it fails.
   uint64_t capacity_bytes = 4ull * 1024 * 1024 * 1024;
-  // The effect of a crash on an unsynced write: kept, torn, otherwise lost.
+  // The chances, in thousandths, that a crash keeps or tears an unsynced write. Otherwise it is
+  // lost.
   uint32_t crash_keeps_per_mille = 400;
   uint32_t crash_tears_per_mille = 300;
 };
@@ -60,23 +61,25 @@ class DiskImage {
   [[nodiscard]] const DiskStats& stats() const { return stats_; }
 
   // ---- faults ---------------------------------------------------------------------------------
-  // Simulates a power cut: decides every unsynced change at random. No process may be using the
-  // image.
+  // Simulates a power cut: each unsynced change is kept, torn or lost at random. No process may be
+  // using the image.
   void crash();
-  // Only the process dies: its writes stay in the machine's memory, and nothing is lost.
+  // Simulates the death of the process alone. Completed writes stay in the page cache and are not
+  // lost.
   void process_exit();
-  // Freezes the image after so many more operations; see above.
+  // Schedules a power cut at the given number of disk operations from now. Zero cancels it.
   void arm_freeze(uint64_t operations) { freeze_after_ = operations; }
   [[nodiscard]] bool frozen() const { return frozen_; }
-  // Flips one bit in a synced, non-zero part of a file whose path contains `part`. Returns the
-  // place, or "" if there is none.
+  // Flips one bit in a synced, non-zero byte of a file whose path contains `part`. Returns
+  // "path@offset", or "" if it found no such byte.
   std::string rot(const std::string& part);
-  // Overwrites some bytes of such a file with garbage, except those that its last syncs covered.
-  // Only the next write records that the end of the log was synced. So a log that lost more than a
-  // bit of its very end cannot tell this from a torn write.
+  // Like rot(), but overwrites several bytes with garbage. The most recently synced writes are
+  // spared: the log records a sync only with its next write, so it could not tell such damage at
+  // its very end from a torn write.
   std::string garble(const std::string& part);
   void wipe();
-  // A snapshot of the machine's disk, and its restoration. REQUIRES: no process uses the image.
+  // copy() saves the contents of the machine's disk, and put_back() restores them. REQUIRES: no
+  // process uses the image.
   using Copy = std::map<std::string, std::optional<std::string>>;  // a directory has no content
   [[nodiscard]] Copy copy() const {
     Copy copy;
@@ -109,8 +112,8 @@ class DiskImage {
   struct Change {
     uint64_t offset = 0;
     std::string bytes;
-    bool truncate = false;  // to `offset`
-    uint64_t number = 0;    // of a write under way
+    bool truncate = false;  // the change truncates the file to `offset`
+    uint64_t number = 0;    // identifies an asynchronous write in progress
   };
   struct Span {
     uint64_t first = 0;
@@ -120,9 +123,9 @@ class DiskImage {
     std::string now;
     std::string durable;
     std::vector<Change> unsynced;   // completed, but not covered by a sync
-    std::vector<Change> limbo;      // a sync of these has failed
+    std::vector<Change> limbo;      // their sync failed; no later sync makes them durable
     std::vector<Change> under_way;  // submitted, but not completed
-    std::deque<Span> newest;        // what the last syncs covered
+    std::deque<Span> newest;        // the byte ranges of the most recently synced writes
   };
   using InodeRef = std::shared_ptr<Inode>;
   enum class NameKind : uint8_t { kCreate, kRename, kRemove, kDirectory };
@@ -135,7 +138,8 @@ class DiskImage {
   // A null inode is a directory.
   using Tree = std::map<std::string, InodeRef>;
 
-  // Counts an operation; false once the image is frozen.
+  // Called before each disk operation. Counts down to a scheduled power cut, and returns false once
+  // it has happened.
   bool admit();
   [[nodiscard]] Status check(bool sync);
   void resolve_unsynced();
@@ -181,7 +185,7 @@ class Disk : public env::Disk {
  private:
   DiskImage& image_;
   LifeId life_;
-  // Operations in progress find the disk by this token, which is destroyed with the disk.
+  // Pending operations hold a weak_ptr to this, to detect that the Disk has been destroyed.
   std::shared_ptr<int> token_ = std::make_shared<int>(0);
 };
 

@@ -29,11 +29,13 @@ struct ConfigurationHash {
   }
 };
 
-// A set of configurations in which none is dominated by another (rule 2 of the header). Grouped by
-// state and known operations done; each group is an antichain of sets of unknown ones used.
+// A set of configurations (possible pasts) without redundant ones. They are grouped by the key's
+// value and by the operations with known outcomes that have taken effect. Within a group, a
+// configuration is dropped if another has used only a subset of its unknown operations (rule 2 in
+// linearizable.h).
 class Pasts {
  public:
-  // Returns false if it was there, or is dominated by one that is.
+  // Returns false if the set already has this configuration, or one that makes it redundant.
   bool insert(const Configuration& c, const Slots& unknown) {
     std::vector<Slots>& used = groups_[{c.state, c.done & ~unknown}];
     const Slots mine = c.done & unknown;
@@ -64,7 +66,8 @@ class Pasts {
   size_t size_ = 0;
 };
 
-// The state after the operation, if its answer is possible in `state`.
+// Returns the key's value after the operation, or nothing if the operation could not have got its
+// response when the value was `state`.
 std::optional<int64_t> effect(const Operation& op, int64_t state) {
   switch (op.kind) {
     case OpKind::kRead:
@@ -196,10 +199,13 @@ bool Search::finish(uint32_t op) {
   return true;
 }
 
-// Adds every sequence of operations in progress that ends with that of `slot`, shortest first.
+// Adds to `out` every configuration that can be reached from `from` by applying pending operations,
+// ending with the one in `slot`. The search is breadth-first. Returns false if it exceeds the
+// limit.
 bool Search::extend(const Configuration& from, size_t slot, Pasts& out) {
-  // An unknown write that no operation has seen yet is wasted if a blind write comes next. Pasts
-  // whose last step is such a write are kept apart, because fewer steps may follow them.
+  // Pruning: it is pointless to apply a write with an unknown outcome and then overwrite it before
+  // anything has read it. Configurations that end with such an unread write are tracked separately
+  // (`seen[1]`), because no blind write may follow them.
   struct Step {
     Configuration past;
     bool unseen_write;
@@ -221,7 +227,8 @@ bool Search::extend(const Configuration& from, size_t slot, Pasts& out) {
         continue;
       }
       const std::optional<int64_t> state = effect(op, step.past.state);
-      // An operation that changes nothing was absorbed, or is unknown and need not be used.
+      // Skip an operation that would not change the value. If its outcome is known, absorb() has
+      // already applied it; if it is unknown, applying it gains nothing.
       if (!state || (*state == step.past.state && i != slot) || has_twin_before(i, open)) {
         continue;
       }
@@ -255,7 +262,8 @@ bool Search::has_twin_before(size_t slot, const Slots& open) const {
   return false;
 }
 
-// Returns true if any operation was absorbed.
+// Marks as done every pending operation whose response fits the current value and which does not
+// change it, such as a matching read. Returns true if there was any.
 bool Search::absorb(Configuration& c) const {
   bool absorbed = false;
   const Slots open = under_way_ & ~c.done & ~unknown_;

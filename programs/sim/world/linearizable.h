@@ -29,16 +29,16 @@
 
 namespace quorate::sim {
 
-// Values are numbers. The workload writes each value only once, so that a number identifies its
-// write. The values of a counter are its real ones.
+// A key's value is a number, or kAbsent. The workload writes each value only once, so that a number
+// identifies its write. Counters are the exception: they hold their real values.
 inline constexpr int64_t kAbsent = std::numeric_limits<int64_t>::min();
 
 enum class OpKind : uint8_t {
-  kRead,    // result: the value
-  kWrite,   // argument: the new value
-  kDelete,  // ok: it was there
-  kCas,     // expected, argument; ok: it was swapped
-  kAdd,     // argument; result: the sum (an absent key counts as zero)
+  kRead,    // `result` is the value that was read
+  kWrite,   // `argument` is the new value
+  kDelete,  // `ok` says whether the key existed
+  kCas,     // replaces `expected` with `argument`; `ok` says whether it did
+  kAdd,     // adds `argument`; `result` is the sum (an absent key counts as zero)
 };
 
 struct Operation {

@@ -70,8 +70,8 @@ Nemesis::Nemesis(Cluster& cluster)
       prng_(world_.fork_prng()),
       operator_(cluster),
       rules_(cluster.plan().faults) {
-  // A minority of the replicas of each group: also a minority of the machines if every machine has
-  // all groups.
+  // Choose the machines that bit rot may hit. There are so few that they are a minority of any
+  // group's replicas.
   const uint64_t minority = (cluster.plan().replication - 1) / 2;
   while (rot_victims_.size() < minority) {
     const NodeId id = cluster_.ids()[prng_.below(cluster.plan().nodes)];
@@ -189,7 +189,7 @@ void Nemesis::crash_inside(const FaultRule&) {
        std::to_string(operations));
   cluster_.disk(id).arm_freeze(operations);
   if (cluster_.running(id) && prng_.bernoulli(1, 3)) {
-    // The short delay makes some crashes interrupt the recovery itself.
+    // Restart the node soon, so that the scheduled power cut sometimes hits its recovery.
     cluster_.restart_after(id, Cluster::End::kKill, Duration::millis(prng_.between(1, 300)));
     cluster_.disk(id).arm_freeze(operations);
   }
@@ -314,9 +314,9 @@ void Nemesis::flap(const FaultRule&) {
   }
 }
 
-// The leader of a group still reaches a few nodes, too few for a majority, then dies or is cut off.
-// Its last entries survive in a minority, and are replaced by another leader's or restored later. A
-// series of such leaders makes figure 8 of the Raft paper.
+// The leader is cut off from all but a few nodes, too few for a majority, and later it usually
+// loses power. Its last entries then exist only on a minority, and are either overwritten or
+// committed later. A series of such leaders reproduces figure 8 of the Raft paper.
 void Nemesis::half_told(const FaultRule& rule) {
   const NodeId leader = any_leader();
   if (leader.none()) {
@@ -348,8 +348,9 @@ void Nemesis::half_told(const FaultRule& rule) {
   });
 }
 
-// For a while every new leader is cut off and killed within a few messages of its election, and
-// earlier ones come back meanwhile. This makes logs whose last entries have many terms.
+// For a while, every new leader of one group is cut off and killed within a few messages of its
+// election, while earlier leaders come back. This produces logs whose last entries are from many
+// different terms.
 void Nemesis::hunt(const FaultRule& rule) {
   const GroupId group(static_cast<uint32_t>(prng_.below(cluster_.plan().groups + 1)));
   note("the leaders of group " + std::to_string(group.value()) + " are hunted");
@@ -421,7 +422,7 @@ void Nemesis::flicker_again(NodeId victim, Instant until) {
   }
 }
 
-// For a while, the network applies all faults to frames at once.
+// For a while, the network loses, duplicates, reorders and delays many frames, all at once.
 void Nemesis::storm(const FaultRule& rule) {
   LinkModel model = cluster_.plan().link;
   model.loss_ppm = static_cast<uint32_t>(prng_.below(200'000));
@@ -501,7 +502,8 @@ void Nemesis::bit_rot(const FaultRule& rule) {
 
 // ---- clocks ------------------------------------------------------------------------------------
 
-// The lease margin is a tenth of the shortest election timeout: two clocks may differ by that much.
+// Makes a clock run up to 4.5% fast or slow. Two clocks then differ by less than the 10% margin
+// that leader leases allow for.
 void Nemesis::drift(const FaultRule&) {
   constexpr int64_t kDriftPpmMax = 45'000;
   const NodeId id = any_node();
@@ -533,7 +535,7 @@ void Nemesis::wrong_clock(const FaultRule& rule) {
   }
 }
 
-// All machines have wrong clocks, and no node knows the time.
+// Restarts all machines with clocks that are hours off, so that no node knows the right time.
 void Nemesis::wrong_clocks(const FaultRule& rule) {
   for (const NodeId id : cluster_.ids()) {
     start_late(id, rule);
@@ -594,8 +596,8 @@ void Nemesis::transfer_and_cut(const FaultRule& rule) {
   });
 }
 
-// The leader of a group reaches only the nodes without a replica of the group. It keeps answering
-// them until it steps down, while the other replicas elect a new leader.
+// Cuts the leader of a group off from the other voters, but not from the remaining nodes. It keeps
+// serving those nodes until it steps down, while the other replicas elect a new leader.
 void Nemesis::exile_leader(const FaultRule& rule) {
   const GroupId group(1 + static_cast<uint32_t>(prng_.below(cluster_.plan().groups)));
   const NodeId leader = cluster_.leader_of(group);
@@ -611,8 +613,9 @@ void Nemesis::exile_leader(const FaultRule& rule) {
   mend_after(rule, [this, leader, voters] { cut_off(leader, voters, false); });
 }
 
-// Leadership moves to another node, and returns as soon as that node may have invalidated cached
-// values. Meanwhile one node receives nothing from the first leader.
+// Transfers the leadership to another node, and back as soon as that node may have written.
+// Meanwhile a third node is cut off from the first leader, so it misses both changes, and its
+// cached values must not become valid again.
 void Nemesis::there_and_back(const FaultRule&) {
   const GroupId group(1 + static_cast<uint32_t>(prng_.below(cluster_.plan().groups)));
   const NodeId leader = cluster_.leader_of(group);
@@ -654,14 +657,15 @@ void Nemesis::cut_off(NodeId id, const std::vector<NodeId>& others, bool cut) {
   }
 }
 
-// One random step adds a member, removes one, or does both. Sometimes it changes two of each, so
-// that the old and the new majority share only one voter. New voters start as learners, as with
-// placement, because a group whose new voters are empty could not replace a dead leader.
+// Makes a random membership change that adds a member, removes one, or does both. Sometimes it
+// changes two of each, so that the old and the new majority share only one voter. New voters start
+// as learners, as with placement, because a group whose new voters are empty could not replace a
+// dead leader.
 void Nemesis::membership(const FaultRule&) {
   const GroupId group(static_cast<uint32_t>(prng_.below(cluster_.plan().groups + 1)));
   change_members(group);
   if (prng_.bernoulli(1, 2)) {
-    // The same change is requested again before the first is committed: it must be refused.
+    // Request a second change before the first is committed. Raft must reject it.
     world_.after(Duration::micros(prng_.between(0, 3'000)), [this, group] {
       if (!stopped_) {
         change_members(group);
@@ -754,8 +758,8 @@ void Nemesis::rest(const FaultRule& rule) { operator_.rest(around(rule.length));
 void Nemesis::replace(const FaultRule&) { operator_.replace(); }
 void Nemesis::lose_node(const FaultRule&) { operator_.lose_node(); }
 
-// All machines of a zone lose their power, or the network around it fails. If nothing else was
-// wrong before, and nothing else happens meanwhile, each group must find a leader elsewhere.
+// All machines of a zone lose power or are cut off. If the cluster was healthy before and no other
+// fault occurs meanwhile, each group must have a leader in another zone by the end.
 void Nemesis::lose_zone(const FaultRule& rule) {
   const Plan& plan = cluster_.plan();
   const uint64_t zone = plan.zone_of(any_node());
@@ -802,9 +806,9 @@ void Nemesis::lose_directory(const FaultRule& rule) {
     operator_.lose_directory(victim, around(rule.length));
     return;
   }
-  // The worst case: recent writes are only on the victim and on one other node, which loses power
-  // when the victim's disk is gone. The third node lacks them, and must not be elected with the
-  // victim's vote.
+  // The worst case: recent writes are only on the victim and on one other node (`holder`), which
+  // loses power just as the victim's disk is wiped. The third node (`behind`) lacks those writes,
+  // and must not be elected with the vote of the empty victim.
   std::vector<NodeId> others = cluster_.ids();
   std::erase(others, victim);
   const NodeId behind = others[prng_.below(2)];

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 // Nemesis: injects the faults of a plan.
 //
-// Each rule has its own random stream. After a random wait around the rule's mean, it hits a random
-// victim. If the rule has a length, the fault is repaired after a random time around that length.
-// Only faults that a cluster must survive are injected:
+// Each fault rule of the plan fires repeatedly, at random intervals around its mean, and hits a
+// random victim. If the rule has a length, the fault is repaired after a random time around that
+// length. Only faults that a cluster must survive are injected:
 //
 //   - Raft must be safe under any loss of unsynced writes, messages or processes, and under any
 //     clock drift within the lease margin.
@@ -79,7 +79,8 @@ class Nemesis {
   void membership(const FaultRule& rule);
   void change_members(GroupId group);
   [[nodiscard]] raft::ConfigChange random_change(const raft::Node& leader, std::string& text);
-  // A group of these voters can lose every victim of bit rot and still elect.
+  // Returns true if a group with these voters keeps a majority even if all the machines that are
+  // subject to bit rot lose their data.
   [[nodiscard]] bool outlives_rot(const std::vector<NodeId>& voters) const;
   void join(const FaultRule& rule);
   void leave(const FaultRule& rule);

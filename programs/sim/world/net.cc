@@ -87,7 +87,7 @@ void Net::try_connect(NodeId peer, uint64_t epoch) {
   }
 }
 
-// One connection carries both directions, so the called node can answer at once.
+// Accepts a connection from `peer`. It carries both directions, so this node can respond at once.
 void Net::connected_by(NodeId peer, LifeId life) {
   newest_[peer] = std::max(newest_[peer], life);
   const auto [at, is_new] = links_.try_emplace(peer);
@@ -110,7 +110,7 @@ void Net::connected_by(NodeId peer, LifeId life) {
 
 void Net::remove_peer(NodeId peer) {
   links_.erase(peer);
-  // The other end sees the link close, and may call again.
+  // The peer sees the connection close, and may reconnect.
   const auto other = network_.listening_.find(Network::address_of(peer));
   if (other != network_.listening_.end() && !network_.is_cut(self_, peer)) {
     Net* const net = other->second;
@@ -212,9 +212,9 @@ void Net::transmit(NodeId peer, Link& link, Link::Channel& channel, std::string 
   deliver(peer, link, arrival, std::move(frame));
 }
 
-// This is an event of the world, because the receiver's process may change before the frame
-// arrives. If that process is not the one that the link was made with, or has closed its end
-// unnoticed, the frame is lost and the link is reset.
+// Schedules the arrival of a frame. The event belongs to the world and not to the receiver's
+// process, which may be restarted before then. If it was, or if it has closed its end of the link,
+// the frame is lost and the link is reset.
 void Net::deliver(NodeId peer, const Link& link, Instant when, std::string frame) {
   Network* network = &network_;
   world_.at(when, [network, from = self_, life = life_, peer, expected = link.target,

@@ -10,8 +10,8 @@
 // reordered, lost or duplicated. Frames may even reach a later process of the same node, so no
 // protocol may rely on a connection.
 //
-// Like the real net (os/net.h), a node can be called by a peer that it does not know, and answers
-// over the link that the peer made, for as long as that lives.
+// Like on the real network (os/net.h), a node accepts connections from peers that it does not know,
+// and can respond over such a connection for as long as it stays open.
 #pragma once
 
 #include <cstdint>
@@ -29,7 +29,7 @@ namespace quorate::sim {
 struct LinkModel {
   Duration delay_min = Duration::micros(50);
   Duration delay_max = Duration::micros(400);
-  // Now and then a frame takes up to this long (a retransmission).
+  // A few frames (`rare_ppm` per million) take up to this long, as after a TCP retransmission.
   Duration delay_rare_max = Duration::millis(40);
   uint32_t rare_ppm = 1'000;
   uint32_t loss_ppm = 0;
@@ -52,7 +52,8 @@ class Network {
   explicit Network(World& world) : world_(world), prng_(world.fork_prng()) {}
 
   void set_model(const LinkModel& model) { model_ = model; }
-  // Half of it is added to the delay of each frame between the two nodes.
+  // Sets the distance between nodes. Half of the round-trip time is added to the delay of each
+  // frame.
   using RoundTrip = UniqueFunction<Duration(NodeId from, NodeId to)>;
   void set_round_trip(RoundTrip round_trip) { round_trip_ = std::move(round_trip); }
   // Called for each frame that leaves a process, even if it is lost later.
@@ -72,7 +73,8 @@ class Network {
  private:
   friend class Net;
 
-  // Notifies `from` that its link led to a process of `peer` that has ended.
+  // Simulates a TCP reset: tells `from` that its connection to `peer` is no longer open at the
+  // other end.
   void reset(NodeId from, LifeId life, NodeId peer, uint64_t epoch);
 
   World& world_;
@@ -105,10 +107,10 @@ class Net : public env::Net {
   struct Link {
     std::string address;
     bool up = false;
-    bool stalled = false;  // cut, and the transport's timeout is running
+    bool stalled = false;  // frames are being dropped, and the link will soon time out
     bool inbound = false;  // opened by the peer; this side does not reconnect
     uint64_t epoch = 0;    // grows when the link goes down; earlier frames are lost
-    LifeId target{};       // the process at the other end; its successor resets the link
+    LifeId target{};       // the peer's process when the link was made
     size_t queued_bytes = 0;
     // Urgent frames have their own queue, so that they can overtake the others.
     struct Channel {
@@ -135,8 +137,8 @@ class Net : public env::Net {
   LifeId life_;
   env::NetHandler* handler_ = nullptr;
   std::map<NodeId, Link> links_;
-  // The newest process of each peer with which a link was made. Connections to earlier processes
-  // are closed by then, and their frames are lost.
+  // For each peer, its newest process that has had a link with this one. Frames from its earlier
+  // processes are dropped, because their connections are closed by then.
   std::map<NodeId, LifeId> newest_;
   uint64_t epochs_ = 0;
   bool silent_ = false;

@@ -9,7 +9,7 @@ namespace quorate::sim {
 namespace {
 
 constexpr Duration kWorkInterval = Duration::millis(400);
-// The limit counts only the nodes beyond the cluster's original size.
+// A join may grow the cluster to at most this many nodes beyond its original size.
 constexpr size_t kExtraNodesMax = 2;
 
 }  // namespace
@@ -62,7 +62,7 @@ void Operator::rest(Duration length) {
 void Operator::replace() {
   const NodeId lost = choose_loss();
   if (lost.none()) {
-    return;  // another loss may be pending
+    return;  // no loss is safe now, or another one is pending
   }
   losing_ = false;
   const NodeId id = cluster_.admit();
@@ -78,7 +78,8 @@ void Operator::replace() {
   begin(Kind::kJoin, id, lost);
 }
 
-// The victim must be a node that the cluster can replace by itself.
+// Destroys a machine for good, without any command. It does so only if the cluster would be allowed
+// to evict the node, because the cluster must recover by itself.
 void Operator::lose_node() {
   const NodeId lost = choose_loss();
   if (lost.none()) {
@@ -183,8 +184,8 @@ void Operator::say(const Errand& errand) {
 }
 
 void Operator::answered(const Errand& errand, const Status& status) {
-  // A repeated command finds its work done, or the rules changed meanwhile. All other failures are
-  // environment errors.
+  // After a retryable error, work() repeats the command. Any other response ends the task: the
+  // command succeeded, had already been applied, or is no longer allowed.
   if (row_of(status.code()).retry != Retry::kNo) {
     return;
   }
@@ -200,8 +201,8 @@ void Operator::answered(const Errand& errand, const Status& status) {
   }
 }
 
-// This follows the map instead of sending one command, because a drain command whose response was
-// lost may still be applied after the command to resume.
+// Resumes each node that the cluster map shows as drained although its rest is over. A single
+// resume command would not do, because a delayed drain command may be applied after it.
 void Operator::resume_rested(const meta::Map& map) {
   for (const meta::Node& node : map.nodes) {
     const bool rests = std::find(resting_.begin(), resting_.end(), node.id) != resting_.end();
@@ -214,7 +215,7 @@ void Operator::resume_rested(const meta::Map& map) {
   }
 }
 
-// A removed node is switched off when its operator sees that the cluster has let it go.
+// Switches off the machines that the cluster map shows as removed, after a random delay.
 void Operator::switch_off_removed(const meta::Map& map) {
   const std::vector<NodeId> ids = cluster_.ids();
   for (const NodeId id : ids) {

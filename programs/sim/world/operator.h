@@ -12,9 +12,10 @@
 //   lose_node        a machine is lost for good, and nobody does anything about it
 //   lose_directory   a machine loses its disk and comes back under its own number
 //
-// An acknowledged write is on a majority of the replicas, but perhaps on no more. So a disk may
-// only be lost while every replica is where it should be and is trusted (Cluster::unsettled()), and
-// the next one only when the data of the first has been rebuilt.
+// An acknowledged write is on a majority of the replicas, but perhaps on no more. So a disk may be
+// lost only while every replica is where it should be and has all its data (see
+// Cluster::unsettled()). The next disk may be lost only after the data of the first has been
+// rebuilt.
 #pragma once
 
 #include <vector>
@@ -29,16 +30,19 @@ class Operator {
  public:
   explicit Operator(Cluster& cluster);
 
-  // Each of these may decide to do nothing at present.
+  // Each of these starts the task of the same name, or does nothing if that is not safe or possible
+  // now.
   void join();
   void leave();
   void rest(Duration length);
   void replace();
   void lose_node();
-  // The machine whose disk is lost next, if that is allowed now. No other disk is lost before that.
+  // Chooses the machine that loses its disk next, or returns none if no loss is safe now. Until
+  // that loss has happened, no other machine is chosen.
   [[nodiscard]] NodeId choose_loss();
   void lose_directory(NodeId id, Duration length);
-  // Begins nothing new, and resumes all drained nodes; tasks that have begun are completed.
+  // Stops starting new tasks, and lets all drained nodes resume. Tasks that have begun are
+  // completed.
   void stop();
 
  private:
@@ -57,7 +61,8 @@ class Operator {
   void resume_rested(const meta::Map& map);
   void switch_off_removed(const meta::Map& map);
   [[nodiscard]] const meta::Map* newest_map();
-  // An active node of the map that the cluster can spare, if there is one.
+  // Returns a random active node if the cluster has more of them than its replication factor, and
+  // otherwise none.
   [[nodiscard]] NodeId spare_node();
   void note(const std::string& what);
 

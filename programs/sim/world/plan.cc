@@ -104,7 +104,7 @@ bool set(const Field& field, const std::string& word) {
   return true;
 }
 
-// "crash every 4s for 1s"
+// Parses the rest of a "fault" line, such as "crash every 4s for 1s".
 bool parse_fault(std::istringstream& words, FaultRule& rule) {
   std::string every, interval, for_word, length;
   words >> rule.kind >> every >> interval >> for_word >> length;

@@ -33,11 +33,11 @@ struct Plan {
   // The cluster.
   uint64_t nodes = 3;
   uint64_t spares = 0;     // machines that membership changes may bring in
-  uint64_t placement = 0;  // 1: node::Placement decides who holds what
+  uint64_t placement = 0;  // 1: node::Placement assigns the replicas, as in production
   uint64_t groups = 2;
-  uint64_t replication = 0;  // zero: all nodes
-  uint64_t zones = 0;        // the first nodes are divided among them in order; zero: no zones
-  Duration replace_after;    // see PlacementOptions::evict_after
+  uint64_t replication = 0;  // replicas per group; zero: all nodes
+  uint64_t zones = 0;        // the initial nodes are split evenly among the zones; zero: none
+  Duration replace_after;    // a dead node is replaced after this time
   Duration lease = Duration::millis(150);
   Duration quiet_after;
   uint64_t snapshot_log_bytes = 256 * 1024;
@@ -47,7 +47,7 @@ struct Plan {
   uint64_t chunk_bytes = 4 * 1024;
   uint64_t lease_reads = 1;
   uint64_t mixed_presets = 0;  // 1: a third of the processes use timeouts twice as long
-  uint64_t releases = 0;       // 1: there are two; all nodes begin with the older one
+  uint64_t releases = 0;       // 1: the nodes run two releases, and all begin with the older one
   // The load.
   uint64_t clients = 8;
   uint64_t keys = 24;
@@ -55,7 +55,7 @@ struct Plan {
   Duration think = Duration::millis(20);
   uint64_t reads_percent = 40;
   uint64_t cached_percent = 0;  // share of the reads that use the node's cache
-  uint64_t idle_percent = 0;    // share of the time in which all clients rest together
+  uint64_t idle_percent = 0;    // share of the time in which all clients are idle
   // The clients of each workload in workloads/. A workload without clients does not run.
   uint64_t unlogged_clients = 0;  // needs cached_percent
   uint64_t write_back_clients = 0;
@@ -74,29 +74,32 @@ struct Plan {
   Duration heal = Duration::seconds(40);  // how long recovery may take after the last fault
   // The world.
   LinkModel link;
-  // Round trips between the zones 1-2, 1-3, ..., 2-3, ...; none: all are near.
+  // The round-trip times between pairs of zones, in the order 1-2, 1-3, ..., 2-3, ... If the list
+  // is empty, zones add no latency.
   std::vector<Duration> distances;
   DiskModel disk;
-  int64_t drift_ppm = 100;  // each clock is off by up to this
+  int64_t drift_ppm = 100;  // each clock drifts by up to this many parts per million
   std::vector<FaultRule> faults;
-  // Counters that must have changed after this many seeds.
+  // Counters of rare events (World::count()) that must be above zero after `reach_seeds` seeds.
+  // They show that the plan really tests what it is meant to.
   std::vector<std::string> must_reach;
   uint64_t reach_seeds = 8;
 
-  // Zones count from 0. Spares are assigned round-robin.
+  // Returns the zone of a node, counting from 0. Nodes beyond the initial ones are assigned
+  // round-robin.
   [[nodiscard]] uint64_t zone_of(NodeId node) const;
   [[nodiscard]] Duration round_trip(NodeId from, NodeId to) const;
 };
 
 [[nodiscard]] Result<Plan> parse_plan(const std::string& name, std::string_view text);
 
-// The files of plans/, which are part of the binary.
+// The plan files of the folder plans/, which are compiled into the binary.
 struct EmbeddedPlan {
   std::string_view name;
   std::string_view text;
 };
 [[nodiscard]] std::span<const EmbeddedPlan> embedded_plans();
-// Returns all of them, parsed, in the order of their names.
+// Returns all embedded plans, parsed, in the order of their names.
 [[nodiscard]] Result<std::vector<Plan>> load_plans();
 
 // Parses "20s", "150ms", "50us".

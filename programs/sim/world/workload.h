@@ -13,36 +13,38 @@ namespace quorate::sim {
 
 class Workload {
  public:
-  // A workload without `clients` draws no random numbers from the world, so that it does not change
-  // the runs of other workloads.
+  // A workload with zero `clients` takes no random numbers from the World. Adding a new workload to
+  // the simulator thus does not change what the existing seeds do.
   Workload(Cluster& cluster, uint64_t clients);
   virtual ~Workload() = default;
   Workload(const Workload&) = delete;
   Workload& operator=(const Workload&) = delete;
 
   virtual void start() = 0;
-  // Starts no new operations. Pending ones continue until idle().
+  // Stops starting new operations. Pending ones continue until idle() returns true.
   virtual void stop() { stopped_ = true; }
-  // Called after each event of a process whose messages may still arrive.
+  // Called after each event of a node's process, unless the process crashed during that event.
   virtual void after_event(NodeId) {}
   [[nodiscard]] virtual bool idle() { return true; }
   [[nodiscard]] virtual std::string unfinished() { return ""; }
-  // Returns the first problem, or "".
+  // Returns the first violation that the workload has found, or "".
   [[nodiscard]] const std::string& complaint() const { return complaint_; }
 
  protected:
-  // Records a problem, which ends the run.
+  // Records a violation, which ends the simulation.
   void complain(const std::string& text);
-  // The random time for which a client rests.
+  // Returns a random think time for a client, with the mean Plan::think.
   [[nodiscard]] Duration pause();
-  // Chooses a node. Returns its frontend, or null if it is not running or is paused.
+  // Chooses a random node and stores it in `node`. Returns its frontend, or null if the node is not
+  // running or is paused.
   template <class D>
   [[nodiscard]] D* any_frontend(NodeId& node) {
     node = cluster_.any_entry_node(prng_);
     return cluster_.running(node) && !cluster_.is_paused(node) ? cluster_.frontend<D>(node)
                                                                : nullptr;
   }
-  // The replica that has applied most. Its machine is null if no process has one.
+  // Returns the service's state machine on the replica with the highest applied index. `machine` is
+  // null if no running node has a replica of the group.
   [[nodiscard]] state::LocalRead newest(GroupId group, state::ServiceId service);
 
   Cluster& cluster_;

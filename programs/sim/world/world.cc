@@ -130,7 +130,7 @@ void World::trace(NodeId who, const std::string& what) {
 
 namespace {
 
-// 2026-01-01T00:00:00Z: any plausible date does.
+// The wall clock starts at 2026-01-01T00:00:00Z. Any plausible date would do.
 constexpr int64_t kWallMicrosAtStart = 1'767'225'600'000'000;
 constexpr __int128 kMillion = 1'000'000;
 
@@ -186,7 +186,8 @@ void Timer::fire(uint64_t id) {
   if (it == timers_.end()) {
     return;
   }
-  // The clock may run slower than it did when the timer was started.
+  // The clock's drift may have changed since the timer was started, so the timer may not be due
+  // yet.
   if (clock_.local() < it->second.when) {
     arm(id, it->second.when);
     return;

@@ -29,7 +29,7 @@ namespace quorate::sim {
 // Formats a duration as "1.234567s", for timelines and reports.
 [[nodiscard]] std::string show(Duration duration);
 
-// Zero is the world itself.
+// Identifies one run of a process, from its start to its death. Zero stands for the world itself.
 using LifeId = Strong<struct LifeTag, uint32_t>;
 
 class World {
@@ -51,10 +51,10 @@ class World {
   bool step();
   // Runs all events up to `when`, and leaves the time there, unless stop() is called.
   void run_until(Instant when);
-  // Ends run_until after the present event.
+  // Makes run_until() return after the current event.
   void stop() { stopped_ = true; }
   [[nodiscard]] bool stopped() const { return stopped_; }
-  // Called after each event with the life that it belonged to.
+  // Sets a hook that is called after each event, with the process to which the event belonged.
   void set_after_event(UniqueFunction<void(LifeId)> hook) { after_event_ = std::move(hook); }
 
   // ---- lives --------------------------------------------------------------------------------
@@ -68,13 +68,14 @@ class World {
   // ---- chance, hash, counters ---------------------------------------------------------------
   [[nodiscard]] Prng fork_prng() { return prng_.fork(); }
   Prng& prng() { return prng_; }
-  // Uniform in [low, high], from the world's own stream.
+  // Returns a random duration, uniform in [low, high], from the world's own generator.
   [[nodiscard]] Duration between(Duration low, Duration high);
   void fold(uint64_t value) { hash_ = mix64(hash_ ^ value); }
   [[nodiscard]] uint64_t hash() const { return hash_; }
   [[nodiscard]] uint64_t events() const { return events_; }
   [[nodiscard]] Instant now() const { return now_; }
-  // Counts that a rare path was reached. Plans list such counters under must_reach.
+  // Counts that a rare code path was reached. A plan can require under must_reach that certain
+  // counters are not zero.
   void count(std::string_view path, uint64_t times = 1);
   [[nodiscard]] const std::map<std::string, uint64_t, std::less<>>& counts() const {
     return counts_;
@@ -83,7 +84,8 @@ class World {
   // ---- timeline -----------------------------------------------------------------------------
   void set_tracing(bool print) { print_ = print; }
   [[nodiscard]] bool tracing() const { return print_; }
-  // Prints a line of the timeline. Node zero is the world. Build `what` only if tracing().
+  // Prints a line of the timeline if tracing is on. `who` is zero for events of the world itself.
+  // Callers should build `what` only if tracing() is true.
   void trace(NodeId who, const std::string& what);
 
  private:
@@ -129,8 +131,8 @@ class World {
 // parts per million, which may change while it runs) and its wall clock jumps. Clock and Timer are
 // what a node sees of it. A timer is due by the node's own monotonic clock.
 //
-// defer() runs its callback up to kTurnDelayMax later, so that the inputs of one turn vary from
-// seed to seed.
+// Timer::defer() runs its callback after a random delay of up to kTurnDelayMax, so that the inputs
+// that one iteration of the event loop handles together vary from seed to seed.
 
 inline constexpr Duration kTurnDelayMax = Duration::micros(40);
 
@@ -138,7 +140,7 @@ class ClockModel {
  public:
   explicit ClockModel(World& world) : world_(world) {}
 
-  // A new boot: the monotonic clock begins anywhere.
+  // Simulates a reboot: the monotonic clock restarts at a random value.
   void boot(Prng& prng);
   void set_drift(int64_t parts_per_million);
   // Moves the wall clock; the monotonic clock does not notice.
@@ -146,7 +148,8 @@ class ClockModel {
 
   [[nodiscard]] Instant local() const;
   [[nodiscard]] Stamp wall() const;
-  // The world's time at which the local clock will have reached `when`, never in the past.
+  // Returns the simulated time at which this machine's monotonic clock will show `when`, or now if
+  // it has passed that.
   [[nodiscard]] Instant world_time_of(Instant when) const;
   [[nodiscard]] int64_t drift() const { return drift_; }
 
