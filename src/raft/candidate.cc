@@ -12,14 +12,17 @@
 namespace quorate::raft {
 namespace {
 
+// A vote is late if it arrives after its election has ended. Each late vote doubles the timeouts,
+// at most kLateVotesMax times. The effect ends kLateVotesCount after the last late vote.
 constexpr uint8_t kLateVotesMax = 4;
 constexpr Duration kLateVotesCount = Duration::seconds(2);
 
 }  // namespace
 
-// The timeout is random, so that two replicas rarely campaign at once. Each step below the highest
-// priority lengthens it, so that the preferred replica usually campaigns first. The number of steps
-// is limited, because priority is only a preference.
+// The election timeout is random, so that two replicas rarely campaign at once. A replica whose
+// priority is below the group's highest waits longer, by one `spread` per point of difference, so
+// that the preferred replica usually campaigns first. At most four points count, because priority
+// is only a preference and must not delay a failover for long.
 void Node::Core::arm_election() {
   const Duration spread = timeout_max - timeout_min;
   const int64_t jitter = spread.nanos() > 0 ? prng.between(0, spread.nanos() - 1) : 0;
@@ -45,23 +48,27 @@ int Node::Core::timeout_factor() const {
   return now - late_vote_at < kLateVotesCount ? 1 << late_votes : 1;
 }
 
-// A replica that is being removed may campaign until the change is committed, because it may be the
-// only one that has the entry. Its own vote does not count in that election.
+// Returns true if this replica may be a candidate. A replica that is being removed may campaign
+// until the membership change is committed, because it may be the only replica that has the entry
+// with the change. Its own vote does not count in that election.
 bool Node::Core::may_stand() const {
   const bool voter = is_voter(configs.newest(), options.id) ||
                      (configs.newest_index() > commit && is_voter(configs.at(commit), options.id));
   return voter && !retired && trusted() && (receiving == nullptr || !receiving->last);
 }
 
-// A leader must have every entry that it once acknowledged, and must be able to read it.
+// Returns true if the log is intact: no entry is unreadable (a hole), and none may be missing at
+// the end (suspect). Only such a replica may lead, because a leader must be able to send every
+// entry that it once acknowledged.
 bool Node::Core::trusted() const { return (!suspect && !log.has_holes()) || MUTANT(hole_votes); }
 
-// A voter must know where its own log ends, because it only votes for a log that reaches as far. A
-// hole before the end does not matter for that, but the last entry itself must be there. See
-// docs/decisions/damaged-replicas.md.
+// A voter must know where its own log ends, because it only votes for a candidate whose log is at
+// least as up to date. An unreadable entry (a hole) in the middle does not affect that comparison,
+// but the last entry must be readable. See docs/decisions/damaged-replicas.md.
 bool Node::Core::may_vote() const { return (!suspect && !log.end_lost()) || MUTANT(hole_votes); }
 
-// A membership change may only rely on replicas that would still vote after a restart.
+// Returns true if this replica cannot vote now, or could not after a restart because its disk still
+// marks it as suspect. A membership change must not rely on the vote of such a replica.
 bool Node::Core::doubted() const { return kept_suspect || !may_vote(); }
 
 bool Node::Core::heard_leader() const {
@@ -86,7 +93,8 @@ void Node::Core::campaign() {
     return;
   }
   arm_election();
-  // If all replicas are retired, no election would ever show that the leader is gone.
+  // A retired replica (see Node::retire()) never campaigns. If all replicas are retired, no
+  // election would reveal that the leader is gone, so the replica forgets a silent leader here.
   if (retired && !heard_leader() && !known_leader().none()) {
     become_follower(term, NodeId());
   }
@@ -178,8 +186,10 @@ void Node::Core::on_pre_vote(const Message& message, const PreVoteRequest& quest
   send(std::move(answer));
 }
 
-// Another member has lost contact with the leader of a quiet group, so the group wakes up. A live
-// leader then sends a heartbeat. Resetting `contact` makes a follower wait for that heartbeat.
+// Called when `from` asks for a vote, which shows that it has lost contact with the leader. If the
+// group is quiet (idle, without heartbeats), this replica wakes up: a leader sends heartbeats
+// again, and a follower restarts its election timer. Resetting `contact` makes the follower reject
+// votes for one more timeout, so that a live leader has time to send a heartbeat.
 void Node::Core::note_doubt(NodeId from) {
   if (is_quiet() && is_member(configs.newest(), from)) {
     contact = now;
@@ -216,7 +226,8 @@ void Node::Core::on_vote_answer(NodeId from, const VoteAnswer& answer) {
   record_vote(from, !answer.refused);
 }
 
-// The leader transfers its leadership. It has given up its lease, so loyalty to it blocks no vote.
+// The leader asks this replica to take over. The leader has given up its lease, so the election is
+// "forced": replicas may vote in it even though they have recently heard from the leader.
 void Node::Core::on_timeout_now(NodeId from) {
   const auto* follower = std::get_if<Follower>(&role);
   if (follower == nullptr || !may_stand()) {

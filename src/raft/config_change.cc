@@ -43,7 +43,8 @@ bool sorted_distinct(const std::vector<NodeId>& nodes) {
          (nodes.empty() || !nodes.front().none());
 }
 
-// Voters that were demoted become learners only now.
+// Ends a joint configuration. Voters that the change demoted had to keep voting during the joint
+// phase, so they become learners only now.
 Result<Config> leave_joint(const Config& config) {
   if (!config.joint()) {
     return Status(Code::kPreconditionFailed, "the configuration is not joint");
@@ -196,7 +197,8 @@ std::vector<NodeId> members(const Config& config) {
 bool well_formed(const Config& config) {
   for (const std::vector<NodeId>* nodes :
        {&config.voters, &config.outgoing, &config.learners, &config.learners_next}) {
-    // In the meta group, every node is a voter or a learner.
+    // Learners have a higher limit, because every node of the cluster is a member of the meta
+    // group, and those that do not vote are learners.
     const size_t max = nodes == &config.learners ? limits::kNodesMax : limits::kReplicasMax;
     if (nodes->size() > max || !sorted_distinct(*nodes)) {
       return false;
@@ -278,7 +280,8 @@ Result<ConfigChange> decode_config_change(std::string_view bytes) {
   Reader in(bytes);
   const ConfigChange change = read_change(in);
   if (in.left() > 0) {
-    // The result is only checked here. decode_config_result() returns it.
+    // The resulting configuration follows the change. It is decoded here only to validate the
+    // bytes; decode_config_result() returns it.
     (void)decode_config(in);
   }
   if (!in.done()) {
@@ -304,7 +307,7 @@ void Configs::reset(Index base, Config config) {
   all_.push_back(Step{base, {}, std::move(config), true});
 }
 
-// A step that cannot be applied keeps the configuration before it.
+// An invalid change has no effect: its step gets the same configuration as the step before it.
 void Configs::replay(size_t first) {
   ASSERT(first > 0 && first <= all_.size());
   for (size_t i = first; i < all_.size(); ++i) {
@@ -324,7 +327,8 @@ void Configs::add(const Entry& entry) {
   }
   const auto at = std::find_if(all_.begin(), all_.end(),
                                [&](const Step& step) { return step.index >= entry.index; });
-  // A lost entry that was recovered may be known already.
+  // If the entry was lost on disk and has been fetched again from a peer, its configuration may
+  // still be in the list.
   if (at != all_.end() && at->index == entry.index) {
     return;
   }

@@ -26,19 +26,21 @@ namespace quorate::raft {
 [[nodiscard]] Result<Config> apply_change(const Config& config, const ConfigChange& change);
 
 [[nodiscard]] bool contains(const std::vector<NodeId>& sorted, NodeId node);
-// These look at both halves of a joint configuration.
+// These functions consider both the old and the new voters of a joint configuration.
 [[nodiscard]] bool is_voter(const Config& config, NodeId node);
 [[nodiscard]] bool is_member(const Config& config, NodeId node);
 // Returns all voters and learners, sorted.
 [[nodiscard]] std::vector<NodeId> members(const Config& config);
-// True if the lists are sorted, distinct, within limits, and subsets where they must be.
-// Configurations from a disk or a socket are checked by it before they are used.
+// Returns true if each list of nodes is sorted, free of duplicates and within its size limit, no
+// learner is also a voter, and `learners_next` is a subset of `outgoing`. A configuration that was
+// read from a disk or a socket must pass this check before it is used.
 [[nodiscard]] bool well_formed(const Config& config);
 
 void encode(const Config& config, Writer& out);
 [[nodiscard]] Config decode_config(Reader& in);
 // The payload of a config entry is the change followed by the resulting configuration, so that a
-// new replica does not need the earlier changes. A founding entry holds only the change.
+// new replica does not need the earlier changes. The entry that creates a group holds only the
+// change.
 [[nodiscard]] std::string encode(const ConfigChange& change);
 [[nodiscard]] std::string encode(const ConfigChange& change, const Config& result);
 [[nodiscard]] Result<ConfigChange> decode_config_change(std::string_view bytes);
@@ -73,7 +75,8 @@ class Configs {
     Config config;
     bool stated = false;  // `config` was read from the entry, not computed from `change`
   };
-  // Computes the configurations from step `first` on.
+  // Recomputes the configurations in all_[first] and later, each by applying its change to the
+  // configuration before it.
   void replay(size_t first);
 
   std::vector<Step> all_;

@@ -39,13 +39,20 @@ struct AskedRead {
 
 struct Follower {
   NodeId leader;        // zero: not known
-  Index matched;        // the log matches the leader's through this index
+  Index matched;        // the log is known to match the leader's through this index
   Index leader_commit;  // the leader's newest commit index; may be beyond `matched`
+  // True while the group is idle and the leader has stopped its heartbeats; see Node::quiet().
   bool quiet = false;
-  bool open_quorum = false;    // whether the open ReadIndexRequest demands a quorum
-  uint64_t open_question = 0;  // number of the unsent ReadIndexRequest; zero: none
-  uint64_t first_round = 0;    // the leader's first round seen by this process; zero: none
-  bool vouched = false;        // a quorum has confirmed the leader in a later round
+  bool open_quorum = false;  // whether the open ReadIndexRequest demands a quorum
+  // The number of the ReadIndexRequest that is queued but not yet sent, which further reads can
+  // share. Zero if there is none.
+  uint64_t open_question = 0;
+  // The number of the first heartbeat round that this process has received from the leader, or
+  // zero.
+  uint64_t first_round = 0;
+  // True once the leader has reported that a quorum answered a round after `first_round`. This
+  // proves that the leader is not deposed; see end_suspicion().
+  bool vouched = false;
   std::vector<AskedRead> reads;
 };
 
@@ -64,24 +71,31 @@ struct Transfer {
 struct Leader {
   bool plain = false;  // the leader is a voter and the configuration is not joint
   bool quiet = false;
-  bool lease_given_up = false;  // for the rest of the term
+  // True once this leader has sent TimeoutNow. It then serves no lease reads for the rest of its
+  // term.
+  bool lease_given_up = false;
   Rounds rounds;
   Instant heartbeat_at;
   Instant lease_until;
-  Instant notify_at = Instant::never();  // when to send a commit index that no append carried
-  // The cost of the entries after `settled`: those that are not committed, or not durable here.
-  // Until they are both, they stay in memory.
+  // When to send the commit index in a heartbeat, unless an append has carried it by then.
+  Instant notify_at = Instant::never();
+  // The total size (see cost_of()) of the entries after `settled`. An entry must stay in memory
+  // until it is both committed and on this replica's disk, so proposals are refused while this sum
+  // is too large.
   size_t uncommitted_bytes = 0;
   Index settled;
   Few<Progress, 2> peers;  // sorted by node; excludes the leader
   ReadQueue reads;
-  Instant busy_at;             // last activity; the group goes quiet some time after it
+  // The time of the last activity. The group stops its heartbeats (goes quiet) once it has been
+  // idle for Options::quiet_after.
+  Instant busy_at;
   Instant beat_at;             // start of the last round of heartbeats
-  Instant check_at;            // time of the next CheckQuorum
+  Instant check_at;            // when to check next that a quorum is still responding
   Index first;                 // the first entry of this leader's term
-  uint64_t settled_round = 0;  // the newest round that a quorum has answered
-  uint64_t waking_round = 0;   // the round that ended the last quiet period
-  Transfer transfer;           // target zero: none
+  uint64_t settled_round = 0;  // the newest heartbeat round that a quorum has answered
+  // The heartbeat round that was sent when the group last woke up from being quiet.
+  uint64_t waking_round = 0;
+  Transfer transfer;  // the leadership transfer in progress; none if its target is zero
 };
 
 // A snapshot that is being received.
@@ -89,7 +103,8 @@ struct Receiving {
   SnapshotMeta snapshot;
   uint64_t offset = 0;   // the next expected byte
   bool writing = false;  // the owner is storing a chunk
-  bool last = false;     // that chunk is the last: the state machine is being replaced
+  // True if that chunk is the last one. The owner is then replacing the state machine.
+  bool last = false;
 };
 
 // A peer's RepairRequest that waits for the owner to read the entries from disk.
@@ -124,7 +139,7 @@ struct Node::Core {
   void rest();
 
   // ---- node.cc: outputs -------------------------------------------------------------------------
-  // Makes a message of the present term.
+  // Builds a message from this replica to `to`, with the current term.
   template <class Kind>
   [[nodiscard]] Message make(NodeId to, Kind&& body) const {
     return {options.id, to, term, std::forward<Kind>(body)};
@@ -275,30 +290,39 @@ struct Node::Core {
   Term term;
   Index commit;
   Index applied;
-  Index commit_told;   // the commit index in the last Ready
+  Index commit_told;   // the commit index last reported to the owner, which may apply up to it
   Index commit_saved;  // the commit index in the last hard state
   Instant now;         // the latest time passed to any call
   Stamp stamp;         // timestamp of the newest entry seen
+  // Readys are numbered consecutively. These are the numbers of the last Ready taken, of the Ready
+  // that carried the newest term and vote, and of the last Ready that is durable.
   uint64_t ready_number = 0;
-  uint64_t state_number = 0;  // number of the Ready with the newest term and vote
+  uint64_t state_number = 0;
   uint64_t persisted_number = 0;
   uint64_t changes = 0;  // see Node::changes()
   std::unique_ptr<Receiving> receiving;
   std::unique_ptr<Ready> outbox;  // allocated on first use
   NodeId vote;
-  bool spoken = false;       // the outbox may be non-empty
-  bool state_dirty = false;  // term or vote is not yet in a Ready
-  bool pump_due = false;     // the leader may have something to send
-  NodeId doubted_leader;     // a leader whose log lacks an entry that is committed here
-  Term doubted_in;           // the term in which an append revealed that
+  bool spoken = false;       // true if the outbox may contain something
+  bool state_dirty = false;  // the term or vote has changed since the last Ready
+  bool pump_due = false;     // the leader may have entries or a snapshot chunk to send
+  // A leader whose log lacks an entry that is committed here, and the term in which this replica
+  // noticed it. See doubt_leader().
+  NodeId doubted_leader;
+  Term doubted_in;
+  // See Node::suspect() and Node::diverged().
   bool suspect = false;
   bool diverged = false;
-  bool retired = false;       // the owner cannot apply the log, so the replica must not lead
-  bool kept_suspect = false;  // still marked suspect on disk, so a restart would be suspect
-  uint8_t late_votes = 0;     // consecutive late votes; each doubles the timeouts
-  Instant late_vote_at;       // arrival of the last late vote
+  bool retired = false;  // the owner cannot apply the log, so the replica must not lead
+  // True while the disk still marks this replica as suspect, so that it would be suspect again
+  // after a restart.
+  bool kept_suspect = false;
+  uint8_t late_votes = 0;  // the number of recent late votes; see note_late_vote()
+  Instant late_vote_at;    // arrival of the last late vote
   Log log;
-  Instant contact;  // last message from a leader; starts the loyalty period
+  // The time of the last message from a leader. For election_timeout_min after it, this replica
+  // stays loyal: it neither campaigns nor votes for another candidate.
+  Instant contact;
   Instant election_deadline;
   Instant repair_at = Instant::never();
   Prng prng;
@@ -307,12 +331,15 @@ struct Node::Core {
   Options options;
   Timing timing;
   // The election timeouts of `options`, lengthened if the round trip between members is long. The
-  // loyalty period does not use them.
+  // time for which a follower rejects votes after hearing from a leader is not lengthened: it is
+  // always options.election_timeout_min.
   Duration timeout_min;
   Duration timeout_max;
   // The fields from here on are rarely used, so Node::prefetch() skips them.
   Configs configs;
-  size_t near_window_bytes;  // the configured inflight_bytes_max, before scaling
+  // The configured inflight_bytes_max. set_timing() scales the copy in `options` with the round
+  // trip time.
+  size_t near_window_bytes;
   uint64_t asked_number = 0;
   uint64_t context_max = 0;  // the largest read context so far; a larger one is not a retry
   std::vector<Serving> serving;

@@ -115,7 +115,7 @@ class Few {
   void clear() { cut(0); }
   // REQUIRES: not empty.
   void pop_back() { cut(size_ - size_t{1}); }
-  // Drops the first `count`; the others move up.
+  // Removes the first `count` elements and shifts the remaining ones to the front.
   void drop_front(size_t count) {
     if (count > 0) {
       std::move(begin() + count, end(), begin());

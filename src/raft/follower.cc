@@ -8,8 +8,9 @@
 namespace quorate::raft {
 namespace {
 
-// True if the entries follow the previous one without a gap, with terms that rise to at most the
-// leader's. The log asserts this, so input from a socket must be checked first.
+// Returns true if the entries have consecutive indexes after `append.previous`, and their terms
+// never decrease and do not exceed the leader's term (`leaders`). Log asserts these properties, so
+// a message from the network must be checked first.
 bool well_ordered(const Append& append, Term leaders) {
   Index index = append.previous;
   Term term = append.previous_term;
@@ -54,8 +55,8 @@ void Node::Core::hear(Follower& follower) {
 }
 
 void Node::Core::on_append(NodeId from, Append& append) {
-  // While the owner replaces the machine by a snapshot, the log does not change: entries committed
-  // now would be applied to a machine that is about to be overwritten.
+  // While the owner replaces the state machine with a snapshot (receiving->last), the log must not
+  // change: entries committed now would be applied to a state that is about to be overwritten.
   if (diverged || (receiving != nullptr && receiving->last) || !well_ordered(append, term)) {
     return;
   }
@@ -63,7 +64,7 @@ void Node::Core::on_append(NodeId from, Append& append) {
     return doubt_leader(from);
   }
   if (from == doubted_leader && append.entries.empty()) {
-    return;  // a repeated probe, which does not show the entries that are in doubt
+    return;  // An empty append cannot show whether the leader has the entry that is in doubt.
   }
   if (!agrees(append)) {
     return refuse(from, append);
@@ -72,9 +73,10 @@ void Node::Core::on_append(NodeId from, Append& append) {
   accept(append);
 }
 
-// A disk was restored from an old copy, so the group now has two histories. The valid one is the
-// one that a majority follows: its leader commits an entry of its own term and reports that in its
-// heartbeats. Until this happens, the replica neither follows `leader` nor votes for it. Otherwise
+// Called when the log of `leader` lacks an entry that is committed here. This means that a disk was
+// restored from an old copy, and the group now has two histories. The valid history is the one that
+// a majority follows; its leader proves that by committing an entry of its own term, which its
+// heartbeats report. Until then, this replica neither follows `leader` nor votes for it. Otherwise
 // a majority could drop its history in favour of a single node's, and no replica would be left that
 // may vote.
 void Node::Core::doubt_leader(NodeId leader) {
@@ -82,7 +84,8 @@ void Node::Core::doubt_leader(NodeId leader) {
   doubted_in = term;
 }
 
-// A committed entry is in the log of every later leader, unless a disk has lost data.
+// Returns true if `append` conflicts with an entry that is committed here. Raft guarantees that
+// every later leader has all committed entries, so this only happens if a disk has lost data.
 bool Node::Core::lacks_committed(const Append& append) const {
   if (append.previous > commit) {
     return false;
@@ -92,11 +95,13 @@ bool Node::Core::lacks_committed(const Append& append) const {
                      [this](const Entry& entry) { return contradicts(entry.index, entry.term); });
 }
 
-// True if the leader's entry at `index` cannot be the one that is committed here. Terms never
-// decrease along a log, so this also works for compacted entries. The term of a lost entry may be a
-// guess.
+// Returns true if a leader's entry with this index and the term `at` cannot be the entry that is
+// committed here. A compacted entry conflicts if `at` exceeds the snapshot's term, because terms
+// never decrease along a log. A log with holes reports no conflict, because the term recorded for a
+// lost entry may be a guess.
 bool Node::Core::contradicts(Index index, Term at) const {
-  const bool is_known = at != Term() || index == Index();  // the term is zero if compacted
+  // A leader sends term zero for an entry that it has compacted.
+  const bool is_known = at != Term() || index == Index();
   if (!is_known || index > std::min(commit, log.last()) || log.has_holes()) {
     return false;
   }
@@ -146,8 +151,9 @@ void Node::Core::accept(Append& append) {
   end_suspicion();
 }
 
-// Tells the leader where the two logs may still agree: at the last committed entry, or at the last
-// entry whose term is not above the leader's term there. One refusal skips a whole term.
+// Rejects an append, with a hint at the last index at which the two logs may still agree. That is
+// the last entry whose term does not exceed `append.previous_term`, but normally no earlier than
+// the commit index. The leader can thus skip a whole term per rejection instead of one entry.
 void Node::Core::refuse(NodeId from, const Append& append) {
   Index hint = std::min(append.previous.previous(), log.last());
   if (append.previous <= log.last()) {
@@ -190,7 +196,8 @@ void Node::Core::follow_commit(Index leader_commit) {
 
 void Node::Core::on_heartbeat(NodeId from, const Heartbeat& beat) {
   if (from == doubted_leader) {
-    // The leader has committed in its own term, so a majority follows the other history.
+    // This leader lacks an entry that is committed here. If it has nevertheless committed an entry
+    // of its own term, a majority follows its history, and this replica is the one that diverged.
     diverged = diverged || (doubted_in == term && beat.commit_term == term);
     return;
   }
@@ -205,6 +212,9 @@ void Node::Core::on_heartbeat(NodeId from, const Heartbeat& beat) {
   follower.vouched |= follower.first_round > 0 && beat.settled_round > follower.first_round;
   end_suspicion();
   give_up_snapshot();
+  // The leader announces that it stops its heartbeats. This follower stops its election timer only
+  // if it has stored and applied everything. Otherwise it responds, which wakes a leader that sees
+  // it lagging.
   if (beat.quiet && trusted() && receiving == nullptr && commit == log.last() &&
       beat.commit == commit && log.durable() == commit && applied == commit) {
     follower.quiet = true;
@@ -222,11 +232,13 @@ void Node::Core::on_heartbeat(NodeId from, const Heartbeat& beat) {
                                   .suspect = suspect}));
 }
 
-// The log has every committed entry again when it reaches the commit index of a leader that has
-// committed in its own term and still leads. A suspect may also have forgotten the term in which it
-// acknowledged entries of another leader. With its help, an old leader that was suspended since
-// then could form a quorum. So the suspect does not count until the leader has proved, by a round
-// that began after this process, that enough other replicas follow it.
+// A replica is suspect if its log may have lost acknowledged entries; it then counts in no quorum.
+// This function clears the flag when two conditions hold:
+// 1. The durable log has reached the commit index of a leader that has committed an entry of its
+//    own term. The log then has every committed entry again.
+// 2. A quorum has confirmed that leader in a heartbeat round that began after this process started
+//    (`vouched`). A suspect may have forgotten a newer term, so without this check it could help a
+//    deposed leader, which was paused in the meantime, to form a quorum.
 void Node::Core::end_suspicion() {
   const auto* follower = std::get_if<Follower>(&role);
   if (!suspect || follower == nullptr || log.has_holes()) {
@@ -248,8 +260,8 @@ Status Node::Core::ask_leader(uint64_t context, ReadKind kind) {
     return {Code::kResourceExhausted, "too many reads wait"};
   }
   const bool quorum = kind == ReadKind::kQuorum;
-  // All reads of one loop turn share one request. This is linearizable because the request is sent
-  // after all of them have arrived.
+  // All reads that arrive before the next Ready is taken share one request to the leader. This is
+  // linearizable because the request is sent after all of them have arrived.
   if (follower->open_question == 0 || follower->open_quorum != quorum) {
     follower->open_question = ++asked_number;
     follower->open_quorum = quorum;
@@ -314,7 +326,8 @@ void Node::Core::ask_for_repair() {
   repair_at = now + timeout_min;
 }
 
-// The response comes from memory if all entries are there, otherwise from the owner's log.
+// Serves a peer that has lost entries. They are sent from memory if they are still cached.
+// Otherwise the owner is asked to read them from disk, and on_log_read() sends them.
 void Node::Core::on_repair(NodeId from, const RepairRequest& question) {
   const Index first = question.first;
   Index last = std::min(question.last, log.persisted());
@@ -388,7 +401,8 @@ void Node::Core::retire() {
   }
 }
 
-// Builds a heartbeat response that reports an empty, suspect replica.
+// Builds a heartbeat response that reports an empty, suspect replica, so that the leader sends it
+// the log again. See Node::farewell().
 std::optional<Message> Node::Core::farewell() const {
   const NodeId leader = known_leader();
   if (leader.none() || leader == options.id) {

@@ -9,7 +9,8 @@
 namespace quorate::raft {
 namespace {
 
-// Heartbeats are sent at least once in this many intervals, even if appends could replace them.
+// Appends can take the place of heartbeats (see appends_make_round()), but real heartbeats are
+// still sent about once in this many heartbeat intervals.
 constexpr int kBeatsSpared = 4;
 
 }  // namespace
@@ -80,6 +81,8 @@ void Node::Core::tell_commit() {
 
 // ---- rounds ------------------------------------------------------------------------------------
 
+// Sends a heartbeat to every follower. Each such broadcast is a numbered round. When a quorum has
+// answered a round, this replica is known to have been the leader when the round began.
 void Node::Core::begin_round() {
   Leader& leader = lead();
   const uint64_t round = leader.rounds.begin(now);
@@ -93,12 +96,14 @@ void Node::Core::begin_round() {
   settle_rounds();
 }
 
-// If every follower is about to receive an append, the responses confirm leadership just as
-// heartbeats would. The appends then count as a round, and the next heartbeats are postponed. There
-// are two exceptions. Heartbeat responses also report the followers' state, so they are needed
-// periodically, and always while a follower is doubted, because a membership change may be waiting
-// for it. And a follower that was silent for an interval gets a heartbeat, because it responds to
-// an append only after writing it to disk.
+// Returns true if the appends that are about to be sent can replace a round of heartbeats. If every
+// follower receives one, the responses confirm the leadership just as well. Real heartbeats are
+// still needed in three cases:
+// - Periodically, because only heartbeat responses report a follower's state.
+// - While a follower reports that it cannot vote (`doubted`), because a membership change may be
+//   waiting for that to end.
+// - If a follower was silent for an interval. Its disk may be slow, and it responds to an append
+//   only after writing it.
 bool Node::Core::appends_make_round() const {
   const Leader& leader = lead();
   if (leader.peers.empty() || now - leader.beat_at >= options.heartbeat_interval * kBeatsSpared) {
@@ -128,9 +133,9 @@ void Node::Core::heartbeat(Progress& peer, uint64_t round, bool quiet) {
   }
   Heartbeat beat;
   beat.commit = commit;
-  // A follower that doubts this leader needs commit_term to detect that it has diverged. Such a
-  // follower does not respond, so its match index lags. It may still be in kReplicate if it
-  // accepted earlier entries.
+  // A follower whose committed entries conflict with this log needs commit_term to detect that it
+  // has diverged (see doubt_leader()). Such a follower does not respond, so it shows up here as
+  // lagging or as being probed. Other followers do not need the field.
   if (peer.match < commit || peer.flow != Flow::kReplicate) {
     beat.commit_term = log.term_at(commit);
   }
@@ -149,8 +154,9 @@ void Node::Core::note_round(Progress& peer, uint64_t round) {
   }
 }
 
-// Returns the value that a quorum has reached. `of` returns the value of one peer; suspects count
-// as zero. In the common case (Leader::plain) the configuration does not have to be read.
+// Returns the largest value that a quorum has reached, such as a log index or a round number. `own`
+// is the leader's value and `of(peer)` a follower's. A suspect follower, which may have lost
+// entries, counts as zero. In the common case (Leader::plain) the configuration need not be read.
 template <class ValueOf>
 uint64_t Node::Core::quorum_of(uint64_t own, ValueOf&& of) const {
   if (!lead().plain) {
@@ -183,7 +189,8 @@ void Node::Core::settle_rounds() {
           : std::min({options.lease, options.election_timeout_min, timing.loyalty});
   const Duration lease =
       agreed * (1000 - (MUTANT(lease_ignores_drift) ? 0 : options.lease_margin_per_mille)) / 1000;
-  // The lease starts when the round was sent: no follower's loyalty can have started earlier.
+  // The lease is counted from when the round was sent, not from when it was answered. A follower
+  // rejects votes for a fixed time after it receives the round, which cannot be earlier than that.
   leader.lease_until = (MUTANT(lease_from_the_answer) ? now : leader.rounds.sent_at(round)) + lease;
   answer_reads(leader.reads.confirmed(round), true);
 }
@@ -208,14 +215,16 @@ void Node::Core::on_heartbeat_answer(Progress& peer, const HeartbeatAnswer& answ
     peer.lose_after(answer.durable);  // lost entries must not count towards a commit
     leader.busy_at = now;
   } else if (answer.matched < peer.match && peer.flow == Flow::kReplicate) {
-    peer.become_probe();  // the follower restarted and forgot its match index
+    peer.become_probe();  // the follower restarted and forgot how far its log matches
     leader.busy_at = now;
   } else if (peer.flow == Flow::kProbe) {
     repeat_probe(peer);
   } else if (peer.flow == Flow::kSnapshot) {
     repeat_chunk(peer);
   } else if (peer.match == peer.heartbeat_match && peer.match < peer.next.previous()) {
-    send_append(peer, {});  // no progress for a round: detects lost appends
+    // The follower has made no progress since the last heartbeat, so an append may be lost. The
+    // follower will reject this empty append in that case, which triggers a resend.
+    send_append(peer, {});
   }
   peer.heartbeat_match = peer.match;
   pump_due = pump_due || wants_pump(peer);
@@ -226,6 +235,8 @@ void Node::Core::on_heartbeat_answer(Progress& peer, const HeartbeatAnswer& answ
 
 // ---- quiet -------------------------------------------------------------------------------------
 
+// Returns true if the leader may stop its heartbeats: the group has been idle for a while, and
+// every connected follower has stored and applied the whole log.
 bool Node::Core::may_go_quiet() const {
   const Leader& leader = lead();
   const Index last = log.last();
@@ -234,8 +245,9 @@ bool Node::Core::may_go_quiet() const {
       !leader.transfer.target.none() || !leader.reads.empty()) {
     return false;
   }
-  // wake() marks all peers as heard. Without this check, a leader could alternate between quiet and
-  // awake without ever reaching a majority.
+  // A quorum must have answered since the group last woke up. wake() resets `heard` for all peers,
+  // so without this check an isolated leader could alternate between quiet and awake for ever and
+  // never step down.
   if (leader.settled_round < leader.waking_round) {
     return false;
   }
@@ -273,8 +285,9 @@ bool Node::Core::lease_valid(Instant at) const {
   return at < leader->lease_until || MUTANT(skip_lease_check);
 }
 
-// The first entry of a new leader commits everything before it. So a read that waits until it is
-// applied sees every acknowledged write, even while the commit index still lags behind.
+// A new leader's commit index may lag behind writes that its predecessor acknowledged. So the read
+// index is at least `leader->first`, the first entry of this term: once that entry is applied, all
+// earlier entries are too.
 Status Node::Core::read(uint64_t context, ReadKind kind) {
   if (context <= context_max) {
     forget_read(context);
@@ -299,8 +312,8 @@ Status Node::Core::read(uint64_t context, ReadKind kind) {
   return Status::success();
 }
 
-// An answer to an earlier read with this context must not be used for the next one: it may be older
-// than an entry that was committed in between.
+// Drops a pending read and its result, because the owner retries with the same context. The old
+// read index must not be used for the retry: it may miss an entry that was committed in between.
 void Node::Core::forget_read(uint64_t context) {
   std::erase_if(out().reads, [&](const ReadReady& read) { return read.context == context; });
   if (auto* leader = std::get_if<Leader>(&role)) {
@@ -367,7 +380,8 @@ void Node::Core::step_leader(const Message& message) {
     peer->suspect = snapshot->suspect;
     on_snapshot_answer(*peer, *snapshot);
   }
-  if (was_suspect && std::holds_alternative<Leader>(role)) {  // its responses may count now
+  // a follower that is no longer suspect counts towards quorums again
+  if (was_suspect && std::holds_alternative<Leader>(role)) {
     settle_rounds();
     count_commit();
   }
@@ -398,7 +412,8 @@ void Node::Core::count_commit() {
   }
 }
 
-// The entries through `last` do not have to stay in memory any more.
+// Removes the entries through `last` from `uncommitted_bytes`, which makes room for new proposals.
+// They are committed and durable here, so they no longer have to stay in memory.
 void Node::Core::settle_entries(Index last) {
   Leader& leader = lead();
   for (Index i = std::max(leader.settled.next(), log.cached_from()); i <= last; ++i) {
@@ -484,7 +499,8 @@ void Node::Core::pump_all() {
   }
 }
 
-// Sends what the follower's state and window allow.
+// Sends the follower as many entries as flow control allows. Entries that are no longer cached are
+// first read from disk by the owner. If they are compacted, a snapshot is sent instead.
 void Node::Core::pump(Progress& peer) {
   while (peer.may_append(options)) {
     if (peer.next <= log.base()) {
@@ -540,7 +556,9 @@ void Node::Core::on_append_answer(Progress& peer, const AppendAnswer& answer) {
   if (answer.refused) {
     pump_due = true;
     lead().busy_at = now;
-    // Skip whole terms in which the logs cannot match. A hint below the base leads to a snapshot.
+    // Move the follower's hint back past all entries of this log whose term is above the follower's
+    // term there, because those cannot match. If that leads into the compacted part of the log, the
+    // follower gets a snapshot.
     Index hint = answer.hint;
     if (hint >= log.base()) {
       const Index agreed = log.last_with_term_at_most(hint, answer.hint_term);
@@ -638,7 +656,7 @@ bool Node::Core::acknowledged(const Acknowledgement& answer, NodeId from) {
 }
 
 void Node::Core::on_log_read(NodeId node, Index first, Entries entries) {
-  entries.cut(limits::kAppendEntriesMax);  // the owner only limits the bytes
+  entries.cut(limits::kAppendEntriesMax);  // the owner's read is limited in bytes, not in entries
   const auto asked = std::find_if(serving.begin(), serving.end(), [&](const Serving& one) {
     return one.peer == node && one.first == first;
   });
@@ -668,13 +686,15 @@ void Node::Core::on_log_read(NodeId node, Index first, Entries entries) {
   }
 }
 
-// Messages that were in flight are lost; acknowledged entries stay acknowledged.
+// Called when the connection to `node` breaks or comes back. Messages in flight are considered
+// lost, so a leader probes the follower again. Its match index stays valid.
 void Node::Core::on_link(NodeId node, bool up) {
   const auto known = std::find(cut.begin(), cut.end(), node);
   if (up && known != cut.end()) {
     *known = cut.back();
     cut.pop_back();
-  } else if (!up && known == cut.end()) {  // non-members too: they may join later
+    // Nodes outside the group are recorded too, because they may join it later.
+  } else if (!up && known == cut.end()) {
     cut.push_back(node);
   }
   if (!std::holds_alternative<Leader>(role)) {

@@ -13,7 +13,8 @@ namespace {
 
 // Estimated size of an entry without its payload.
 constexpr size_t kEntryOverheadBytes = 64;
-// Limit of pending persist points. Further ones are merged, which only delays an acknowledgement.
+// The maximum number of unfinished writes that are tracked separately. Further writes are merged
+// with the last one, which only delays the acknowledgement of its entries.
 constexpr size_t kPointsMax = 1024;
 
 bool overlaps(const Hole& hole, Index first, Index last) {
@@ -29,7 +30,7 @@ Restored mended(Restored restored) {
   restored.last = std::max(restored.last, base);
   std::vector<TermRun>& runs = restored.terms;
   std::erase_if(runs, [&](const TermRun& run) { return run.first > restored.last; });
-  // The first run that is kept is that of the entry after the snapshot.
+  // A run is a range of entries with the same term. Drop the runs that end within the snapshot.
   while (runs.size() > 1 && runs[1].first <= base.next()) {
     runs.erase(runs.begin());
   }
@@ -61,8 +62,8 @@ Log::Log(const Restored& restored)
   }
 }
 
-// Terms are stored as runs, because they change rarely, and must be known for entries that are no
-// longer in memory.
+// Records the term of the entry at `index`. Terms must be known even for entries that are no longer
+// in memory. They change rarely, so they are run-length encoded.
 void Log::note_term(Index index, Term term) {
   while (runs_.size() > 1 && runs_.back().first >= index) {
     runs_.pop_back();
@@ -201,7 +202,8 @@ void Log::drop_front(size_t count) {
     entries_[head_ + i] = Entry();
   }
   head_ += count;
-  // Shifting only when half of the slots are dead keeps the amortized cost constant.
+  // The unused slots at the front are removed only when they make up half of the vector, which
+  // keeps the amortized cost constant.
   if (head_ * 2 >= entries_.size()) {
     entries_.drop_front(head_);
     head_ = 0;
@@ -228,8 +230,8 @@ void Log::evict(Index applied, size_t bytes_max) {
 
 void Log::hand_over(uint64_t number, Entries& entries) {
   entries.clear();
-  // Recovered entries go first, and in a Ready of their own, because the entries of a Ready must be
-  // contiguous.
+  // Lost entries that peers have resent (fills_) go first, in a Ready without new entries, because
+  // the entries of a Ready must be contiguous.
   if (!fills_.empty()) {
     return take_fills(number, entries);
   }
@@ -255,7 +257,8 @@ void Log::note_taken(uint64_t number) {
   }
 }
 
-// Takes the first contiguous range. The others wait for the next Ready.
+// Hands the first contiguous range of recovered entries to the owner. Other ranges wait for the
+// next Ready.
 void Log::take_fills(uint64_t number, Entries& entries) {
   size_t count = 1;
   while (count < fills_.size() && fills_[count].index == fills_[count - 1].index.next()) {
@@ -320,7 +323,8 @@ bool Log::end_lost() const {
 }
 
 void Log::lose(Hole hole) {
-  // The snapshot replaces earlier entries, and those that are not durable yet are still in memory.
+  // Only entries that exist solely on disk can be lost: those through base_ are covered by the
+  // snapshot, and those after persisted_ are still in memory.
   hole.first = std::max(hole.first, base_.next());
   hole.last = std::min(hole.last, persisted_);
   if (hole.first > hole.last) {

@@ -29,11 +29,11 @@ namespace quorate::raft {
 // The size of an entry as counted by all byte limits, in memory and in messages.
 [[nodiscard]] size_t cost_of(const Entry& entry);
 
-// Makes the result of recovery consistent. There are two cases. Entries after the snapshot with a
-// smaller term than the snapshot's are left over from a log that an installed snapshot replaced (no
-// log with the snapshot's last entry has such successors): they are dropped. A log that begins only
-// after the snapshot's end, or that ends before the commit index on disk, has lost entries: it is
-// suspect.
+// Makes the state that was recovered from disk consistent. There are two cases:
+// - If the entries after the snapshot have a smaller term than the snapshot, they are dropped.
+//   Terms never decrease along a log, so they are left over from a log that the snapshot replaced.
+// - If there is a gap between the snapshot and the log, or the log ends before the saved commit
+//   index, entries were lost. `tail_suspect` is then set.
 [[nodiscard]] Restored mended(Restored restored);
 
 class Log {
@@ -60,7 +60,7 @@ class Log {
   void append(Entry entry);
   // Drops everything after `keep`. REQUIRES: base <= keep.
   void truncate(Index keep);
-  // A snapshot covers everything through `base`.
+  // Drops the entries through `base`, which a snapshot now covers.
   void compact(Index base);
   // The log restarts after an installed snapshot. Writes that are still under way no longer count.
   void reset(Index base, Term term);
@@ -69,24 +69,27 @@ class Log {
   void evict(Index applied, size_t bytes_max);
 
   // ---- durability ---------------------------------------------------------------------------
-  // True if entries wait to be handed to the owner.
+  // Returns true if there are entries that no Ready has yet given to the owner for writing.
   [[nodiscard]] bool untaken() const { return taken_ < last_ || !fills_.empty(); }
-  // Hands entries over as part of the Ready with this number: either the recovered entries of one
-  // hole, or everything new.
+  // Fills `entries` with the entries that the Ready with this number must write to disk. These are
+  // either one contiguous range of lost entries that peers have resent, or all new entries.
   void hand_over(uint64_t number, Entries& entries);
-  // Like hand_over(), if only the newest entry is pending and the owner already has it.
+  // A variant of hand_over() for the fast path, which copies nothing. REQUIRES: only the newest
+  // entry remains to be written, and the owner already has a copy of it.
   void take_newest(uint64_t number);
   void on_persisted(uint64_t number);
   [[nodiscard]] Index persisted() const { return persisted_; }
   [[nodiscard]] Index taken() const { return taken_; }
-  // The log can be read back after a crash through this index.
+  // Returns the last index through which the log is on disk without a hole, and so survives a
+  // crash.
   [[nodiscard]] Index durable() const;
 
   // ---- holes --------------------------------------------------------------------------------
   // True if entries are lost, or recovered but not yet durable.
   [[nodiscard]] bool has_holes() const { return !holes_.empty() || !filling_.empty(); }
   [[nodiscard]] const std::vector<Hole>& holes() const { return holes_; }
-  // The last index before the first entry after `applied` that the owner cannot read.
+  // Returns the index through which the owner can read all entries after `applied`, that is, the
+  // index before the next hole.
   [[nodiscard]] Index readable_after(Index applied) const;
   // True if the last entry is lost, or recovered but not yet durable.
   [[nodiscard]] bool end_lost() const;
@@ -122,10 +125,12 @@ class Log {
   Index persisted_;
   size_t head_ = 0;  // first live element of entries_, which is used as a queue
   size_t cached_bytes_ = 0;
-  // There are few points in a busy group whose followers keep up. They are stored inline, so that a
-  // loop over many groups does not follow a pointer for each.
+  // Each Point stands for a Ready whose write is in progress: once Ready `number` is durable, so is
+  // the log through `last`. There are usually few points, so they are stored inline, which saves a
+  // cache miss per group when a node loops over many groups.
   Few<Point, 2> points_;
-  Few<TermRun, 2> runs_;  // the first starts at base
+  // the first index and the term of each range of equal terms; starts at base_
+  Few<TermRun, 2> runs_;
   std::vector<Hole> holes_;
   std::vector<Filling> filling_;
   std::vector<Entry> fills_;  // recovered entries not yet handed to the owner; sorted

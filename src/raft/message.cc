@@ -18,7 +18,8 @@
 namespace quorate::raft {
 namespace {
 
-// The bits are on the wire.
+// The bits of the mask that says which fields are present. They are part of the wire format and
+// must not change.
 enum Field : uint32_t {
   kTerm = 1 << 0,
   kIndex = 1 << 1,
@@ -38,8 +39,9 @@ enum Field : uint32_t {
 
 // Larger than any real term or index, but small enough that arithmetic cannot overflow.
 constexpr uint64_t kPositionMax = uint64_t{1} << 62;
+// This bit in an entry's kind byte means that the term is omitted: it equals the previous entry's.
 constexpr uint8_t kSameTerm = 0x80;
-// One byte each for kind, timestamp and length.
+// The smallest encoded entry has one byte each for its kind, timestamp and length.
 constexpr size_t kEntryBytesMin = 3;
 
 constexpr uint32_t bit(bool present, Field field) { return present ? uint32_t{field} : 0; }
@@ -88,7 +90,7 @@ void encode_entries(const Entries& entries, Fields& out, std::string& bytes) {
   }
 }
 
-// `part` must be a view into the frame.
+// Returns `part` as a Buffer that shares the memory of `frame`. `part` must point into `frame`.
 Buffer slice_of(const Buffer& frame, std::string_view part) {
   return part.empty()
              ? Buffer()
@@ -255,7 +257,8 @@ class FieldWriter {
       write(value);
     }
   }
-  // A flag is stored in the mask. If other kinds use its bit for a number, a 1 is written too.
+  // A boolean is normally encoded by its bit in the mask alone. But the bits below kReject announce
+  // a varint, so a boolean that uses one of them also writes the number 1.
   void operator()(Field field, bool value) {
     if (value && field < kReject) {
       out_.u8(1);
@@ -287,7 +290,8 @@ class FieldWriter {
   std::string& bytes_;
 };
 
-// Reads the fields whose bits are set. Numbers that the kind does not use are skipped.
+// Reads the fields whose bits are set in the mask. A numeric field that this kind of message does
+// not use is skipped.
 class FieldReader {
  public:
   FieldReader(uint32_t bits, Reader& in, const Buffer& frame)
@@ -392,7 +396,7 @@ Result<Message> decode_message(const Buffer& frame) {
 
 namespace {
 
-// A field that is zero is left out.
+// Writes a field unless it is zero. A field that is zero has no bit in the mask and takes no bytes.
 void put(uint64_t value, ShortMessage& out) {
   if (value != 0) {
     out.varint(value);

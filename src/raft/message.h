@@ -18,7 +18,8 @@ namespace quorate::raft {
 
 // ---- kinds -------------------------------------------------------------------------------------
 //
-// The numbers kKind are on the wire. message.cc says how the fields are encoded.
+// Each struct's kKind identifies it on the wire and must not change. message.cc describes how the
+// fields are encoded.
 
 // Asks whether the receiver would vote for the sender, without beginning a term.
 struct PreVoteRequest {
@@ -38,7 +39,9 @@ struct VoteRequest {
   static constexpr uint8_t kKind = 3;
   Index last;  // the last entry of the candidate's log
   Term last_term;
-  bool forced = false;  // the leader asked for this election, so loyalty to it does not matter
+  // True in a leadership transfer. The receiver may then vote even though it has recently heard
+  // from the leader.
+  bool forced = false;
   bool operator==(const VoteRequest&) const = default;
 };
 
@@ -54,6 +57,7 @@ struct Append {
   Index previous;  // the entry before the first one
   Term previous_term;
   Index commit;  // the leader's commit index
+  // The leader's newest heartbeat round. The response echoes it and so confirms the leadership.
   uint64_t round = 0;
   Entries entries;
   bool operator==(const Append&) const = default;
@@ -73,12 +77,16 @@ struct AppendAnswer {
 
 struct Heartbeat {
   static constexpr uint8_t kKind = 7;
-  Index commit;                // the leader's commit index
-  Term commit_term;            // term at `commit`; only sent to a follower that lags
-  uint64_t round = 0;          // zero: do not respond
-  uint64_t settled_round = 0;  // for a suspect: the newest round that a quorum has answered
-  int greatest_priority = 0;   // among the other voters
-  bool quiet = false;          // the group goes quiet
+  Index commit;      // the leader's commit index
+  Term commit_term;  // term at `commit`; only sent to a follower that lags
+  // The number of this broadcast, which the response echoes. Zero means that the heartbeat only
+  // carries the commit index and needs no response.
+  uint64_t round = 0;
+  // The newest round that a quorum has answered. It is only sent to a suspect follower (see
+  // Node::suspect()), as proof that the sender still leads.
+  uint64_t settled_round = 0;
+  int greatest_priority = 0;  // the highest election priority among the voting followers
+  bool quiet = false;         // the group is idle, and the leader stops its heartbeats
   bool operator==(const Heartbeat&) const = default;
 };
 
@@ -86,7 +94,7 @@ struct HeartbeatAnswer {
   static constexpr uint8_t kKind = 8;
   Index durable = {};  // the last durable entry
   Index applied = {};
-  Index matched = {};  // the follower knows that its log is the leader's through here
+  Index matched = {};  // the follower's log is known to match the leader's through this index
   uint64_t round = 0;  // as in the Heartbeat
   int priority = 0;
   bool doubted = false;  // see Node::doubted()
@@ -98,7 +106,7 @@ struct HeartbeatAnswer {
 struct ReadIndexRequest {
   static constexpr uint8_t kKind = 9;
   uint64_t number = 0;  // chosen by the follower and echoed in the response
-  bool quorum = false;  // a lease is not enough
+  bool quorum = false;  // the leader must confirm with a quorum, even if it has a lease
   bool operator==(const ReadIndexRequest&) const = default;
 };
 
@@ -131,7 +139,7 @@ class Boxed {
   }
   ~Boxed() = default;
 
-  // REQUIRES: it was not moved from.
+  // REQUIRES: this object has not been moved from.
   [[nodiscard]] T& operator*() { return *box_; }
   [[nodiscard]] const T& operator*() const { return *box_; }
   [[nodiscard]] T* operator->() { return box_.get(); }
@@ -197,7 +205,8 @@ struct Message {
   bool operator==(const Message&) const = default;
 };
 
-// `from` and `to` are not encoded: the link knows them.
+// Appends the encoded message to `out`. `from` and `to` are left out, because the connection that
+// carries the message identifies both nodes.
 void encode(const Message& message, std::string& out);
 // Payloads are slices of `frame`, not copies.
 [[nodiscard]] Result<Message> decode_message(const Buffer& frame);
@@ -225,7 +234,8 @@ struct Acknowledgement {
 [[nodiscard]] Message to_message(const SingleAppend& append);
 [[nodiscard]] Message to_message(const Acknowledgement& answer);
 
-// Holds an encoded message without its payload, which comes last.
+// A fixed-size buffer for an encoded message up to its payload. The payload comes last on the wire,
+// so the caller can append it separately.
 using ShortMessage = ShortWriter<96>;
 void encode_head(const SingleAppend& append, ShortMessage& out);
 void encode(const Acknowledgement& answer, ShortMessage& out);

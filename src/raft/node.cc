@@ -111,8 +111,9 @@ Node::Core::Core(const Options& options_in, Restored restored, Instant start)
       stamp = std::max(stamp, entry.at);
     }
   }
-  // If a term is on disk, this replica may have confirmed a leader whose lease is still valid, so
-  // it stays loyal for one timeout after the restart. Otherwise it may vote at once.
+  // Before the restart, this replica may have confirmed a leader whose lease is still valid, so it
+  // normally rejects votes for one election timeout. A replica without a saved term, or a newly
+  // created one, has confirmed nobody. Backdating `contact` lets it vote at once.
   if (term.none() || restored.newborn || MUTANT(restart_forgets_loyalty)) {
     contact = start - options.election_timeout_max;
   }
@@ -176,8 +177,8 @@ bool Node::Core::settle_term(const Message& message) {
     return true;  // a pre-vote carries a term that has not begun
   }
   if (const auto* const question = message.as<VoteRequest>()) {
-    // A replica that hears from a leader ignores this vote, including its term, so that the
-    // candidate cannot disturb the leader.
+    // A replica that has recently heard from a leader ignores the request and does not adopt its
+    // term, so that the candidate cannot depose a working leader.
     if (heard_leader() && !question->forced) {
       note_doubt(message.from);
       return false;
@@ -195,9 +196,9 @@ bool Node::Core::settle_term(const Message& message) {
   return answer == nullptr;
 }
 
-// Responds to a message of an older term, so that the sender learns the current one. The sender may
-// be a deposed leader, a partitioned candidate, or a leader that this replica could otherwise never
-// follow.
+// Responds to a message of an older term, so that the sender learns the current term. A deposed
+// leader then steps down. This also frees a replica whose term ran ahead while it was partitioned:
+// it rejects the leader's messages, and could otherwise never rejoin.
 void Node::Core::answer_stale(const Message& message) {
   const NodeId to = message.from;
   std::visit(Overloaded{
@@ -268,7 +269,8 @@ void Node::Core::become_follower(Term at, NodeId new_leader) {
   arm_election();
 }
 
-// Fails the pending reads. The caller retries them and so finds the new leader.
+// Fails the pending reads when the role ends. The owner retries them, and so reaches the new
+// leader.
 void Node::Core::leave_role() {
   if (auto* leader = std::get_if<Leader>(&role)) {
     answer_reads(leader->reads.take_all(), false);
@@ -312,9 +314,10 @@ Instant Node::Core::deadline() const {
   return is_quiet() ? next : std::min(next, election_deadline);
 }
 
-// Returns a value for busy_at that lets the group go quiet after two heartbeat intervals. That is
-// enough to see that all replicas are up to date after an election or a reconnect. If thousands of
-// groups on a node stayed awake longer, their heartbeats would delay one another.
+// Returns a backdated value for Leader::busy_at, with which the group goes quiet (stops its
+// heartbeats) after two heartbeat intervals instead of the full quiet_after. That is enough to see
+// that all replicas are up to date after an election or a reconnect. If thousands of groups on a
+// node stayed awake longer, their heartbeats would delay one another.
 Instant Node::Core::briefly_busy_at() const {
   return now - std::max(options.quiet_after - options.heartbeat_interval * 2, Duration());
 }
@@ -374,7 +377,8 @@ void Node::Core::commit_to(Index index) {
   commit = index;
 }
 
-// A replica that goes quiet frees whatever it can rebuild: a node may have thousands of them.
+// Frees the caches and buffers of a replica whose group has become idle (quiet). A node may have
+// thousands of idle replicas, so their memory adds up.
 void Node::Core::rest() {
   log.evict(applied, 0);
   serving.shrink_to_fit();
@@ -736,7 +740,8 @@ void Node::Core::take_duties(Duties& duties) {
   evict();
 }
 
-// Fast path: only the newest entry must be logged, and the owner already has it.
+// The fast path's version of take_ready(). Only the newest entry must be written to the log, and
+// the owner already has a copy of it.
 void Node::Core::take_newest(Duties& duties) {
   ++ready_number;
   log.take_newest(ready_number);
@@ -759,9 +764,9 @@ bool Node::Core::at_ease() const {
   return !spoken && !log.untaken() && vote_durable() && receiving == nullptr;
 }
 
-// Shrinks the entry cache. Entries are rarely needed again if every follower has them, or if this
-// replica is not the leader. Keeping only a few of those lets new entries reuse memory that is
-// still in the CPU cache.
+// Shrinks the cache of entries. An applied entry is rarely needed again if every follower has it,
+// or if this replica is not the leader. Such entries may fill only 1/16 of the cache, so that new
+// entries reuse memory that is still in the CPU cache.
 void Node::Core::evict() {
   constexpr size_t kFew = 16;
   const size_t max = is_quiet() ? 0 : options.cached_bytes_max;
@@ -787,9 +792,9 @@ Index Node::Core::appliable() const {
   return std::min(commit, log.readable_after(commit_told));
 }
 
-// Takes the next entries to persist, and the messages that wait for them. Recovered entries go
-// alone, so that they replace nothing; the messages then wait for the Ready that takes the other
-// entries.
+// Puts the next entries to write, and the hard state, into `ready`. Lost entries that peers have
+// resent get a Ready without new entries. If entries are left over for that reason, the
+// `after_persist` messages are held back for a later Ready, because they may acknowledge them.
 void Node::Core::take_durable(Ready& ready) {
   log.hand_over(ready_number, ready.entries);
   if (state_dirty || !ready.entries.empty()) {
@@ -831,7 +836,7 @@ void Node::Core::on_persisted(const PersistPoint& point) {
     }
   }
   if (auto* candidate = std::get_if<Candidate>(&role)) {
-    // Its own vote counts once it is durable, like any other.
+    // The candidate counts its own vote only now that the vote is durable.
     if (candidate->real && vote_durable()) {
       record_vote(options.id, true);
     }
@@ -849,9 +854,9 @@ void Node::Core::on_persisted(const PersistPoint& point) {
 // effect when it is appended. It leaves a joint configuration by itself, and steps down if it is no
 // longer a voter.
 
-// Two concurrent changes could produce two disjoint majorities. So could a change before the leader
-// has committed an entry of its own term, because an uncommitted change of an earlier leader may
-// still exist on another node.
+// A change is refused until the previous one is committed, because two concurrent changes could
+// produce two disjoint majorities. It is also refused until the leader has committed an entry of
+// its own term, because an uncommitted change of an earlier leader may exist on another node.
 Result<Index> Node::Core::propose_config(const ConfigChange& change, Stamp at) {
   RETURN_IF_ERROR(may_propose(0));
   if (!committed_own_term() || configs.newest_index() > commit) {
@@ -969,8 +974,9 @@ void Node::Core::push_transfer() {
   }
 }
 
-// TimeoutNow overrides loyalty and may arrive at any later time. So the leader gives up its lease
-// for the rest of the term, even if the transfer fails.
+// The receiver of TimeoutNow starts an election in which replicas vote even though they have just
+// heard from this leader, and the message may be delayed for any time. So the lease is no longer
+// safe, and the leader gives it up for the rest of the term, even if the transfer fails.
 void Node::Core::send_timeout_now(NodeId target) {
   lead().lease_given_up = true;
   send(make(target, TimeoutNow()));
@@ -1039,7 +1045,8 @@ void Node::Core::on_snapshot_read(NodeId node, SnapshotPiece piece) {
     return;
   }
   if (piece.snapshot.index < log.base()) {
-    return on_snapshot_read_failed(node);  // the log no longer continues this snapshot
+    // The entries right after this snapshot are compacted, so it is too old to be of use.
+    return on_snapshot_read_failed(node);
   }
   if (peer->snapshot_index.none()) {
     peer->snapshot_index = piece.snapshot.index;
@@ -1052,7 +1059,8 @@ void Node::Core::on_snapshot_read(NodeId node, SnapshotPiece piece) {
   send_piece(*peer, std::move(piece));
 }
 
-// The snapshot is retried after the next heartbeat response.
+// The leader probes the follower again after its next heartbeat response, and so retries the
+// snapshot if it is still needed.
 void Node::Core::on_snapshot_read_failed(NodeId node) {
   Progress* peer = std::holds_alternative<Leader>(role) ? find_peer(node) : nullptr;
   if (peer != nullptr && peer->flow == Flow::kSnapshot) {
@@ -1132,8 +1140,9 @@ void Node::Core::on_snapshot(NodeId from, SnapshotPiece& piece) {
   out().snapshot_writes.push_back(std::move(piece));
 }
 
-// The machine should apply entries through commit_told, but it waits before an entry that cannot be
-// read. If the peers have compacted that entry, only their snapshot leads past it.
+// Returns true if an unreadable range of entries (a hole) begins after `applied` and at or before
+// `last`. The state machine is stuck before such a hole. If the peers have compacted those entries,
+// only installing their snapshot gets it past the hole.
 bool Node::Core::hole_ahead(Index last) const {
   return std::any_of(log.holes().begin(), log.holes().end(),
                      [&](const Hole& hole) { return hole.first > applied && hole.first <= last; });

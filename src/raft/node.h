@@ -69,7 +69,8 @@ class Node {
   // waits at a follower. Does nothing if this replica is not the leader or all followers know it.
   void tell_commit(Instant now);
   void set_timing(const Timing& timing);
-  // Leaves the quiet state, because the owner expects work or has lost contact with the leader.
+  // Restarts the heartbeats or the election timer of a quiet (idle) group. The owner calls this
+  // when it expects work or has lost contact with the leader's node.
   void wake(Instant now);
   // True while the group is quiet (quiesced): it is idle and sends no heartbeats. The replica then
   // has no deadline and relies on the owner to monitor the leader's process.
@@ -78,12 +79,13 @@ class Node {
   // ---- outputs and their completions ----------------------------------------------------------
   [[nodiscard]] bool has_ready() const;
   [[nodiscard]] Ready take_ready();
-  // The same, but reuses the memory of `ready`, whose contents are dropped.
+  // Like take_ready() above, but reuses the memory of `ready`, whose contents are dropped.
   void take_ready(Ready& ready);
   [[nodiscard]] Instant deadline() const;
   void on_persisted(const PersistPoint& point, Instant now);
   void on_applied(Index index);
-  // `entries` may be fewer than requested. If it is empty, the peer is sent a snapshot.
+  // Completes a LogRead. `entries` may be fewer than requested. If a leader gets none, it sends the
+  // peer a snapshot instead.
   void on_log_read(NodeId peer, Index first, Entries entries, Instant now);
   void on_snapshot_read(NodeId peer, SnapshotPiece piece, Instant now);
   void on_snapshot_read_failed(NodeId peer, Instant now);
@@ -92,34 +94,38 @@ class Node {
   void on_snapshot_failed(const SnapshotMeta& meta, Instant now);
   // Reports that the link to a peer broke or came back. Messages in flight are considered lost.
   void on_link(NodeId peer, bool up, Instant now);
-  // Entries that were durable turned out to be unreadable (at run time; those that recovery found
-  // are in Restored). A leader steps down; the replica asks its peers for the entries. If holes at
-  // or below the applied index remain, the owner can make a snapshot, without any peers.
+  // Reports a hole: entries that were durable and have turned out to be unreadable while running.
+  // (Holes found at startup are passed in Restored.) A leader steps down, and the replica asks its
+  // peers for the entries. If the entries are already applied, the owner can instead remove the
+  // hole by taking a snapshot, which needs no peer.
   void on_hole(const Hole& hole, Instant now);
-  // The owner cannot apply the log any more. The replica still votes and stores entries, but a
-  // leader steps down, and the replica does not stand for election until reinstate().
+  // Reports that the owner can no longer apply the log to its state machine. The replica still
+  // votes and stores entries, but a leader steps down, and the replica does not stand for election
+  // until reinstate().
   void retire(Instant now);
   // Undoes retire().
   void reinstate();
   // The owner has recorded durably that this replica is no longer suspect.
   // REQUIRES: !suspect().
   void on_trusted();
-  // A durable snapshot of this replica covers `index`: the log before it may be dropped.
+  // Reports that a durable local snapshot covers the log through `meta.index`, so that these
+  // entries may be dropped.
   void on_compacted(const SnapshotMeta& meta);
 
   // ---- the fast path, without a Ready -----------------------------------------------------------
   // These handle a single command while the followers are up to date and the group is otherwise
   // idle. Each has the same effect as the functions above, or changes nothing and returns false.
   //
-  // Replaces propose() and take_ready(). `append` comes with stamp and payload; the other fields
-  // are set here. It must be sent to each of `followers` at once, and its entry must be logged.
+  // Replaces propose() and take_ready(). The caller sets `append.at` and `append.payload`, and this
+  // function sets the other fields. The caller must then send `append` to each of `followers` at
+  // once, and write its entry to the log.
   [[nodiscard]] bool propose_single(SingleAppend& append, Receivers& followers, Duties& duties,
                                     Instant now);
-  // Replaces step() and take_ready(). Once the entry is durable, the sender gets an
-  // Acknowledgement.
+  // Replaces step() and take_ready() for a SingleAppend. The caller must write the entry to the
+  // log, and send `from` an Acknowledgement once it is durable.
   [[nodiscard]] bool accept_single(const SingleAppend& append, NodeId from, Duties& duties,
                                    Instant now);
-  // Replaces step().
+  // Replaces step() for an Acknowledgement.
   [[nodiscard]] bool acknowledged(const Acknowledgement& answer, NodeId from, Instant now);
   // Replaces take_ready() if the commit index is all that has changed.
   [[nodiscard]] bool take_commit(Index& commit);
@@ -148,7 +154,9 @@ class Node {
   [[nodiscard]] std::vector<PeerView> peers() const;
   [[nodiscard]] bool has_holes() const;
   [[nodiscard]] Index first_hole() const;  // first lost entry not yet durable again; zero: none
-  // The end of the log may still lack entries that were acknowledged (Restored::tail_suspect).
+  // Returns true if the end of the log may lack entries that this replica once acknowledged
+  // (Restored::tail_suspect). A suspect replica does not vote, campaign or count towards a quorum
+  // until a leader has brought it up to date.
   [[nodiscard]] bool suspect() const;
   // The leader's log lacks an entry that is committed here. This only happens if a disk was
   // restored from an old copy, and it cannot be repaired: the owner must replace the replica by an

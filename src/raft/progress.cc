@@ -48,8 +48,8 @@ bool Progress::acknowledge(Index index) {
 }
 
 bool Progress::refuse(Index previous, Index hint) {
-  // A follower refuses an append after an acknowledged index only if it has lost entries. The
-  // response may also be stale, but then resending the entries costs little.
+  // The follower rejects a position that it has already acknowledged, so it has lost entries. The
+  // response might instead be an old one that was delayed, but then resending costs little.
   if (previous <= match || hint < match) {
     lose_after(std::min(hint, previous.none() ? previous : previous.previous()));
     return true;

@@ -49,8 +49,9 @@ class Inflight {
 
 struct Progress {
   NodeId node;
-  bool doubted = true;   // its vote cannot be counted on, see Node::doubted()
-  bool suspect = false;  // as last reported; a suspect counts in no quorum
+  bool doubted = true;  // true if the follower may be unable to vote; see Node::doubted()
+  // True if the follower last reported that it may have lost entries. It then counts in no quorum.
+  bool suspect = false;
   Flow flow = Flow::kProbe;
   bool waiting = false;  // a probe or chunk is in flight, or the chunk is being read
   bool reading = false;  // the owner is reading entries from disk
@@ -59,12 +60,13 @@ struct Progress {
   Index next;            // the next entry to send
   Index commit_sent;     // the newest commit index sent
   Instant heard;         // time of the last response in this term
-  uint64_t round = 0;    // the newest round that it answered
+  uint64_t round = 0;    // the newest heartbeat round that the follower has answered
   Inflight inflight;
   Index applied;          // as last reported
   Index heartbeat_match;  // `match` at the last heartbeat response, to detect stalls
   int priority = 0;
-  Index snapshot_index;  // zero: not yet chosen by the owner
+  // The index of the snapshot being sent. Zero until the owner has chosen the snapshot.
+  Index snapshot_index;
   uint64_t snapshot_offset = 0;
   Instant chunk_at = Instant::never();  // when the chunk on its way was first sent
   Duration chunk_timeout;               // the chunk is resent after this time
@@ -91,9 +93,10 @@ struct Progress {
 // a quorum has answered that round or a later one. If another leader had been elected before the
 // read arrived, a quorum would have refused.
 //
-// A round's number is its start time in nanoseconds, incremented if two rounds start at the same
-// instant. A response therefore identifies the send time on the leader's clock, which is where the
-// lease starts. `ahead_` is the largest such increment so far, and the lease is shortened by it.
+// A round is one broadcast of heartbeats. Its number is its start time in nanoseconds, incremented
+// if two rounds start at the same instant. A response echoes the number, and so tells the leader
+// when it sent the round, which is when the lease starts. `ahead_` is the largest such increment so
+// far; sent_at() subtracts it, so that the lease never starts too late.
 //
 // A retry with the same context is a new read with a new index. The earlier read is dropped, so
 // that the retry cannot return stale data.
@@ -136,7 +139,7 @@ class ReadQueue {
 
  private:
   std::vector<PendingRead> reads_;
-  size_t unassigned_ = 0;  // at the end of reads_
+  size_t unassigned_ = 0;  // the number of reads at the end of reads_ that have no round yet
 };
 
 }  // namespace quorate::raft

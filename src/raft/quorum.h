@@ -2,9 +2,10 @@
 // Quorums: computes the values that a majority of the voters has reached, and the result of an
 // election. Pure arithmetic.
 //
-// The same question is asked of match indexes (what is committed), of rounds (is this leader still
-// the leader, until when does its lease run) and of last-heard times (must it step down). In a
-// joint configuration both halves must agree, so the answer is the smaller of the two.
+// The leader needs this for three kinds of values: match indexes (to find the commit index),
+// heartbeat rounds (to confirm reads and extend its lease) and the times of the last responses (to
+// decide whether it must step down). In a joint configuration both the old and the new voters need
+// a majority, so the result is the smaller of their two values.
 #pragma once
 
 #include <algorithm>
@@ -22,8 +23,8 @@
 
 namespace quorate::raft {
 
-// The largest value that more than half of `values` have reached; reorders them. Without voters
-// everything is agreed, so the result is the largest possible number.
+// Returns the largest value that more than half of `values` have reached: 5 for {3, 5, 9}. Reorders
+// `values`. If there are none, nobody has to agree, so the result is the largest possible number.
 [[nodiscard]] inline uint64_t majority_reached(std::span<uint64_t> values) {
   if (values.empty()) {
     return std::numeric_limits<uint64_t>::max();
@@ -32,7 +33,8 @@ namespace quorate::raft {
     const auto [less, greater] = std::minmax(values[0], values[1]);
     return std::clamp(values[2], less, greater);
   }
-  // In descending order the element in the middle is reached by itself and all before it: n/2 + 1.
+  // In descending order, the element at index n/2 and all before it are at least as large as that
+  // element. These are n/2 + 1 values, which is a majority.
   const size_t middle = values.size() / 2;
   std::nth_element(values.begin(), values.begin() + static_cast<std::ptrdiff_t>(middle),
                    values.end(), std::greater<>());
@@ -67,7 +69,8 @@ template <class ValueOf>
   return majority_reached(std::span(values.data(), voters.size()));
 }
 
-// `value_of(NodeId) -> uint64_t`.
+// Returns the largest value that a quorum of `config` has reached. `value_of(NodeId)` must return a
+// voter's value as uint64_t.
 template <class ValueOf>
 [[nodiscard]] uint64_t quorum_reached(const Config& config, ValueOf&& value_of) {
   const uint64_t incoming = majority_reached(config.voters, value_of);
@@ -89,7 +92,7 @@ template <class VoteOf>
   return tally_of(voters.size(), yes, no);
 }
 
-// `vote_of(NodeId) -> Vote`.
+// Counts the votes of an election in `config`. `vote_of(NodeId)` must return a voter's Vote.
 template <class VoteOf>
 [[nodiscard]] Tally tally(const Config& config, VoteOf&& vote_of) {
   const Tally incoming = tally(config.voters, vote_of);

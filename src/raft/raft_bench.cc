@@ -41,7 +41,7 @@ class Trio {
 
   [[nodiscard]] Node& leader() { return *nodes_[0]; }
 
-  // Works until there are no more messages.
+  // Processes Readys and delivers messages until no replica has anything left to do.
   void run_until_idle() {
     for (bool busy = true; busy;) {
       busy = false;
@@ -65,7 +65,7 @@ class Trio {
     }
     run_until_idle();
   }
-  // One turn of a loop: `count` entries, then all that follows from them.
+  // Simulates one iteration of an event loop: proposes `count` entries and replicates them.
   void turn(int count, const Buffer& payload) {
     for (int i = 0; i < count; ++i) {
       (void)leader().propose(EntryKind::kCommand, Stamp(), payload, at_);

@@ -19,7 +19,8 @@
 
 namespace quorate::raft {
 
-// A read that may be served once the machine has applied `index`. If `ok` is false, ask again.
+// The result of Node::read(). The read may be served once the state machine has applied `index`. If
+// `ok` is false, the leader could not be confirmed, and the owner must call read() again.
 struct ReadReady {
   uint64_t context = 0;
   Index index;
@@ -34,9 +35,9 @@ struct LogRead {
   size_t bytes_max = 0;
 };
 
-// The leader needs a piece of a snapshot at `index` or later. The owner answers with
-// on_snapshot_read. At offset 0 it may choose its newest snapshot; afterwards it must use the same
-// one.
+// Asks the owner to read a chunk of a snapshot for `peer` and pass it to on_snapshot_read(). For
+// the first chunk the owner may choose its newest snapshot. All later chunks must come from the
+// same snapshot, which `index` then names.
 struct SnapshotRead {
   NodeId peer;
   Index index;  // zero for the first chunk: the owner chooses
@@ -58,7 +59,8 @@ struct PersistPoint {
 // The nodes that an append is sent to.
 using Receivers = Few<NodeId, limits::kReplicasMax>;
 
-// The tasks of the owner besides entries and messages.
+// The part of a Ready that the fast path (Node::propose_single() etc.) returns too: the hard state
+// to save, the value to pass to on_persisted(), and how far to apply.
 struct Duties {
   std::optional<HardState> hard_state;
   PersistPoint persist_through;
@@ -66,9 +68,9 @@ struct Duties {
 };
 
 struct Ready : Duties {
-  // Contiguous entries. The first may replace an older one, together with all that follow it.
-  // Recovered entries of a hole have the same index and term as the lost ones and replace nothing
-  // after them.
+  // The entries to write to the log, with consecutive indexes. If the log already has the first
+  // index, that entry and all later ones are replaced. The exception are lost entries that a peer
+  // has resent: they fill their hole, and the entries after them stay.
   Entries entries;
   std::vector<Message> messages;
   std::vector<Message> after_persist;

@@ -16,7 +16,7 @@ namespace quorate::raft {
 
 enum class Role : uint8_t { kFollower, kPreCandidate, kCandidate, kLeader };
 
-// The numbers are on disk and on the wire.
+// These values are stored on disk and sent over the network, so they must not change.
 enum class EntryKind : uint8_t {
   kNoop = 0,  // a new leader's first entry, which commits the earlier ones
   kCommand = 1,
@@ -33,7 +33,8 @@ struct Entry {
   bool operator==(const Entry&) const = default;
 };
 
-// Contiguous entries. Usually there is one, which holds all commands of one loop turn.
+// Entries with consecutive indexes. Usually there is only one, because the node packs all commands
+// of one event loop iteration into a single entry.
 using Entries = Few<Entry, 1>;
 
 // Must be durable before any message that depends on it is sent. `commit` is a hint that speeds up
@@ -50,8 +51,9 @@ struct HardState {
 struct Config {
   std::vector<NodeId> voters;
   std::vector<NodeId> outgoing;
-  std::vector<NodeId> learners;       // receive the log, do not vote
-  std::vector<NodeId> learners_next;  // outgoing voters that become learners when joint ends
+  std::vector<NodeId> learners;  // receive the log, do not vote
+  // Voters in `outgoing` that become learners when the joint configuration ends.
+  std::vector<NodeId> learners_next;
 
   [[nodiscard]] bool joint() const { return !outgoing.empty(); }
   bool operator==(const Config&) const = default;
@@ -95,8 +97,8 @@ struct SnapshotPiece {
   bool operator==(const SnapshotPiece&) const = default;
 };
 
-// The entries from `first` until the next run have this term. A log has few runs, so the term of
-// every entry is known without keeping the entries in memory.
+// A range of entries with the same term: those from `first` up to the next TermRun. A log has few
+// such ranges, so the term of every entry is known without keeping the entries in memory.
 struct TermRun {
   Index first;
   Term term;
@@ -112,39 +114,44 @@ struct Hole {
 
 struct Options {
   NodeId id;
-  // An election starts after a random time in [min, max) without word from a leader.
+  // A follower starts an election if it has not heard from a leader for a random time in [min,
+  // max).
   Duration election_timeout_min = Duration::millis(150);
   Duration election_timeout_max = Duration::millis(300);
   Duration heartbeat_interval = Duration::millis(50);
-  // How long a leader may serve reads after a quorum has answered it. Other replicas stay loyal for
-  // their own election_timeout_min, so no node's election_timeout_min may be below the lease of any
-  // other.
+  // How long a leader may serve reads locally after a quorum has answered its heartbeat. This is
+  // safe because each follower rejects votes for its own election_timeout_min after a heartbeat. So
+  // no node's election_timeout_min may be shorter than the lease of any other node.
   Duration lease = Duration::millis(150);
   // The lease ends earlier by this share of it, in per mille, because two clocks may drift apart.
   int lease_margin_per_mille = 100;
   bool lease_reads = true;
-  // Higher wins: a replica waits longer for each step below the highest priority that it knows of.
+  // The replica with the highest priority is preferred as leader. The further a replica's priority
+  // is below the highest, the longer it waits before it starts an election.
   int priority = 0;
-  // The group goes quiet after this long without a proposal if every follower has everything. Zero:
-  // never.
+  // The leader stops its heartbeats (the group goes quiet) after this long without a proposal, if
+  // all followers are up to date. Zero means never.
   Duration quiet_after = Duration::seconds(0);
   size_t append_bytes_max = limits::kAppendBytesMax;
   size_t inflight_bytes_max = limits::kInflightBytesMax;
   size_t inflight_messages_max = limits::kInflightMessagesMax;
   size_t uncommitted_bytes_max = limits::kUncommittedBytesMax;
   size_t snapshot_chunk_bytes = limits::kSnapshotChunkBytes;  // initial size; grows adaptively
-  // Entries kept in memory after they are durable and applied, for followers that lag a little.
-  // Entries that every follower has may use a sixteenth of it.
+  // The maximum size of the entries that stay in memory after they are durable and applied, so that
+  // a slightly lagging follower needs no disk read. Entries that every follower already has may use
+  // only a sixteenth of this.
   size_t cached_bytes_max = 4 * 1024 * 1024;
   uint64_t seed = 1;
 };
 
 // Timing information about the other members, provided by the owner.
 struct Timing {
-  // The round trip to the farthest member. Timeouts and windows grow with it; the lease and the
-  // loyalty period do not.
+  // The round trip time to the farthest member. The election timeouts and the limit on
+  // unacknowledged bytes grow with it. The lease, and the time for which a follower rejects votes,
+  // do not.
   Duration round_trip;
-  // The smallest election_timeout_min of a voter. The lease is no longer than that.
+  // The smallest election_timeout_min of any voter, which is how long that voter rejects votes
+  // after hearing from the leader. The lease is capped at this value.
   Duration loyalty = Duration::nanos(INT64_MAX);
 };
 
@@ -159,7 +166,8 @@ struct Restored {
   // The end of the log may lack entries that were once durable, because a record is damaged and its
   // group is unknown. The replica must not vote or lead until a leader has brought it up to date.
   bool tail_suspect = false;
-  // The first configuration came from the owner, not from a leader, so no leader can have a lease.
+  // True if the owner has just created this replica with its initial configuration. It cannot have
+  // confirmed any leader's lease, so it may vote at once instead of waiting for one timeout.
   bool newborn = false;
   // The highest priority among the other voters, as far as the owner knows it before any message.
   int greatest_priority = INT32_MIN;
