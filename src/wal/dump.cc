@@ -117,7 +117,8 @@ class SegmentDump {
     ++dump_.damages;
   }
 
-  // After the last batch there are zeros, old contents of a recycled file, or a torn write.
+  // Reports bytes that belong to no batch. Between two batches they are damage. After the last
+  // batch they are normal: zeros, old contents of a recycled file, or a torn write.
   void gap(uint64_t begin, uint64_t end, bool between) {
     const std::string_view bytes = std::string_view(segment_.bytes).substr(begin, end - begin);
     const bool zeros = bytes.find_first_not_of('\0') == std::string_view::npos;

@@ -26,12 +26,12 @@ struct Dump {
   size_t damages = 0;
 };
 
-// One segment file.
+// Describes the batches of one segment file.
 [[nodiscard]] Dump dump_segment(const SegmentBytes& segment, const DumpOptions& options);
-// One snapshot file.
+// Verifies and describes one snapshot file.
 [[nodiscard]] Dump dump_snapshot(const std::string& name, env::File& file,
                                  const DumpOptions& options);
-// A file, or all segments and snapshots of a directory in order of name.
+// Describes the file at `path`. For a directory, describes all its files in order of name.
 [[nodiscard]] Result<Dump> dump_path(const std::string& path, const DumpOptions& options);
 
 }  // namespace quorate::wal

@@ -24,7 +24,7 @@ int64_t unzigzag(uint64_t value) {
   return static_cast<int64_t>(value >> 1) ^ -static_cast<int64_t>(value & 1);
 }
 
-// The fields of an item before its records, or those of one record.
+// A buffer large enough for the fixed fields of an item, or for the fields of one record.
 using Fields = ShortWriter<128>;
 
 void write_records(const Item& item, Fields& out, std::string& directory) {
@@ -171,7 +171,7 @@ std::optional<BatchHeader> decode_header(std::string_view bytes, HeaderSide side
   header.payload_bytes = in.u32();
   header.items = in.u32();
   header.depth = in.u32();
-  // No writer produces such a header, although its checksum is right.
+  // Reject values that the writer never produces, even though the checksum is correct.
   if (header.number == 0 || header.segment == 0 || header.durable >= header.number ||
       header.depth > header.number) {
     return std::nullopt;
@@ -250,7 +250,7 @@ size_t decode_item(std::string_view bytes, uint32_t seed, Item& item) {
   item.records = std::move(records);
   Reader body(bytes.substr(kItemPrefixBytes, size));
   read_item_body(body, item);
-  // The checksum is correct, so a later version or a bug has written a body that cannot be read.
+  // The checksum was correct, so a body that cannot be decoded comes from a newer version or a bug.
   return body.done() ? kItemPrefixBytes + size : 0;
 }
 
@@ -389,8 +389,9 @@ bool BatchScan::payload_good(const ItemRecord& record) const {
 }
 
 bool one_bit_off(std::string_view bytes, uint32_t crc) {
-  // A flipped bit changes the checksum by a pattern that only depends on its distance from the end:
-  // the polynomial, shifted once more for each bit further away.
+  // A CRC is linear: flipping one bit changes it by a pattern that depends only on the bit's
+  // distance from the end of the data. The loop computes that pattern for each distance, by
+  // advancing the CRC register one bit at a time, and compares it with the actual difference.
   constexpr uint32_t kPolynomialReversed = 0x82f63b78;
   const uint32_t change = crc32c(bytes) ^ crc;
   uint32_t pattern = 1;

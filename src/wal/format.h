@@ -29,28 +29,32 @@ namespace quorate::wal {
 
 inline constexpr size_t kHeaderBytes = 64;
 inline constexpr uint32_t kFormatVersion = 1;
-// The size of an item has 16 bits; this many records stay well below that.
+// The maximum number of entries in one item. It keeps the item's size within its 16-bit field.
 inline constexpr size_t kItemRecordsMax = 1024;
 inline constexpr size_t kItemRecordBytesMax = 40;
-// Before each item: u32 checksum, u16 size of the body.
+// Each item starts with a u32 checksum and the u16 size of its body.
 inline constexpr size_t kItemPrefixBytes = 6;
-// The other bytes of an item: kind, flags, and every varint of the fixed part at its longest.
+// An upper bound for the size of an item without its records: the prefix, one byte each for kind
+// and flags, and the varint fields at their maximum length of ten bytes.
 inline constexpr size_t kItemFixedBytesMax = kItemPrefixBytes + 2 + 14 * 10;
 static_assert(kItemFixedBytesMax + kItemRecordsMax * kItemRecordBytesMax < 65'536);
 
 enum class HeaderSide : uint8_t { kHead, kTail };
 
 struct BatchHeader {
-  uint64_t log = 0;      // random, one per log
+  uint64_t log = 0;      // a random id that all batches of one log share
   uint64_t number = 0;   // 1, 2, 3, ... without a gap
-  uint64_t durable = 0;  // every batch through this one was synced when this was written
+  uint64_t durable = 0;  // all batches through this number were synced when this batch was written
   uint32_t segment = 0;
   uint32_t oldest = 0;  // segments before this one are not needed any more
-  uint32_t ahead = 0;   // the size of the segment's file, which a crash cannot reduce
+  // The size of the segment file. A crash cannot shrink the file, so recovery treats a shorter one
+  // as damaged.
+  uint32_t ahead = 0;
   uint32_t directory_bytes = 0;
   uint32_t payload_bytes = 0;
   uint32_t items = 0;
-  uint32_t depth = 0;  // the number of needed batches, including this one; 0: unknown
+  // The number of batches from the first one of segment `oldest` through this one. 0: unknown.
+  uint32_t depth = 0;
 
   // The first batch of the oldest segment that is needed, or 0.
   [[nodiscard]] uint64_t needed_from() const { return depth == 0 ? 0 : number - depth + 1; }
@@ -65,15 +69,15 @@ struct BatchHeader {
 [[nodiscard]] std::string encode_header(const BatchHeader& header, HeaderSide side);
 // Returns nothing if the magic, version or checksum is wrong, or the fields are inconsistent.
 [[nodiscard]] std::optional<BatchHeader> decode_header(std::string_view bytes, HeaderSide side);
-// The first four bytes of a header, for a search.
+// Returns the first four bytes of a header, by which recovery finds headers in a damaged segment.
 [[nodiscard]] std::string_view magic_of(HeaderSide side);
 
-// The numbers are on disk; append only.
+// These values are stored on disk. Add new ones at the end, and never change existing ones.
 enum class ItemKind : uint8_t {
-  kAppend = 1,   // the state, and entries that replace the log from `first` on
-  kPut = 2,      // entries rewritten or repaired in place; nothing else changes
-  kState = 3,    // state; the last entry
-  kBounds = 4,   // the compaction point, the state and the last entry
+  kAppend = 1,   // the hard state, and entries that replace the group's log from `first` on
+  kPut = 2,      // copies of existing entries, moved forward or repaired; later entries stay
+  kState = 3,    // the hard state, and the index and term of the last entry
+  kBounds = 4,   // like kState, plus the index and term through which the log is compacted
   kMissing = 5,  // entries that were durable once and whose payloads are lost
   kRemove = 6,   // the group is gone
 };
@@ -85,19 +89,22 @@ struct ItemRecord {
   Stamp at;
   uint32_t bytes = 0;
   uint32_t crc = 0;
-  uint32_t offset = 0;  // among the payloads of the batch
+  uint32_t offset = 0;  // relative to the start of the batch's payloads
   bool operator==(const ItemRecord&) const = default;
 };
 
-// One record of the directory. It describes a change to one group.
+// One element of a batch's directory (its table of contents). It describes a change to one group's
+// log or state.
 struct Item {
   ItemKind kind = ItemKind::kState;
   bool suspect = false;  // this group's log may lack entries at its end
   GroupId group;
   uint16_t life = 0;  // the group's incarnation: a removed group may be created again
-  uint64_t back = 0;  // 1 + batches since the group's previous item; 0: there was none
-  State state;        // kAppend, kState, kBounds
-  Index last;         // kState, kBounds: the last entry
+  // Points to the group's previous item, so that recovery can detect a lost item: 1 if it is in the
+  // same batch, 2 if in the batch before, and so on. 0 if there is no previous item.
+  uint64_t back = 0;
+  State state;  // kAppend, kState, kBounds
+  Index last;   // kState, kBounds: the last entry
   Term last_term;
   Index compacted;  // kBounds
   Term compacted_term;
@@ -124,7 +131,8 @@ void encode_item(const Item& item, uint32_t seed, std::string& directory);
 // reused.
 [[nodiscard]] size_t decode_item(std::string_view bytes, uint32_t seed, Item& item);
 
-// Reads the item at `offset` of a directory of two copies, from the first copy that has it intact.
+// Reads the item at `offset` of a batch's directory. The directory is stored twice, and the item is
+// taken from the first copy in which it is intact.
 [[nodiscard]] size_t decode_item(std::span<const std::string_view> copies, size_t offset,
                                  uint32_t seed, Item& item);
 
@@ -160,9 +168,10 @@ class BatchScan {
  public:
   BatchScan(const SegmentBytes& segment, const FoundBatch& batch);
 
-  // The next item, or false at the end, which is early if both copies of an item are damaged.
+  // Reads the next item. Returns false at the end of the directory, or earlier if an item is
+  // damaged in both copies; see lost_items().
   bool next(Item& item);
-  // The directory offset of the item that next() gave.
+  // Returns the offset in the directory of the item that next() has just read.
   [[nodiscard]] uint32_t item_at() const { return item_at_; }
   [[nodiscard]] uint32_t item_bytes() const { return next_at_ - item_at_; }
   [[nodiscard]] bool payload_good(const ItemRecord& record) const;

@@ -8,7 +8,8 @@
 namespace quorate::wal {
 namespace {
 
-// Runs and terms are both sorted lists of parts, where each part ends where the next begins.
+// `runs_` and `terms_` are both sorted lists of index ranges ("parts"), in which each range ends
+// where the next begins. Returns the position of the range that contains `index`.
 template <class Part>
 size_t part_of(const std::vector<Part>& parts, Index index) {
   auto next = std::upper_bound(parts.begin(), parts.end(), index,
@@ -25,8 +26,9 @@ void cut_from(std::vector<Part>& parts, Index index) {
   }
 }
 
-// Assigns the range part.first..last to `part`, and preserves the ranges on either side.
-// REQUIRES: the parts cover first..log_last, or end right before `first` (then log_last is `last`).
+// Makes `part` cover the indexes part.first..last. Ranges inside these are removed, and a range
+// that overlaps an end is shortened or split. REQUIRES: `parts` covers part.first..log_last, or
+// ends right before part.first (then log_last equals `last`).
 template <class Part>
 void assign(std::vector<Part>& parts, Index last, Index log_last, Part part) {
   const Index first = part.first;
@@ -46,7 +48,7 @@ void assign(std::vector<Part>& parts, Index last, Index log_last, Part part) {
   parts.insert(at, {part, rest});
 }
 
-// REQUIRES: the parts reach beyond `index`.
+// Removes the indexes through `index` from the list. REQUIRES: the list extends beyond `index`.
 template <class Part>
 void drop_through(std::vector<Part>& parts, Index index) {
   const auto keep = static_cast<ptrdiff_t>(part_of(parts, index.next()));
@@ -90,7 +92,8 @@ void GroupLog::put(Index first, Index last, Run run) {
 }
 
 void GroupLog::replace_runs(Index last, Run run) {
-  // A run that is split keeps its bytes once: in the left part if there is one, else in the right.
+  // If the new run splits an old one, the old run's `bytes` must be counted only once. They stay
+  // with its left remainder if there is one, and otherwise go to its right remainder.
   const size_t over = run_of(last);
   const Run cut = runs_[over];
   for (size_t i = over; runs_[i].first >= run.first; --i) {

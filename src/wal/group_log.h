@@ -2,8 +2,9 @@
 // GroupLog: the in-memory index of one group's entries: its bounds, the terms, and the batch that
 // holds each entry. It does no I/O.
 //
-// The index is one small Run per item, not one per entry: the records of an item are found by
-// reading the item. An idle group costs about 300 bytes.
+// The index has one element (a Run) per range of entries that were written together as one item of
+// a batch, not one per entry. To locate a single entry, the reader decodes that item. An idle group
+// costs about 300 bytes.
 //
 // Invariants (check() verifies them; the tests call it after each step):
 //   1. compacted <= last.
@@ -35,11 +36,12 @@ class GroupLog {
  public:
   explicit GroupLog(GroupId group) : group_(group) {}
 
-  // Records that `run` holds the entries first..last, and drops the old entries from `first` on.
-  // REQUIRES: compacted < first <= last() + 1.
+  // Records that the entries first..last are stored at the location `run`. All old entries from
+  // `first` on are dropped. REQUIRES: compacted < first <= last() + 1.
   void append(Index first, Index last, Run run);
-  // Records that `run` holds the entries first..last, and keeps all others. Extends the log if
-  // necessary; a resulting gap is an untold hole. Compacted indexes are ignored.
+  // Records that the entries first..last are stored at the location `run`, and keeps all other
+  // entries. Extends the log if necessary; a gap before `first` becomes a hole whose term is
+  // unknown (Run::untold). Compacted indexes are ignored.
   void put(Index first, Index last, Run run);
   void set_term(Index first, Index last, Term term);
   // The log ends at `last`, whose term is `term`. Later entries are dropped; missing ones are holes

@@ -14,8 +14,9 @@
 namespace quorate::wal {
 namespace {
 
-// True if read errors may hide data that no other node has. The disk may recover, so the log must
-// not be opened and modified.
+// Returns true if recovery hit read errors, and they may hide entries of a group that has no other
+// replica. The errors may be temporary, so the log must not be opened: that would record the
+// entries as lost for good.
 bool may_come_back(const Recovered& recovered, const Options& options,
                    std::span<const RecoveredGroup> groups) {
   return recovered.unreadable && options.is_alone != nullptr &&
@@ -26,7 +27,8 @@ bool may_come_back(const Recovered& recovered, const Options& options,
          });
 }
 
-// Reads the records of the kinds that the owner asks for. Records in holes are reported as missing.
+// Reads the entries at the indexes `marked`, whose kinds are in Options::kinds_kept, into
+// `group.marked`. Damaged entries are skipped. An I/O error fails the call.
 Status read_marked(Wal& log, const std::vector<Index>& marked, RecoveredGroup& group) {
   for (const Index index : marked) {
     if (index <= group.compacted || index > group.last) {
@@ -64,7 +66,8 @@ RecoveredGroup describe(const RebuiltGroup& group) {
   return out;
 }
 
-// After this idle time, an empty batch records that the last one is durable.
+// After this idle time, the log writes an empty batch whose header records that the previous batch
+// is durable. Recovery can then tell corruption of that batch from a torn write.
 constexpr Duration kMarkAfter = Duration::millis(20);
 
 // Pads a write with zeros to the end of its last block, within the preallocated part of the
@@ -79,9 +82,11 @@ void pad(std::vector<std::string_view>& pieces, const Segment& segment, uint64_t
   }
 }
 
-// Most items are shorter; a longer one is read again completely.
+// The size of the first read of an item, whose length is not yet known. Most items are shorter. A
+// longer one needs a second read.
 constexpr size_t kItemGuessBytes = 512;
-// A read blocks the loop. A fast disk returns a megabyte within this time.
+// Log::read() blocks the event loop, so it returns what it has after this time. A fast disk reads
+// about a megabyte in this time.
 constexpr Duration kReadTime = Duration::millis(2);
 
 size_t item_size(std::string_view bytes) {
@@ -89,7 +94,7 @@ size_t item_size(std::string_view bytes) {
                              static_cast<size_t>(static_cast<uint8_t>(bytes[5])) << 8);
 }
 
-// The item at `at`, from one copy of the directory.
+// Reads and decodes the item at file offset `at`, which lies in one of a directory's two copies.
 Status read_item(env::File& file, uint64_t at, uint32_t seed, Item& item) {
   const Status bad = {Code::kCorrupted, "an entry's place in the log cannot be read"};
   std::string bytes(kItemGuessBytes, '\0');
@@ -108,9 +113,11 @@ Status read_item(env::File& file, uint64_t at, uint32_t seed, Item& item) {
   return decode_item(bytes, seed, item) > 0 ? Status::success() : bad;
 }
 
-// Below this a copy is cheaper than a piece of its own in the write.
+// Payloads up to this size are copied into one buffer, which is cheaper than giving each its own
+// element in the vectored write.
 constexpr size_t kSmallPayloadBytes = 2 * 1024;
-// A larger buffer is freed after a batch that leaves most of it unused.
+// A batch's buffer is reused for the next batch. It is freed instead if its capacity exceeds this
+// size and the batch used at most a quarter of it.
 constexpr size_t kKeptBytes = 1024 * 1024;
 
 void clear_and_trim(std::string& bytes) {
@@ -163,13 +170,14 @@ Log::Log(env::Disk& disk, env::Clock& clock, env::Timer& timer, const Options& o
 
 Log::~Log() { timer_.cancel(timer_id_); }
 
-// Writes batches again that may not be durable. After a failed sync the page cache still returns
-// bytes that the disk never got, and calls them clean, so a second sync would prove nothing.
+// Rewrites the segment's batches after number `durable`, so that the next sync really stores them.
+// If a sync failed before the restart, the page cache may still return bytes that never reached the
+// disk. It considers those pages clean, so a sync alone would not write them.
 static Status write_again(Segment& segment, uint64_t durable) {
   for (size_t i = segment.places.size(); i > 0 && segment.first_batch + i > durable + 1; --i) {
     const Place& place = segment.places[i - 1];
     if (place.directory_bytes == 0) {
-      continue;  // lost
+      continue;  // recovery could not read this batch
     }
     BatchHeader header;
     header.directory_bytes = place.directory_bytes;
@@ -204,7 +212,8 @@ void Log::adopt(Recovered& recovered) {
     group.bounds_batch = rebuilt.bounds_batch;
     group.suspect = rebuilt.tail_suspect();
     pin(group);
-    // Record the damage again, because the segments that show it will eventually be freed.
+    // Write the group's holes and its suspect flag into the new batch. Recovery inferred them from
+    // damaged segments, which will eventually be freed.
     if (group.suspect || !group.log.holes().empty()) {
       restate(group);
     }
@@ -217,8 +226,8 @@ Status Log::begin(const Recovered& recovered) {
   }
   RETURN_IF_ERROR(disk_.sync_directory(options_.directory));
   for (size_t i = 0; i < segments_.size(); ++i) {
-    // The batches that recovery has read may be in the page cache only. They must be durable from
-    // now on.
+    // The batches that recovery has read may exist only in the page cache. The node is about to
+    // rely on them, so they must be made durable.
     Segment& segment = segments_.at(i);
     if (segment.first_batch + segment.places.size() > recovered.durable + 1) {
       RETURN_IF_ERROR(write_again(segment, recovered.durable));
@@ -229,7 +238,8 @@ Status Log::begin(const Recovered& recovered) {
   segments_.adopt_newest(recovered.newest);
   RETURN_IF_ERROR(segments_.begin(recovered.next_segment, recovered.next_batch));
   begun_ = true;
-  // The opening batch marks the end of the log, whatever comes after that place in the file.
+  // The first batch of the new segment fixes where the previous segment ends. A later recovery then
+  // ignores any incomplete batches that remain at the end of that file.
   return write_opening();
 }
 
@@ -254,7 +264,8 @@ PinnedGroup& Log::group_of(GroupId id) {
   return *group;
 }
 
-// Resets the scratch item for `group`. add_item() then adds it to the open batch.
+// Initializes item_ with the current state of `group`. The caller completes it and then calls
+// add_item(), which adds it to the open batch.
 Item& Log::start_item(PinnedGroup& group, ItemKind kind) {
   item_.kind = kind;
   item_.suspect = group.suspect;
@@ -273,7 +284,8 @@ Item& Log::start_item(PinnedGroup& group, ItemKind kind) {
 
 uint32_t Log::add_item(PinnedGroup& group) {
   Batch& batch = open_->batch;
-  // Set here, because making room may have begun a new batch since the item was started.
+  // `back` is set here and not in start_item(), because it depends on the number of the batch that
+  // the item ends up in.
   item_.back = group.last_batch == 0 ? 0 : batch.number() - group.last_batch + 1;
   if (group.last_batch != batch.number()) {
     open_->touched.push_back(&group);
@@ -330,8 +342,9 @@ void Log::fetch_ahead(GroupId id) const {
   }
 }
 
-// Entries that begin in a hole and have the terms known for their places are repairs: they fill the
-// hole and change nothing else. Returns how many of `records` were handled in this way.
+// Handles records that repair a hole (a range of entries lost on disk). If the first record lies in
+// a hole, the leading records whose terms match the log's are repairs: they fill the holes without
+// truncating the entries after them. Returns how many of `records` were handled.
 size_t Log::append_into_holes(PinnedGroup& group, std::span<const Record> records) {
   const GroupLog& log = group.log;
   const auto known = [&](const Record& record) {
@@ -442,7 +455,8 @@ void Log::trust(GroupId id) {
   }
 }
 
-// Writes a group's state, bounds and holes again, so that older segments are not needed for them.
+// Writes a group's hard state, compaction point and holes into the open batch again, so that older
+// segments are no longer needed for them.
 void Log::restate(PinnedGroup& group) {
   make_room(kItemFixedBytesMax);
   start_item(group, ItemKind::kBounds);
@@ -547,7 +561,8 @@ void Log::start_write() {
                       [this, sync](Status status) { on_written(std::move(status), sync); });
 }
 
-// Takes the next batch, assigns its position, seals it, and returns the pieces to write.
+// Makes the next batch the one in flight, assigns its position in the newest segment, fills in its
+// header, and returns the byte ranges to write.
 Result<std::vector<std::string_view>> Log::launch() {
   if (!sealed_.empty()) {
     flying_ = std::move(sealed_.front());
@@ -596,9 +611,9 @@ uint32_t Log::depth(const OpenBatch& batch) {
   return needed <= std::numeric_limits<uint32_t>::max() ? static_cast<uint32_t>(needed) : 0;
 }
 
-// Makes sure that the newest segment has room for `bytes`. An oversized batch gets a segment of its
-// own. A segment that is not preallocated is replaced as soon as a spare exists, because syncing a
-// growing file costs up to twice as much.
+// Starts a new segment unless the newest one has room for `bytes`. An oversized batch gets a
+// segment of its own. A segment that is not preallocated is abandoned as soon as a preallocated
+// spare exists, because syncing a growing file costs up to twice as much.
 Status Log::make_place(uint64_t bytes) {
   Segment& segment = segments_.newest();
   const bool fits = segment.end + bytes <= options_.segment_bytes;
@@ -854,8 +869,9 @@ Status Log::read_run(PinnedGroup& group, std::pair<Index, Index> range, size_t& 
   return status;
 }
 
-// Turns an unreadable entry into a hole, and records that in the log. The exception is an I/O error
-// while no other node has the entry, or before the owner can tell: a later read may succeed.
+// Marks an unreadable entry as a hole and records that in the log, so that it can be fetched from a
+// peer. After an I/O error (not a bad checksum) the entry is kept if no other node has it, or if
+// the log is still opening and the owner cannot yet tell: a later read may succeed.
 Status Log::lose_entry(PinnedGroup& group, Index index, Status why) {
   const auto is_alone = [&] {
     return options_.is_alone != nullptr && options_.is_alone(group.log.group(), nullptr);
@@ -900,8 +916,9 @@ Result<std::vector<Record>> Log::read(GroupId id, Index first, Index last, size_
 
 // ---- garbage collection -------------------------------------------------------------------------
 
-// Puts the group on the list of the oldest segment that it needs. A batch that has no position yet
-// pins nothing; launch() pins its groups.
+// Puts the group on the list of the oldest segment that it needs, which keeps that segment from
+// being freed. A batch that is not yet assigned to a segment is ignored here; launch() pins its
+// groups when it assigns the segment.
 void Log::pin(PinnedGroup& group) {
   constexpr uint64_t kNone = std::numeric_limits<uint64_t>::max();
   uint64_t by_entries = kNone;
@@ -949,26 +966,29 @@ void Log::unpin(PinnedGroup& group) {
   group.by_entries = false;
 }
 
-// Releases old segments, within a budget. It runs just before a batch is sealed, so that the items
-// it adds need no flush of their own.
+// Releases old segments by copying what is still needed from them into the open batch, at most
+// about kWalUpkeepBytesMax per call. It runs just before that batch is written, so that the copies
+// need no flush of their own.
 void Log::maintain() {
   uint64_t budget = limits::kWalUpkeepBytesMax;
   for (size_t i = 0; i + 1 < segments_.size() && budget > 0; ++i) {
     Segment& segment = segments_.at(i);
     if (segment.number < oldest_) {
-      continue;  // already released; freed once that is durable
+      continue;  // already released; the file is freed once that decision is durable
     }
     if (!maintain_oldest(segment, budget)) {
       return;
     }
-    // The open batch is the last one with data that was copied from this segment.
+    // Everything needed from this segment is now in the open batch or an earlier one, so the open
+    // batch may declare the segment unneeded.
     open_->oldest = oldest_ = segment.number + 1;
   }
 }
 
-// Entries are rewritten so that one lagging group does not pin segments that the others no longer
-// need. If the segments are full of live entries, rewriting frees nothing and would never end. So
-// the window is at least twice the space of the live entries.
+// Returns how many segments back an entry must be before it is copied into the newest segment.
+// Copying keeps one lagging group from holding on to segments that the others no longer need. But
+// if the segments are full of live entries, copying frees nothing and would never end. So the
+// distance is at least twice the space that all live entries take.
 uint64_t Log::window() {
   if (window_of_ != segments_.newest().number) {
     window_of_ = segments_.newest().number;
@@ -982,7 +1002,8 @@ uint64_t Log::window() {
   return window_;
 }
 
-// True if no group needs the segment any more.
+// Copies what groups still need from `segment` into the open batch, as far as `budget` (in bytes)
+// allows. Returns true if no group needs the segment any more.
 bool Log::maintain_oldest(Segment& segment, uint64_t& budget) {
   const bool far_back = segments_.newest().number - segment.number >= window();
   while (segment.pinned != nullptr) {
@@ -992,7 +1013,8 @@ bool Log::maintain_oldest(Segment& segment, uint64_t& budget) {
     PinnedGroup& group = *segment.pinned;
     pin(group);
     if (group.pin != segment.number) {
-      budget -= std::min<uint64_t>(budget, 16);  // nominal cost of updating a pin
+      // updating a pin writes nothing, but must not be unlimited
+      budget -= std::min<uint64_t>(budget, 16);
       continue;
     }
     if (group.by_entries) {
@@ -1010,11 +1032,13 @@ bool Log::maintain_oldest(Segment& segment, uint64_t& budget) {
   return true;
 }
 
-// Copies the group's entries of this segment into the open batch, within the budget. False if some
-// are left. An entry that cannot be read becomes a hole, which needs no segment.
+// Copies the group's entries from `segment` into the open batch, as far as `budget` allows. Returns
+// false if some are left. An entry that cannot be read becomes a hole, which needs no segment.
 bool Log::rewrite(PinnedGroup& group, Segment& segment, uint64_t& budget) {
   if (group.stuck) {
-    return false;  // wait for a snapshot: each retry may block for long
+    // A read has failed before. Each retry may block for long, so wait until a snapshot compacts
+    // the entry.
+    return false;
   }
   const auto in_segment = [&](const Run& run) {
     return !run.hole() && segments_.of_batch(run.batch) == &segment;
@@ -1029,7 +1053,8 @@ bool Log::rewrite(PinnedGroup& group, Segment& segment, uint64_t& budget) {
     const Index last = group.log.end_of(static_cast<size_t>(run - runs.begin()));
     size_t bytes_left = std::max<uint64_t>(budget, 1);
     std::vector<Record> records;
-    // A failure has usually turned the entry into a hole. `records` has the entries before it.
+    // If the read fails, read_run() usually marks the bad entry as a hole, so the loop moves past
+    // it. `records` then holds the entries before the bad one.
     const Status status = read_run(group, {run->first, last}, bytes_left, records);
     if (records.empty()) {
       if (status.code() == Code::kUnavailable) {

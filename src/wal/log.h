@@ -5,14 +5,16 @@
 //   append --> open batch --flush--> in flight --synced--> callbacks, segments freed
 //                 ^  collects meanwhile  |
 //
-// A group pins the segments that hold its uncompacted entries, its newest state and its newest
-// bounds. Each group is on the list of the oldest segment that it needs. A pin may be too old, but
-// never too new; garbage collection (maintain()) updates it when that matters. If the oldest
-// segment only holds the state of idle groups, that state is written again in the next batches, a
-// few groups at a time. An entry that is too many segments back is rewritten into the newest one. A
-// segment is freed once a durable batch declares it unneeded.
+// A group pins a segment, which keeps it from being freed, while the segment holds one of the
+// group's uncompacted entries, its newest hard state or its newest compaction point. Each group is
+// on the list of the oldest segment that it needs. A group may be listed under an older segment
+// than necessary, but never under a newer one; garbage collection (maintain()) corrects the list
+// when it wants to free that segment. If the oldest segment only holds the state of idle groups,
+// that state is written again in the next batches, a few groups at a time. An entry that is too
+// many segments back is copied into the newest segment. A segment is freed once a durable batch
+// declares it unneeded.
 //
-// Everything runs on the shard's loop.
+// Everything runs on the thread of the event loop.
 #pragma once
 
 #include <cstdint>
@@ -42,13 +44,14 @@ class Batch {
   // Empties the batch and gives it a new number. Memory of ordinary size is kept for the next use.
   void reset(uint64_t log, uint64_t number);
 
-  // Returns the payload's offset among the payloads. The offsets of an item follow each other.
+  // Adds a payload and returns its offset from the start of the batch's payloads. The payloads of
+  // one item must be added consecutively.
   uint32_t add_payload(const Buffer& payload);
   // Returns the item's offset in the directory.
   uint32_t add_item(const Item& item);
 
-  // Fills in the header and returns both copies of it and the pieces between them; valid until
-  // reset().
+  // Completes `header` and returns the byte ranges to write, in order: header, directory, payloads,
+  // directory again, header again. They are valid until reset().
   [[nodiscard]] std::vector<std::string_view> seal(BatchHeader& header);
 
   [[nodiscard]] size_t read_item(uint32_t offset, Item& item) const;
@@ -64,9 +67,9 @@ class Batch {
 
  private:
   struct Piece {
-    uint32_t offset;  // among the payloads
+    uint32_t offset;  // from the start of the batch's payloads
     uint32_t bytes;
-    size_t small_at;  // in small_, if the buffer is empty
+    size_t small_at;  // the offset in small_, if the bytes were copied there (`buffer` is empty)
     Buffer buffer;
   };
 
@@ -81,18 +84,23 @@ class Batch {
   std::string tail_;
 };
 
+// The log's in-memory record of one group, and its place in the list of the groups that keep a
+// segment from being freed ("pin" it).
 struct PinnedGroup {
   explicit PinnedGroup(GroupLog entries) : log(std::move(entries)) {}
 
   GroupLog log;
   uint16_t life = 0;  // incarnation; changes when the group is removed and created again
+  // The numbers of the batches with the group's last item, its newest hard state, and its newest
+  // compaction point.
   uint64_t last_batch = 0;
   uint64_t state_batch = 0;
   uint64_t bounds_batch = 0;  // 0: no kBounds item has been written
   bool suspect = false;
-  bool by_entries = false;  // the pin is (also) due to an entry
-  bool stuck = false;       // an entry could not be rewritten because of a read error
-  uint32_t pin = 0;         // the segment whose list has this group; 0: none
+  bool by_entries = false;  // the pinned segment holds an entry of the group, not just its state
+  // An entry could not be copied out of an old segment because of a read error.
+  bool stuck = false;
+  uint32_t pin = 0;  // the number of the oldest segment that the group needs; 0: none
   PinnedGroup* before = nullptr;
   PinnedGroup* after = nullptr;
 };
@@ -104,7 +112,8 @@ class Log final : public Wal {
 
   // Takes over the result of recovery. Writes nothing yet, but entries can be read from now on.
   void adopt(Recovered& recovered);
-  // Writes the opening batch. Blocks.
+  // Removes obsolete files, syncs what recovery has read, and writes the first batch of a new
+  // segment. Blocks.
   [[nodiscard]] Status begin(const Recovered& recovered);
 
   void append(GroupId group, const State* state, std::span<const Record> records) override;
@@ -124,8 +133,8 @@ class Log final : public Wal {
   struct OpenBatch {
     OpenBatch(uint64_t log, uint64_t number) : batch(log, number) {}
     Batch batch;
-    // Segments before this one are not needed once this batch is durable: everything still needed
-    // from them was repeated or rewritten in this batch or before it.
+    // Segments before this number can be freed once this batch is durable. Everything that is still
+    // needed from them was copied into this batch or an earlier one.
     uint32_t oldest = 1;
     std::vector<PinnedGroup*> touched;  // groups with items in the batch; null if removed
   };
@@ -134,8 +143,8 @@ class Log final : public Wal {
     FlushDone done;
   };
   struct Where {
-    const Batch* batch = nullptr;  // still in memory
-    Segment* segment = nullptr;    // or on disk
+    const Batch* batch = nullptr;  // set if the batch is still in memory
+    Segment* segment = nullptr;    // otherwise the segment that holds it
   };
 
   // log.cc: opening and appending.
@@ -194,10 +203,11 @@ class Log final : public Wal {
   Segments segments_;
   uint64_t window_ = 0;
   uint32_t window_of_ = 0;  // the newest segment when window_ was computed
-  std::vector<std::unique_ptr<PinnedGroup>> groups_;  // by number
+  std::vector<std::unique_ptr<PinnedGroup>> groups_;  // indexed by group id
 
   std::unique_ptr<OpenBatch> open_;
   std::deque<std::unique_ptr<OpenBatch>> sealed_;  // full batches that wait to be written
+  // The batch that is being written. There is at most one at a time.
   std::unique_ptr<OpenBatch> flying_;
   std::unique_ptr<OpenBatch> idle_;  // a finished batch, kept to reuse its memory
   uint64_t next_batch_ = 1;
@@ -206,11 +216,14 @@ class Log final : public Wal {
   uint64_t durable_ = 0;
   uint64_t recorded_durable_ = 0;  // the newest `durable` in a written header
   uint32_t oldest_ = 1;            // segments before it are not needed
-  // A segment is freed in two steps, so that recovery knows why it is gone. First a batch declares
-  // it unneeded. Then a later header must record that this batch is durable.
+  // A segment is freed in two steps, so that recovery can tell a freed segment from a lost one.
+  // First a batch declares the segment unneeded, in its header's `oldest`. Then the header of a
+  // later batch must record that this batch is durable.
   uint32_t written_oldest_ = 1;  // `oldest` of the last written batch
   uint32_t durable_oldest_ = 1;  // `oldest` of the last durable batch
-  uint32_t flying_known_ = 1;    // durable_oldest_ when the batch in flight was closed
+  uint32_t flying_known_ = 1;    // durable_oldest_ at the time when the batch in flight was sealed
+  // The same for the last written batch. Once that batch is synced, the segments before this number
+  // are freed.
   uint32_t written_known_ = 1;
   std::deque<Waiting> waiting_;
   std::vector<FlushDone> deferred_;
@@ -219,9 +232,9 @@ class Log final : public Wal {
 
   env::TimerId timer_id_ = env::TimerId::kNone;
   Instant last_write_;
-  bool mark_due_ = false;  // write a batch even if it is empty
+  bool mark_due_ = false;  // write even an empty batch, to record that the previous one is durable
   bool sync_due_ = false;
-  Item item_;  // scratch
+  Item item_;  // the item being built; reused to avoid allocations
   Stats stats_;
   std::shared_ptr<bool> alive_ = std::make_shared<bool>(true);
 };

@@ -13,15 +13,19 @@
 namespace quorate::wal {
 namespace {
 
-// Replay: applies the items of all batches in order. Every item points back to the batch with the
-// previous item of its group, so a lost item is detected at the group's next item. Only a group
-// without a later item stays in doubt.
+// Replay (below) applies the items of all batches in order. Every item points back to the batch
+// with the previous item of its group, so a lost item is detected at the group's next item. If
+// batches were lost, only a group without a later item cannot tell whether it was affected.
+//
+// BatchCheck is the result of verifying the checksums of one batch.
 
 struct BatchCheck {
   std::vector<std::string> bad;  // one message per payload with a bad checksum
   bool lost_items = false;
   bool repaired = false;
-  bool rotted = false;  // damaged, but each bad payload is off by a single bit
+  // Each bad payload differs by a single bit. That indicates bit rot after a complete write, not a
+  // torn write.
+  bool rotted = false;
   [[nodiscard]] bool whole() const { return bad.empty() && !lost_items; }
 };
 
@@ -33,10 +37,11 @@ class Replay {
 
   // The replay begins at this batch. Earlier ones were freed, so they do not count as missing.
   void begin(uint64_t batch) { begin_ = batch; }
-  // Parts that `check` reports as good are not verified again.
+  // Applies the items of one batch. Payload checksums are verified again only if `check` found a
+  // bad payload.
   void apply(const SegmentBytes& segment, const FoundBatch& batch, const BatchCheck& check);
-  // Batch `first` (or a part of it) and maybe more are lost: the end of each group is uncertain
-  // until its next item.
+  // Records that batch `first`, or a part of it, and perhaps later batches are lost. Every group
+  // may then lack entries at the end of its log, until its next item shows whether it was affected.
   void lose_batches(uint64_t first);
   [[nodiscard]] std::map<GroupId, RebuiltGroup> take_groups();
 
@@ -58,7 +63,7 @@ class Replay {
   void apply_records(RebuiltGroup& group, const Item& item, const BatchScan& scan);
 
   std::vector<uint8_t> kinds_kept_;
-  bool verify_ = true;  // the current batch has a bad payload
+  bool verify_ = true;  // true if the current batch has a bad payload, so each must be checked
   uint64_t begin_ = 1;
   std::map<GroupId, RebuiltGroup> groups_;
 };
@@ -90,8 +95,9 @@ BatchCheck check_batch(const SegmentBytes& segment, const FoundBatch& batch) {
   }
   check.lost_items = scan.lost_items();
   check.repaired = scan.repaired();
-  // A torn write may look like a flipped bit by chance, the more likely the longer it is. But then
-  // its headers and directories are hardly ever all intact.
+  // A torn payload may match the checksum pattern of a single flipped bit by chance, and a long
+  // payload more easily. So bit rot is only assumed if both headers and both directories are
+  // intact, which is hardly ever true of a torn write.
   const bool has_ends = !batch.head_damaged && !batch.tail_damaged && !check.repaired;
   check.rotted = !check.whole() && !check.lost_items && one_bit_each && has_ends;
   return check;
@@ -125,19 +131,20 @@ RebuiltGroup& Replay::group_of(const Item& item, uint64_t batch) {
   const auto [at, fresh] = groups_.try_emplace(item.group, item.group);
   RebuiltGroup& group = at->second;
   group.life = item.life;
+  // `before` is the batch that holds the group's previous item. If the replay has not seen that
+  // item, it was lost, unless it lies in a freed segment (before begin_).
   const uint64_t before = item.back == 0 ? 0 : batch + 1 - std::min(item.back, batch + 1);
   if (before != group.last_batch && (!fresh || before >= begin_)) {
     group.missed = true;
   }
-  group.uncertain = false;  // `back` has shown whether a lost batch concerned this group
+  group.uncertain = false;  // `item.back` has shown whether the lost batches affected this group
   group.last_batch = batch;
   return group;
 }
 
-// Items of the group were lost, and its log is now known to reach `last`, whose term is `term`.
-// Committed entries cannot have changed; any later ones may have been replaced in between.
-//
-// The terms of the lost entries are unknown too, except that of `last`.
+// Called when items of the group were lost and a later item shows that its log reaches `last`,
+// whose term is `term`. The lost items may have replaced any uncommitted entry, so all entries
+// after the commit index become a hole. Their terms are unknown, except that of `last`.
 void Replay::doubt(RebuiltGroup& group, Index last, Term term) {
   const Index from = std::max(group.log.state().commit, group.log.compacted()).next();
   if (from <= last) {
@@ -147,10 +154,10 @@ void Replay::doubt(RebuiltGroup& group, Index last, Term term) {
   }
 }
 
-// Guesses the terms of untold entries. The owner accepts a repair from any peer if its term
-// matches, so the guess must never match a wrong entry. The term of the following entry is safe: an
-// earlier entry of that term can only come from that term's leader, and so is the lost one. An
-// older term could match an entry that another leader never committed.
+// Assigns a term to lost entries whose term is unknown ("untold"). The owner accepts a replacement
+// from any peer if index and term match, so the guess must never match a wrong entry. The term of
+// the entry after the hole is safe: an earlier entry with that term comes from the same leader, and
+// so is the lost one. An older term could match an entry that was never committed.
 void Replay::bound_guesses(GroupLog& log) {
   const std::vector<Run> runs = log.runs();
   for (size_t i = runs.size(); i > 0; --i) {
@@ -161,9 +168,9 @@ void Replay::bound_guesses(GroupLog& log) {
   }
 }
 
-// A lost entry that was committed must not have a guessed term, because the owner would refuse the
-// entry that its leader has there. So the log ends before it, and the replica counts as suspect
-// until a leader has brought it up to date.
+// Truncates the log before a lost, committed entry whose term is only a guess. If the guess were
+// wrong, Raft would refuse for ever to replace that committed entry with the leader's. The replica
+// then counts as suspect until a leader has brought it up to date.
 void Replay::cut_guesses(RebuiltGroup& group) {
   for (const Run& run : group.log.runs()) {
     const Term guess = group.log.term_at(run.first);
@@ -249,7 +256,8 @@ void Replay::apply_append(RebuiltGroup& group, const Item& item, Source source) 
     return;  // this version never writes such an item
   }
   if (item.first > log.last().next()) {
-    // The entries in between were freed with their segments, or a later item has them.
+    // There is a gap before this item. The missing entries were in segments that have been freed:
+    // they are compacted, or were copied forward and appear in a later item.
     log.set_last(item.first.previous(), item.before_term);
   }
   std::erase_if(group.marked, [&](Index index) { return index >= item.first; });
@@ -257,7 +265,8 @@ void Replay::apply_append(RebuiltGroup& group, const Item& item, Source source) 
              Run{item.first, source.batch, source.item, cost_of(item, source.item_bytes)});
 }
 
-// Applies terms, marks and holes, entry by entry; the positions of all of them are set already.
+// Records the term of each entry of the item, turns entries with a bad payload into holes, and
+// lists the entries whose kind is in kinds_kept_. The caller has already recorded their location.
 void Replay::apply_records(RebuiltGroup& group, const Item& item, const BatchScan& scan) {
   for (size_t i = 0; i < item.records.size(); ++i) {
     const ItemRecord& record = item.records[i];
@@ -329,7 +338,8 @@ class Recovery {
   void lose(uint64_t last, const std::string& where);
   void end_at(size_t file, const std::string& why);
   void finish();
-  // Traces of a crash are only noted. Loss of durable data also counts as damage.
+  // note() reports what a crash normally leaves behind, such as a torn write. note_damage() reports
+  // the loss of durable data, and also counts it.
   void note(std::string text) { out_.notes.push_back(std::move(text)); }
   void note_damage(std::string text) {
     ++out_.damages;
@@ -341,12 +351,13 @@ class Recovery {
   Recovered out_;
   Replay replay_;
   std::vector<SegmentFile> files_;
-  SegmentBytes loaded_;              // the only one in memory
-  std::unique_ptr<env::File> file_;  // of loaded_
+  SegmentBytes loaded_;              // only one segment is held in memory at a time
+  std::unique_ptr<env::File> file_;  // the open file of loaded_
   uint64_t durable_ = 0;
   uint64_t expected_ = 0;  // the number of the next batch; 0: not known yet
   bool ended_ = false;
-  bool has_newest_ = false;  // a batch was found in the segment that the file `newest` names
+  // true if the segment that the marker file "newest-N" names has a batch
+  bool has_newest_ = false;
 };
 
 Status Recovery::list() {
@@ -387,12 +398,14 @@ Result<SegmentBytes*> Recovery::load(size_t i) {
   return &loaded_;
 }
 
-// Scans the segments from the newest backwards, until one holds a batch that is known to be
-// durable. Older headers cannot report a higher durable batch. They can, however, report a newer
-// `oldest` if they were written before a crash. So if a segment seems to be missing, all headers
+// The first pass: finds the last durable batch and the oldest needed segment in the batch headers.
+// It scans from the newest segment backwards, and stops at one that holds a durable batch, because
+// older headers cannot report a higher durable batch. But a header written before a crash can
+// report a larger `oldest` than later headers do. So if a segment seems to be missing, all headers
 // are read.
 Status Recovery::find_evidence() {
-  size_t blank = 0;  // all-zero segments at the end; each start on a full disk leaves one
+  // Counts the all-zero segments at the end. Each attempt to start on a full disk leaves one.
+  size_t blank = 0;
   for (size_t i = files_.size(); i > 0; --i) {
     const auto bytes = load(i - 1);
     RETURN_IF_ERROR(bytes);
@@ -422,7 +435,8 @@ Status Recovery::find_evidence() {
       break;
     }
   }
-  // The numbers of these segments are reused, because numbers must have no gaps.
+  // Remove the all-zero segments and reuse their numbers, because segment numbers must have no
+  // gaps.
   for (; out_.log != 0 && blank > 0; --blank) {
     out_.next_segment = files_.back().number;
     out_.garbage.push_back(files_.back().name);
@@ -431,8 +445,9 @@ Status Recovery::find_evidence() {
   return Status::success();
 }
 
-// There are segments, but no batch in them: the process crashed while it created the first one, or
-// the whole log was destroyed.
+// Called if no batch was found. That is harmless if there are no segments, or if the process
+// crashed while writing the very first batch. Anything more on disk means that the log was
+// destroyed, which is an error.
 Status Recovery::check_unborn() {
   constexpr size_t kOpeningBytes = 4096;
   if (out_.unreadable) {
@@ -452,9 +467,11 @@ Status Recovery::check_unborn() {
   return Status::success();
 }
 
-// Notices that the newest segment was deleted, zeroed or cut before the end of its first header.
+// Detects that the newest segment was deleted, zeroed or truncated within its first header. The
+// only evidence is the marker file "newest-N", which names a segment that has had a synced batch.
 void Recovery::check_newest() {
-  // The file `newest` lags behind if the log was not synced, and may then name a freed segment.
+  // The marker file is only updated after a sync, so it may be out of date and name a freed
+  // segment.
   if (out_.newest == 0 || has_newest_ || (out_.log != 0 && out_.newest < out_.oldest)) {
     return;
   }
@@ -462,7 +479,8 @@ void Recovery::check_newest() {
   replay_.lose_batches(expected_);
   out_.groups_unknown = true;
   if (out_.log != 0) {
-    // Its number is not reused, so that the evidence stays until the log has recorded the loss.
+    // Do not reuse the lost segment's number. If the process crashed before the log has recorded
+    // the loss, the next recovery would take the new file for the lost one.
     out_.next_segment = std::max(out_.next_segment, out_.newest + 1);
   }
 }
@@ -472,22 +490,24 @@ void Recovery::drop_freed() {
     out_.garbage.push_back(files_.front().name);
     files_.erase(files_.begin());
   }
-  // If headers say with which batch the log begins, the loss of that batch is noticed like any
-  // other.
+  // The oldest needed segment is missing. If needed_from is known, replay_segment() reports exactly
+  // which batches are lost. Otherwise the loss must be reported here.
   if (!files_.empty() && files_.front().number > out_.oldest && out_.needed_from == 0) {
     note_damage("segment " + std::to_string(out_.oldest) + " is missing");
     out_.groups_unknown = true;
   }
 }
 
-// The number of the first batch in a later segment, which shows where this one ended.
+// Returns the number of the first batch found in files_[i] or a later file, or kUnknown. This shows
+// with which batch the previous segment ended.
 uint64_t Recovery::first_number(size_t i) {
   for (; i < files_.size(); ++i) {
     const auto file = disk_.open(options_.directory + "/" + files_[i].name, env::OpenMode::kRead);
     if (!file.ok()) {
       break;
     }
-    // Usually the first bytes show it; if they are damaged, the whole segment is searched.
+    // The header at the start of the file usually has the number. If it is damaged, the whole
+    // segment is searched.
     std::string head(kHeaderBytes, '\0');
     const auto got = (*file)->read(0, head);
     const auto header = decode_header(head, HeaderSide::kHead);
@@ -521,8 +541,8 @@ Status Recovery::replay_segment(size_t i) {
   while (!ended_) {
     const auto found = next_batch(loaded_, out_.log, segment.end);
     has_newest_ = has_newest_ || (found && segment.number == out_.newest);
-    // Batches with numbers that the next segment also has are a tail that an earlier recovery cut
-    // off.
+    // If the next segment starts with this batch number or a lower one, this batch is left over
+    // from before a crash, and an earlier recovery has already discarded it.
     if (!found || found->header.number >= next_first) {
       break;
     }
@@ -543,8 +563,8 @@ Status Recovery::replay_segment(size_t i) {
       end_at(i, "batch " + std::to_string(expected_) + " was never synced and is not whole");
     }
   }
-  // A crash never shortens a preallocated file. So this is damage even if the last batch that is
-  // left looks like a torn write.
+  // A crash never shortens a file whose size was synced. So a file that is shorter than its headers
+  // say is damaged, even if its last remaining batch looks like an ordinary torn write.
   if (loaded_.bytes.size() < ahead) {
     note_damage(files_[i].name + " is shorter than it was made");
     replay_.lose_batches(expected_);
@@ -598,7 +618,7 @@ bool Recovery::recover_batch(const SegmentBytes& bytes, const FoundBatch& batch,
   return true;
 }
 
-// The batches from expected_ to last were synced and cannot be read.
+// Records that the batches from expected_ through `last` were synced but cannot be read.
 void Recovery::lose(uint64_t last, const std::string& where) {
   note_damage("batches " + std::to_string(expected_) + " to " + std::to_string(last) +
               " cannot be read in " + where);

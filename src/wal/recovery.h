@@ -27,27 +27,31 @@ struct RebuiltGroup {
   explicit RebuiltGroup(GroupId group) : log(group) {}
 
   GroupLog log;
+  // Incarnation of the group; see Item::life.
   uint16_t life = 0;
   uint64_t last_batch = 0;    // the last batch with an item of this group
   uint64_t state_batch = 0;   // the batch with its newest state
-  uint64_t bounds_batch = 0;  // the batch with its newest bounds
+  uint64_t bounds_batch = 0;  // the batch with its newest compaction point
   std::vector<Index> marked;  // entries whose kind is in Options::kinds_kept
   bool suspect = false;       // marked as suspect in the log
-  bool uncertain = false;     // batches were lost since the group's last item
-  bool missed = false;        // an item was lost, and no later one restates the group
+  // Whole batches were lost after the group's last item. They may have held items of this group.
+  bool uncertain = false;
+  // An item of this group was lost, and no later item has recorded the group's state and last
+  // entry.
+  bool missed = false;
   [[nodiscard]] bool tail_suspect() const { return suspect || uncertain || missed; }
 };
 
 struct Recovered {
-  uint64_t log = 0;  // 0: there was none
+  uint64_t log = 0;  // the id of the log; 0 if the directory has no log
   uint64_t next_batch = 1;
-  uint64_t durable = 0;  // known to be durable; later batches must be synced again
+  uint64_t durable = 0;  // the last batch known to be durable; later ones must be synced again
   uint32_t next_segment = 1;
   uint32_t oldest = 1;
-  uint32_t newest = 0;       // the number of the file `newest`; 0: there is none
+  uint32_t newest = 0;       // the segment that the marker file "newest-N" names; 0: no such file
   uint64_t needed_from = 0;  // the first batch of segment `oldest`; 0: unknown
   std::vector<Segment> segments;
-  std::vector<std::string> garbage;  // files to remove: freed long ago, or beyond the end
+  std::vector<std::string> garbage;  // files to remove: already freed, or after the end of the log
   std::vector<std::string> spares;
   std::map<GroupId, RebuiltGroup> groups;
   std::vector<std::string> notes;

@@ -15,9 +15,10 @@ constexpr std::string_view kSegmentPrefix = "segment-";
 constexpr std::string_view kSparePrefix = "spare-";
 constexpr std::string_view kNewestPrefix = "newest-";
 constexpr std::string_view kFillingSuffix = ".new";
-// One piece of a spare segment: it costs the disk less than twice a small flush.
+// A spare segment is zeroed in pieces of this size. One piece occupies the disk for less than twice
+// as long as a small flush.
 constexpr size_t kPieceBytes = env::File::kZeroBytesMax;
-// Between two pieces; leaves the disk to the flushes for most of the time.
+// The pause between two pieces, which leaves the disk free for the log's flushes most of the time.
 constexpr Duration kPause = Duration::millis(1);
 // How often a paused preallocation checks whether it must continue.
 constexpr Duration kIdleCheckInterval = Duration::millis(8);
@@ -129,7 +130,7 @@ size_t Segments::spares_wanted() const {
 }
 
 void Segments::free_before(uint32_t number) {
-  filled_last_.reset();  // an open file cannot be freed gradually
+  filled_last_.reset();  // the disk can only free a removed file gradually if it is closed
   if (segments_.size() > 1 && segments_.front().number < number) {
     needed_ = std::max(segments_.size() + 2, needed_) - 1;
   }
@@ -143,8 +144,8 @@ void Segments::free_before(uint32_t number) {
     const bool usual_size = size <= options_.segment_bytes &&
                             size >= options_.segment_bytes - options_.segment_bytes / 4;
     segment.file.reset();
-    // A file that could not be renamed is recognised by its number: a durable batch has said that
-    // nothing before `number` counts, so a failure here only costs space.
+    // A failure to remove or rename the file only wastes space. Recovery ignores the file, because
+    // a durable batch has declared all segments before `number` unneeded.
     if (spares_.size() >= spares_wanted() || !usual_size) {
       (void)disk_.remove(source);
     } else if (disk_.rename(source, path(spare_name(next_spare_))).ok()) {
@@ -169,7 +170,7 @@ void Segments::prepare() {
   const std::string name = path(spare_name(filling_number_)) + std::string(kFillingSuffix);
   auto file = disk_.open(name, env::OpenMode::kCreate);
   if (!file.ok()) {
-    return;  // the next segment grows as it is written
+    return;  // without a spare, the next segment is a new file, which is only slower
   }
   filling_ = std::move(file).value();
   filled_ = 0;
@@ -184,7 +185,7 @@ void Segments::prepare() {
 // more, so preallocation runs at full speed.
 void Segments::wait_and_write_ahead() {
   if (spares_.size() >= options_.spare_segments) {
-    give_up_spare();  // freed segments have become spares
+    give_up_spare();  // enough freed segments have become spares in the meantime
     return;
   }
   const Segment& newest = segments_.back();
@@ -230,7 +231,7 @@ void Segments::finish_spare() {
 }
 
 void Segments::give_up_spare() {
-  // Starting the next segment tries again.
+  // Preallocation is tried again when the next segment starts.
   filled_last_ = std::move(filling_);
   (void)disk_.remove(path(spare_name(filling_number_)) + std::string(kFillingSuffix));
 }

@@ -53,7 +53,7 @@ struct Segment {
   std::vector<Place> places;      // one per batch from first_batch on; zeros if lost
   uint64_t end = 0;               // where the next batch goes
   uint32_t size = 0;              // of the file
-  uint32_t ahead = 0;             // the preallocated part of it
+  uint32_t ahead = 0;             // the size of the preallocated part of the file
   PinnedGroup* pinned = nullptr;  // list of the groups whose oldest needed record is here
   size_t pinned_by_entries = 0;   // how many of them need an entry, not just their state
 };
@@ -73,17 +73,18 @@ class Segments {
   void adopt(Segment segment) { segments_.push_back(std::move(segment)); }
   void adopt_spares(const std::vector<std::string>& names);
   void adopt_newest(uint32_t number) { recorded_newest_ = number; }
-  // Makes the next segment; its name is durable afterwards.
+  // Starts a new segment, from a spare file if there is one, and syncs the directory.
   [[nodiscard]] Status begin(uint32_t number, uint64_t first_batch);
   // Gives the newest segment at least this size, durably. Blocks if the file is shorter.
   [[nodiscard]] Status extend_newest(uint64_t bytes);
-  // Must be called after each sync of the newest segment. Blocks the first time.
+  // Renames the marker file "newest-N" to name the newest segment, so that recovery notices if that
+  // segment disappears. Must be called after each sync. Only the first call for a segment blocks.
   [[nodiscard]] Status record_newest();
   // Frees the segments before `number`.
   void free_before(uint32_t number);
-  // Removes the spare files that a new log would not have.
+  // Deletes the spare files beyond Options::spare_segments, to free disk space.
   void give_back_spares();
-  // Starts to fill a spare segment if one is missing.
+  // Starts to preallocate a spare segment in the background, if there are too few.
   void prepare();
 
   [[nodiscard]] bool has_spare() const { return !spares_.empty(); }
@@ -112,12 +113,12 @@ class Segments {
   const Options& options_;
   std::deque<Segment> segments_;
   std::vector<uint32_t> spares_;
-  // The number of files that the log needed when it was long, including one spare; it decreases by
-  // one each time that the log becomes shorter.
+  // The recent peak of the number of files that the log needed, plus one spare. Freed segments are
+  // kept as spares up to this total. It decays by one each time that segments are freed.
   size_t needed_ = 0;
   uint32_t next_spare_ = 1;
-  uint32_t recorded_newest_ = 0;  // the number of the file `newest`; 0 if there is none
-  // The spare segment that is being filled.
+  uint32_t recorded_newest_ = 0;  // the N of the marker file "newest-N"; 0 if there is none
+  // The spare segment that is being preallocated by writing zeros.
   std::unique_ptr<env::File> filling_;
   uint32_t filling_number_ = 0;
   // The previous spare's file. It cannot be closed inside its own callback, so it is closed later.

@@ -40,7 +40,8 @@ bool same(const SnapshotInfo& a, const SnapshotInfo& b) {
   return a.group == b.group && a.index == b.index && a.term == b.term;
 }
 
-// A complete snapshot; readers share it.
+// A complete snapshot file. Open readers share this object, which keeps prune() from removing the
+// file.
 struct Whole {
   SnapshotInfo info;
   bool damaged = false;
@@ -72,13 +73,13 @@ class Store final : public SnapshotStore {
 
   [[nodiscard]] std::string path(const std::string& name) const { return directory_ + "/" + name; }
   env::Disk& disk() { return disk_; }
-  // The file under its temporary name is complete and synced. This renames it to the snapshot,
-  // outside the loop. If `wanted` has expired when that is done, the snapshot is removed.
+  // Renames a complete, synced file from its temporary name (with `suffix`) to its final name, in
+  // the background. If `wanted` has expired by then, the caller is gone and the file is removed.
   void publish(const SnapshotInfo& info, std::string_view suffix, std::weak_ptr<bool> wanted,
                Done done);
 
  private:
-  using Wholes = std::vector<std::shared_ptr<Whole>>;  // by index, then term
+  using Wholes = std::vector<std::shared_ptr<Whole>>;  // sorted by index, then term
 
   Status load_part(const std::string& name);
   Status load_wholes(std::map<GroupId, std::vector<SnapshotInfo>>& found);
@@ -144,7 +145,7 @@ class FileReader final : public SnapshotReader {
   [[nodiscard]] Result<std::string> read(uint64_t offset, size_t bytes_max) override {
     auto bytes = read_body(*file_, whole_->info, offset, bytes_max);
     if (bytes.status().code() == Code::kCorrupted) {
-      whole_->damaged = true;  // not offered again
+      whole_->damaged = true;  // list() and newest() skip it from now on
     }
     return bytes;
   }
@@ -267,8 +268,9 @@ Status Store::publish_now(const SnapshotInfo& info, std::string_view suffix) {
   return Status::success();
 }
 
-// The caller may disappear while the file is renamed and synced: the group is removed, or the
-// snapshot is superseded by one that is installed, which may even have the same name.
+// The caller may be destroyed while the rename is in progress: its group may be removed, or a
+// snapshot from the leader may supersede this one. That snapshot may even have the same file name,
+// so settled() only removes the file if nobody else uses the name.
 void Store::publish(const SnapshotInfo& info, std::string_view suffix, std::weak_ptr<bool> wanted,
                     Done done) {
   if (MUTANT(snapshot_counts_before_rename_sync)) {
@@ -379,7 +381,7 @@ void Store::drop_part(GroupId group) {
   }
   const std::string name = name_of(part->second.file.info()) + std::string(kPartSuffix);
   parts_.erase(part);
-  (void)disk_.remove(path(name));  // on failure, the next open finds it
+  (void)disk_.remove(path(name));  // if this fails, the next open() sees the file again
 }
 
 void Store::receive(const SnapshotInfo& info, uint64_t offset, std::string_view bytes, Done done) {
@@ -491,7 +493,7 @@ Status damaged(const char* what) {
   return {Code::kCorrupted, std::string("a snapshot's ") + what + " cannot be read"};
 }
 
-// With its number in the checksum, an intact block is still refused at the wrong place.
+// The block's number is part of its checksum, so an intact block at the wrong offset is rejected.
 uint32_t block_seed(uint64_t block, uint32_t seed) {
   char bytes[8];
   std::memcpy(bytes, &block, sizeof(bytes));
@@ -528,7 +530,8 @@ Result<uint32_t> read_foot(env::File& file, SnapshotInfo& info) {
   return body_crc;
 }
 
-// Small syncs on the way keep the last one short, so that it does not delay those of the log.
+// A snapshot file is synced each time this much has been written. One large sync at the end would
+// delay the syncs of the log, which clients wait for.
 constexpr uint64_t kSyncEachBytes = 512 * 1024;
 constexpr size_t kFileBlockBytes = env::File::kBlockBytes;
 
@@ -596,7 +599,8 @@ Result<SnapshotInfo> read_snapshot_head(env::File& file) {
   (void)in.u32();
   info.index = Index(in.u64());
   info.term = Term(in.u64());
-  // The checksum covers the header, so this length must be bounded before it can be verified.
+  // The checksum can only be verified after reading `header_bytes` more bytes. So check that length
+  // first, or a damaged value could cause a huge allocation.
   if (bytes.substr(0, 4) != kSnapshotMagic || header_bytes > limits::kSnapshotHeaderBytesMax) {
     return damaged("head");
   }
@@ -695,8 +699,8 @@ Status GrowingSnapshot::resume(const GoodPart& good) {
   unsynced_ = good.bytes;
   const uint64_t end = SnapshotLayout{info_.header.size()}.block_at(block_);
   RETURN_IF_ERROR(file_->truncate(end));
-  // write_aside() takes only whole blocks of the disk. So the bytes of the last, partial one are
-  // read back, and written again with those that follow.
+  // write_aside() only writes whole, aligned disk blocks. So the bytes of the last, partial block
+  // are read back, to be written again together with those that follow.
   at_ = end - end % kFileBlockBytes;
   pending_.assign(end - at_, '\0');
   const Result<size_t> read = file_->read(at_, pending_);
@@ -761,7 +765,7 @@ void GrowingSnapshot::write_aside(std::string blocks, env::Sync sync, Done done)
                          failed_ = std::move(status);
                        }
                        Done heard = std::move(done);
-                       heard(Status(failed_));  // may destroy this
+                       heard(Status(failed_));  // the callback may destroy this object
                      });
 }
 

@@ -30,14 +30,14 @@ struct SnapshotInfo {
   uint32_t crc = 0;    // of the body; 0: unknown
 };
 
-// Writes one snapshot. If it is destroyed without finish(), it leaves nothing behind.
+// Writes one snapshot. If the writer is destroyed before finish(), the partial file is removed.
 class SnapshotWriter {
  public:
   using Done = UniqueFunction<void(Status)>;
   virtual ~SnapshotWriter() = default;
-  // Writes one chunk at a time: the next only after `done`. The store copies the bytes.
+  // Appends a chunk, which is copied. The next call must wait until `done` has run.
   virtual void write(std::string_view chunk, Done done) = 0;
-  // Makes the snapshot durable, and the newest of its group.
+  // Syncs the snapshot and adds it to the store, so that newest() can return it.
   virtual void finish(Done done) = 0;
 };
 
@@ -54,18 +54,20 @@ class SnapshotStore {
   virtual ~SnapshotStore() = default;
   [[nodiscard]] static Result<std::unique_ptr<SnapshotStore>> open(env::Disk& disk,
                                                                    const std::string& directory);
-  // The damage that open() found, one sentence for each case.
+  // Returns one message for each damaged file that open() found.
   [[nodiscard]] virtual const std::vector<std::string>& notes() const = 0;
   // The newest complete snapshot of each group that passes its checksums.
   [[nodiscard]] virtual std::vector<SnapshotInfo> list() const = 0;
   [[nodiscard]] virtual Result<std::unique_ptr<SnapshotReader>> newest(GroupId group) = 0;
   [[nodiscard]] virtual Result<std::unique_ptr<SnapshotWriter>> create(SnapshotInfo info) = 0;
 
-  // Receiving: pieces must arrive in order, each after the previous `done`. A piece at offset 0
-  // starts over. received() returns the offset at which an interrupted transfer can resume. `done`
-  // may run within the call; it never runs if the group is removed or the transfer starts over. If
-  // `info` has `bytes` and `crc`, the finished file must match them. Two replicas' snapshots of one
-  // index may differ, so a transfer must not mix their pieces.
+  // These functions store a snapshot that arrives from another node.
+  // - Pieces must be passed in order, each after the previous `done`. Offset 0 starts over.
+  // - received() returns the offset at which an interrupted transfer can resume.
+  // - `done` may run within the call. It never runs if the group is removed or the transfer starts
+  //   over.
+  // - If `info` has `bytes` and `crc`, the finished file must match them. This catches a transfer
+  //   that mixed pieces from two replicas, whose snapshots of the same index may differ.
   using Done = UniqueFunction<void(Status)>;
   [[nodiscard]] virtual uint64_t received(GroupId group, Index index, Term term) const = 0;
   virtual void receive(const SnapshotInfo& info, uint64_t offset, std::string_view bytes,
@@ -113,9 +115,11 @@ void encode_block(std::string_view body, uint64_t block, uint32_t seed, std::str
 // `body_crc` is the checksum of the whole body.
 [[nodiscard]] std::string encode_snapshot_foot(const SnapshotInfo& info, uint32_t body_crc);
 
-// Reads the head of a file. `bytes` of the result is 0, because only the foot has it.
+// Reads the header of a snapshot file. `bytes` is 0 in the result, because the size of the body is
+// stored only in the footer.
 [[nodiscard]] Result<SnapshotInfo> read_snapshot_head(env::File& file);
-// The length of the valid part of the body, in full blocks from its start, and its checksum.
+// The intact beginning of a partly received snapshot: its length, which is a number of full blocks,
+// and its checksum.
 struct GoodPart {
   uint64_t bytes = 0;
   uint32_t crc = 0;
@@ -133,8 +137,9 @@ struct GoodPart {
 class GrowingSnapshot {
  public:
   using Done = UniqueFunction<void(Status)>;
-  // The remainder that does not fill a disk block is kept in memory. With kInFile it is also
-  // written to the file, so that a transfer loses as little as possible in a crash.
+  // Says what happens to trailing bytes that do not yet fill a disk block. They always stay in
+  // memory. With kInFile they are also written to the file at once, so that a transfer loses as
+  // little as possible in a crash.
   enum class Rest : uint8_t { kInMemory, kInFile };
 
   GrowingSnapshot(SnapshotInfo info, std::unique_ptr<env::File> file, Rest rest)
@@ -149,8 +154,8 @@ class GrowingSnapshot {
   // Continues after the valid part of a file that was left by a crash.
   [[nodiscard]] Status resume(const GoodPart& good);
 
-  // Adds one piece at a time: the next only after `done`, which may destroy this object. After a
-  // failure all further calls fail, because a file with a gap must not be finished.
+  // Appends bytes to the body. The next call must wait for `done`, which may destroy this object.
+  // After a failure all further calls fail, because a file with a gap must not be finished.
   void add(std::string_view body, Done done);
   // Writes the rest and syncs the whole file.
   void finish(Done done);
@@ -172,8 +177,9 @@ class GrowingSnapshot {
   uint32_t crc_ = 0;
   uint64_t block_ = 0;
   std::string filling_;  // the incomplete current block
-  std::string pending_;  // framed, and not written yet
-  uint64_t at_ = 0;      // file offset of pending_
+  // bytes in the file's format that are not yet written as a whole disk block
+  std::string pending_;
+  uint64_t at_ = 0;  // file offset of pending_
   uint64_t unsynced_ = 0;
   Status failed_;
 };

@@ -33,7 +33,7 @@
 
 namespace quorate::wal {
 
-// The WAL knows entries by position only; `kind` and `payload` are the owner's.
+// One log entry. The WAL only interprets its index and term; `kind` and `payload` are opaque.
 struct Record {
   Index index;
   Term term;
@@ -69,6 +69,7 @@ struct RecoveredGroup {
   std::vector<TermRun> terms;  // from compacted on
   std::vector<Record> marked;  // records of kinds in Options::kinds_kept, in order
   std::vector<Hole> holes;
+  // True if entries that were durable may be missing at the end of the log.
   bool tail_suspect = false;
 };
 
@@ -81,13 +82,15 @@ struct Options {
   size_t spare_segments = 2;
   SyncPolicy sync = SyncPolicy::kAlways;
   Duration sync_interval = Duration::millis(100);
-  // Recovery returns the complete records of these kinds (configurations).
+  // Entries of these kinds are returned with their payloads by open(), in RecoveredGroup::marked.
+  // The node uses this for membership changes.
   std::vector<uint8_t> kinds_kept;
-  // A group whose oldest needed record is this many segments back is rewritten forward.
+  // An entry that is at least this many segments old is copied into the newest segment, so that the
+  // old segment can be freed.
   size_t rewrite_after_segments = 8;
-  // Called after a read error. Returns true if no other node has the group's entries. They are then
-  // not declared lost, because a later read may succeed. `found` is what recovery knows about the
-  // group, and is null after the start.
+  // Called after a read error. It must return true if no other node has the group's entries. They
+  // are then not declared lost, because a later read may succeed. During recovery, `found`
+  // describes the group; afterwards it is null.
   std::function<bool(GroupId, const RecoveredGroup* found)> is_alone;
   // Called during recovery, before each segment is read. May be empty.
   std::function<void(size_t done, size_t segments)> on_progress;
@@ -110,8 +113,9 @@ class Wal {
     std::vector<RecoveredGroup> groups;
     std::vector<std::string> notes;  // one sentence per anomaly that recovery found
     size_t damages = 0;              // how many notes report damage rather than a crash
-    // A synced batch could not be read at all, so a group that is not in `groups` may have lived
-    // here. A new replica of such a group on this node must count as suspect.
+    // True if a synced batch could not be read at all, so that this node may have held a group that
+    // is missing from `groups`. A new replica of such a group on this node must start as suspect,
+    // because it may have forgotten votes and acknowledged entries.
     bool groups_unknown = false;
   };
 
@@ -122,8 +126,9 @@ class Wal {
                                            const Options& options);
   virtual ~Wal() = default;
 
-  // Appends to the batch. Records are contiguous; a first index at or below the last one replaces
-  // everything from there. REQUIRES: the first index is at most last + 1 (or it fills a hole).
+  // Adds the hard state (unless null) and the records to the open batch. The records must have
+  // consecutive indexes, starting at most at the group's last index + 1. If the log already has the
+  // first index, that entry and all later ones are replaced, unless the records repair a hole.
   virtual void append(GroupId group, const State* state, std::span<const Record> records) = 0;
   // Prefetches the memory that append() will use.
   virtual void fetch_ahead(GroupId group) const = 0;
@@ -132,12 +137,14 @@ class Wal {
   // installed snapshot).
   virtual void compact(GroupId group, Index index, Term term) = 0;
   virtual void remove_group(GroupId group) = 0;
-  // Clears the suspect mark after a leader has brought the group up to date. Until then every
-  // recovery reports the group as suspect again. Does nothing for other groups.
+  // Clears the group's suspect mark, once a leader has brought the replica up to date. Until then
+  // every recovery reports `tail_suspect` again. Does nothing if the group is not suspect.
   virtual void trust(GroupId group) = 0;
   // True if something was appended since the last flush.
   [[nodiscard]] virtual bool dirty() const = 0;
-  // A failed flush is final for the node: what the disk holds is unknown until a restart.
+  // Writes everything appended so far, syncs it as the policy demands, and calls `done`. After a
+  // failure all later flushes fail too, because the contents of the disk are unknown until a
+  // restart.
   virtual void flush(FlushDone done) = 0;
 
   // Reads the entries from `first` through `last`: as many as fit in `bytes_max`, but at least one.
