@@ -13,14 +13,15 @@
 namespace quorate::state {
 namespace {
 
-constexpr uint8_t kFirstLevel = 1;  // so that zeroed bytes are not a valid payload
+// added to the level, so that zeroed bytes are not a valid payload
+constexpr uint8_t kFirstLevel = 1;
 constexpr uint8_t kServiceMask = 0x0f;
 constexpr uint8_t kHasSession = 0x10;
 constexpr uint8_t kHasKey = 0x20;
 constexpr uint8_t kKnownBits = kServiceMask | kHasSession | kHasKey;
 static_assert(kServicesMax == kServiceMask + 1);
 
-// Like the routing mark, this is not the tag of any verb.
+// The first byte of a stand-in. No ordinary command starts with this byte.
 constexpr char kStandInMark = '\xfd';
 constexpr size_t kStandInBytes = 1 + sizeof(uint64_t);
 

@@ -34,7 +34,9 @@ class CommandKey {
   // REQUIRES: bytes.size() == kBytes.
   [[nodiscard]] static CommandKey from_bytes(std::string_view bytes);
 
-  // Derives a key of the same age for a command whose encoding depends on the routing epoch.
+  // Derives a separate key for each routing epoch (routing.h), with the same age. It is needed if
+  // the bytes of a command depend on the epoch: a retry in a new epoch would otherwise be rejected
+  // as a different request under the same key.
   [[nodiscard]] CommandKey in_epoch(uint64_t epoch) const;
 
   // All zeros mean that there is no key; of() never returns that.
@@ -42,7 +44,8 @@ class CommandKey {
   [[nodiscard]] std::string_view view() const { return {bytes_.data(), bytes_.size()}; }
   // The part that identifies the request. It is the same in every retry.
   [[nodiscard]] std::string_view name() const { return view().substr(0, kBytes - kAgeBytes); }
-  // The time since the request was first sent, or zeros; see repeated() in sessions.h.
+  // The last three bytes. In a retry they hold the time since the first attempt, and otherwise
+  // zeros; see repeated() in sessions.h.
   [[nodiscard]] std::string_view age() const { return view().substr(kBytes - kAgeBytes); }
   auto operator<=>(const CommandKey&) const = default;
 
@@ -56,7 +59,7 @@ struct BatchCommand {
   uint64_t sequence = 0;
   CommandKey key = {};  // none: not deduplicated by key
   std::string_view body = {};
-  uint8_t level = 0;  // when decoded: the format level of the whole batch
+  uint8_t level = 0;  // the format level (see kFormatLevel); when decoding, that of the whole batch
 };
 
 class BatchWriter {
@@ -85,7 +88,8 @@ class BatchReader {
   [[nodiscard]] bool next(BatchCommand& command);
   [[nodiscard]] bool ok() const { return reader_.ok(); }
   [[nodiscard]] bool at_end() const { return reader_.left() == 0; }
-  // The level of all commands. A replica that does not know it must apply none of them.
+  // Returns the format level that the batch needs (see kFormatLevel). A replica whose release has a
+  // lower level must not apply any of its commands.
   [[nodiscard]] uint8_t level() const { return level_; }
 
  private:
@@ -93,19 +97,22 @@ class BatchReader {
   uint8_t level_ = 0;
 };
 
-// Stand-in: the form in which a speculative command (machine.h) is logged if deduplication must
-// recognise the original request. The replacement alone cannot identify the request, because two
-// speculative executions may produce different replacements.
+// Some commands, such as scripts, are not logged as they are. The leader executes them
+// speculatively (machine.h) and logs a replacement that reproduces their effects. Two executions of
+// one request may produce different replacements, so deduplication cannot compare those. A
+// "stand-in" therefore wraps the replacement together with a hash of the original request:
 //
 //   stand-in = 0xfd, fingerprint of the original u64, the replacement
 //
-// The stand-in follows the routing prefix; the bodies passed to the functions below must not have
-// that prefix. An empty replacement marks a command that was not executed, because deduplication
-// would have stopped it. If it passes deduplication after all, it fails with kUnavailable.
+// The stand-in follows the routing prefix (routing.h); the bodies passed to the functions below
+// must not have that prefix. An empty replacement means that the leader did not execute the
+// command, because it expected deduplication to stop it. If deduplication lets it pass after all,
+// it fails with kUnavailable.
 
-// Returns a hash that tells requests apart. A stand-in has the fingerprint of its original.
+// Returns a hash of the command's service and body, which shows whether an idempotency key is being
+// reused for a different request. For a stand-in, returns the hash of the original command.
 [[nodiscard]] uint64_t fingerprint_of(const BatchCommand& command);
-// Returns the bytes before the replacement.
+// Returns the prefix of a stand-in for `original`. The caller appends the replacement.
 [[nodiscard]] std::string begin_stand_in(const BatchCommand& original);
 // Returns the replacement, or the body itself if it is not a stand-in.
 [[nodiscard]] std::string_view without_stand_in(std::string_view body);

@@ -23,7 +23,8 @@ constexpr Wide power_of_ten(int exponent) {
   return power;
 }
 
-// 10^21 in units. This is far below 2^128, so that the sum of two numbers never overflows.
+// The largest magnitude: just under 10^21, counted in units of 10^-17. This is far below 2^127, so
+// the sum of two values cannot overflow.
 constexpr Wide kUnitsMax = power_of_ten(21 + kFractionDigits) - 1;
 
 bool is_digit(char c) { return c >= '0' && c <= '9'; }
@@ -50,7 +51,8 @@ bool read_digits(std::string_view& text, Digits& digits) {
   return digits.count > 0;
 }
 
-// `letter` introduces the exponent, and must be lower case.
+// Parses an optional exponent such as "e+3". `letter` is the character that introduces it, in lower
+// case; the text may use either case.
 bool read_exponent(std::string_view text, char letter, int& exponent) {
   if (text.empty()) {
     return true;
@@ -72,8 +74,8 @@ int digit_of(char c) {
   return is_digit(c) ? c - '0' : lower >= 'a' && lower <= 'f' ? lower - 'a' + 10 : -1;
 }
 
-// Parses "1F", "1.8p3", ".8" as up to 64 bits and a power of two, in units. Bits that are shifted
-// out are less than a unit.
+// Parses a hexadecimal number without its "0x", such as "1F", "1.8p3" or ".8", into units of
+// 10^-17. The digits must fit in 64 bits. A remainder below one unit is truncated.
 bool read_hex(std::string_view text, Wide& units) {
   constexpr Wide kBitsMax = (Wide{1} << 64) - 1;
   int exponent = 0;
@@ -128,7 +130,7 @@ bool Decimal::parse(std::string_view text, Decimal& value) {
   if (!read_digits(text, digits) || !read_exponent(text, 'e', exponent)) {
     return false;
   }
-  // The first `wanted` digits are the units; missing digits are zeros.
+  // The value in units of 10^-17 consists of the first `wanted` digits, padded with zeros.
   const int wanted = digits.before_point + exponent + kFractionDigits;
   for (int at = 0; at < wanted; ++at) {
     const int digit = at < digits.count ? digits.text[at] - '0' : 0;

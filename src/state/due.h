@@ -7,7 +7,7 @@
 // know. The order here depends only on the content, so the command "expire at most n items up to T"
 // has the same effect on every replica.
 //
-// Derived state: a machine rebuilds it from its table on restore.
+// A Due is not stored in snapshots. Its state machine rebuilds it from the table on restore.
 #pragma once
 
 #include <cstdint>
@@ -31,7 +31,7 @@ class Due {
   // REQUIRES: contains(at, item).
   void remove(Stamp at, std::string_view item);
   void clear();
-  // See Slab.
+  // Defragments the memory; see Slab::compact().
   [[nodiscard]] bool wants_compaction() const { return entries_.wants_compaction(); }
   void compact() {
     entries_.compact([this](Ref from, Ref to) { order_.replace(from, to); });
@@ -74,7 +74,7 @@ class Due {
   Entries entries_;
   OrderedIndex order_;
   std::string key_;              // scratch buffer
-  Stamp next_ = Stamp::never();  // cached, because every loop turn reads it
+  Stamp next_ = Stamp::never();  // the earliest deadline; cached, because the event loop polls it
 };
 
 }  // namespace quorate::state

@@ -46,7 +46,8 @@ class GroupSource final : public SnapshotSource {
       Writer(out).u8(level_);
       begun_ = true;
     }
-    // Stop after an incomplete part: its source has used up its time, even if it wrote nothing.
+    // Stop as soon as a service returns without finishing its part. It has then used up the time
+    // for one call, even if it produced no bytes.
     bool is_whole = true;
     while (is_whole && out.size() < end && at_ < parts_.size()) {
       is_whole = frame(parts_[at_], end - out.size(), out);
@@ -61,7 +62,8 @@ class GroupSource final : public SnapshotSource {
   }
 
  private:
-  // Returns true if the part is complete.
+  // Appends one frame with the next bytes of a service's snapshot. Returns true if that service has
+  // no more bytes.
   bool frame(Part& part, size_t bytes_target, std::string& out) {
     const size_t header = out.size();
     Writer writer(out);
@@ -221,10 +223,12 @@ Status GroupMachine::apply_some(std::string_view payload, const ApplyContext& st
 
 Status GroupMachine::apply_one(BatchCommand& command, const ApplyContext& context, bool is_heard,
                                Pace* pace) {
-  // A retry may carry another epoch than the first attempt, and is still the same command.
+  // Strip the routing prefix before deduplication: a retry may carry a different epoch than the
+  // first attempt, and must still be recognised as the same command.
   const Routing routing = take_routing(command.body);
   if (command.session == kOwnSession) {
-    command.session = SessionId();  // no node assigned a slot, so no node retries it
+    // kOwnSession was never replaced by a real session, so no node will retry this command.
+    command.session = SessionId();
   }
   const bool gated = !command.session.none() || !command.key.none();
   if (!is_paused_) {
@@ -241,7 +245,7 @@ Status GroupMachine::apply_one(BatchCommand& command, const ApplyContext& contex
   } else if (command.service == ServiceId::kNode) {
     sessions_.apply(command.body, context, answer_);
   } else {
-    // The gate stores the answer, even if no client waits for it here.
+    // Deduplication stores the answer for retries, so it is needed even if no client waits here.
     RETURN_IF_ERROR(apply_in_service(command, context, is_heard || gated, pace));
   }
   if (gated && !is_paused_ && !MUTANT(answers_are_not_kept)) {
@@ -314,6 +318,8 @@ void GroupMachine::speculate(BatchCommand command, const ApplyContext& stamped,
   if (machine->effort_of(command.body) != Effort::kSpeculative) {
     return;
   }
+  // Build the body to log: the original routing prefix, a stand-in prefix if needed (batch.h), and
+  // the replacement.
   std::string front(whole.substr(0, whole.size() - command.body.size()));
   if (!command.key.none() || result.command.empty()) {
     front += begin_stand_in(command);
@@ -436,7 +442,8 @@ std::unique_ptr<SnapshotSource> GroupMachine::freeze() {
     parts.push_back({kSessionsPart, sessions_.freeze()});
   }
   for (size_t number = 1; number < kServicesMax; ++number) {
-    // An empty machine has no part in the image, whether it was ever used or not.
+    // An empty machine is left out, so that the snapshot is the same whether the machine was never
+    // created or has become empty.
     if (machines_[number] != nullptr && machines_[number]->digest() != 0) {
       parts.push_back({static_cast<uint8_t>(number), machines_[number]->freeze()});
     }
@@ -473,7 +480,8 @@ Status GroupMachine::restore_piece(std::string_view piece) {
   return Status::success();
 }
 
-// Takes the missing bytes of the magic, a frame's header or the end from the piece.
+// Consumes from `piece` the next header: the magic, a frame header or the end marker. A header may
+// be split across pieces, so its bytes are collected in restore_.pending.
 Status GroupMachine::restore_header(std::string_view& piece) {
   if (restore_.ended) {
     return restore_fail("bytes after the end of a group's image");
@@ -546,7 +554,7 @@ Status GroupMachine::restore_end() {
   }
   Status status = MUTANT(forgotten_dedup_in_snapshot) ? Status::success() : sessions_.restore_end();
   for (size_t number = 1; number < kServicesMax; ++number) {
-    // If a service is newer than the image, the image has no part of it, and the service begins
+    // A service that has no frame in the snapshot, because it was empty or did not exist yet, stays
     // empty.
     if (status.ok() && (restore_.parts_seen & 1u << number) != 0) {
       status = machines_[number]->restore_end();

@@ -1,9 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 // GroupMachine: the whole replicated state of one group: its sessions and one machine per service.
 //
-// The node applies the payload of each entry (batch.h) here, and has no other replicated state. A
-// command first passes deduplication, called the gate (sessions.h). A retry gets the answer of the
-// first attempt, even from a new leader, because the gate's records are replicated.
+// The node applies the payload of each log entry (batch.h) here, and has no other replicated state.
+// A command first passes the deduplication check, called "the gate" in this file (sessions.h). A
+// retry gets the answer of the first attempt, even from a new leader, because the deduplication
+// records are replicated too.
 //
 //   1. The same payloads and contexts in the same order give the same digest and snapshot bytes.
 //   2. A command is applied at most once per (session, sequence) and per key while those are kept.
@@ -31,15 +32,18 @@
 
 namespace quorate::state {
 
-// Receives the answers of one entry, in the order of its commands. `status` is not ok if the gate
-// refused; otherwise `answer` has the bytes of the service's answer, valid during the call only.
+// Receives the answer to each command of a log entry, in order; `ordinal` is the command's position
+// in the entry. `status` is an error if the command was refused before it reached its service, for
+// example by deduplication. Otherwise `answer` is the service's encoded answer, which is valid only
+// during the call.
 class AnswerSink {
  public:
   virtual ~AnswerSink() = default;
   virtual void on_answer(size_t ordinal, const Status& status, std::string_view answer) = 0;
 };
 
-// Work that may pause whenever it calls `yielder`, which may be null.
+// A long-running command. It calls `yielder` regularly, and may be suspended inside that call so
+// that the event loop can run. If `yielder` is null, it runs to the end without a pause.
 class LongWork {
  public:
   virtual ~LongWork() = default;
@@ -61,8 +65,9 @@ class Pace {
 
 class GroupMachine {
  public:
-  // Creates a machine for each service of the registry, except kMeta outside of group 0. It does so
-  // at the first command of the service, because most groups use one service or none.
+  // The group gets a state machine for each service of the registry, except that group 0 has only
+  // the meta service and other groups lack it. Each machine is created at its first command,
+  // because most groups use one service or none.
   GroupMachine(const Registry& registry, GroupId group);
 
   // Applies an entry. `sink` may be null if no client waits here. A failure means that the payload
@@ -71,31 +76,37 @@ class GroupMachine {
   // index and timestamp never go back.
   [[nodiscard]] Status apply(std::string_view payload, const ApplyContext& context,
                              AnswerSink* sink);
-  // The same, but skips the first `done` commands, which were applied before. Afterwards `done` is
-  // the number of applied commands, or zero if the entry is complete. Until then, and while
-  // is_paused(), the same entry must be passed again, before any other one.
+  // Like apply(), but `pace` may interrupt the entry so that other groups can run. `done` is the
+  // number of the entry's commands that are already applied: the call skips them, and updates
+  // `done`, or resets it to zero once the entry is complete. While `done` is not zero or
+  // is_paused() is true, the next call must pass the same entry.
   [[nodiscard]] Status apply_some(std::string_view payload, const ApplyContext& context,
                                   AnswerSink* sink, Pace* pace, uint32_t& done);
-  // True in the middle of a long command. It has views into the payload, and nothing may read the
-  // machine. If the pace ends it early, the machine is unusable until restore_begin().
+  // True while a long command is suspended halfway. The entry's payload must stay alive, and
+  // nothing may read the state, which is inconsistent. If the command is then aborted, the state is
+  // unusable until restore_begin().
   [[nodiscard]] bool is_paused() const { return is_paused_; }
   [[nodiscard]] Effort effort_of(ServiceId service, std::string_view command) const;
-  // Executes a command speculatively (see Hosted), and begins the speculation if necessary.
-  // `context` is that of the next entry. For an Effort::kSpeculative command, `result.command` is
-  // the complete body to log, and `result.changes` is also set if deduplication must see it.
+  // Executes a command on the leader before it is logged, in a way that end_speculation() undoes
+  // (see Hosted::speculate()). `context` must be that of the entry that will hold the command. For
+  // an Effort::kSpeculative command, `result.command` is the complete body to log in its place.
+  // `result.changes` is then also set if the command changed nothing but must be logged for
+  // deduplication.
   void speculate(BatchCommand command, const ApplyContext& context, SpeculationResult& result);
   void end_speculation(Yielder* yielder);
-  // Called for the first entry of a new leader. Timestamps may jump before the next apply().
+  // Must be called for the first entry of a new leader. That leader's clock may differ from its
+  // predecessor's, so the jump in timestamps must not count as elapsed time (see ApplyContext).
   void on_new_leader(const ApplyContext& context) { sessions_.on_new_leader(context); }
-  // Prefetches the memory that apply() will use, in steps 0 to 4 with other work between them. Each
-  // step uses the data that the previous one has fetched; step 3 reads the payload. Returns the
-  // hint for the next step. Changes nothing.
+  // Prefetches the memory that apply() will use. Call it with `step` 0 to 4, with other work in
+  // between: each step follows pointers that the previous step has fetched. Pass the result of one
+  // step as the `hint` of the next. Only step 3 reads the payload. Changes nothing.
   [[nodiscard]] uint64_t prefetch(int step, std::string_view payload, uint64_t hint) const;
   // Appends the encoded answer, or fails if there is no such service.
   [[nodiscard]] Status query(ServiceId service, std::string_view query, Stamp now,
                              std::string& answer) const;
 
-  // True if the group has the epoch that a request carries.
+  // Returns true if the request was routed with the settings that this group has now, that is, if
+  // the epochs are equal or the request has none. See routing.h.
   [[nodiscard]] bool is_current(const Routing& routing) const;
 
   // Returns the machine of a service for direct reads, valid until the next command. An unused
@@ -103,23 +114,27 @@ class GroupMachine {
   [[nodiscard]] const Hosted* service(ServiceId service) const;
   [[nodiscard]] const Sessions& sessions() const { return sessions_; }
 
-  // When something is due (a lease, a TTL), the leader proposes the commands that
-  // add_due_commands() appends. It may leave some for the next call. It appends nothing if nothing
-  // is due, or if heartbeats have renewed all expired leases; it then returns how long the caller
-  // may wait, unless the machine changes first.
+  // next_due() returns the earliest deadline in the state, such as a TTL or the end of a lease.
+  // When it has passed, the leader calls add_due_commands() and proposes the expiry commands that
+  // this appends to `batch`. Some items may be left for the next call. If nothing is appended,
+  // because nothing is due or client heartbeats (`heard`) have renewed the leases, the result says
+  // how long the caller may wait before it tries again, unless the state changes first.
   [[nodiscard]] Stamp next_due() const;
   Duration add_due_commands(Stamp now, const Heard& heard, BatchWriter& batch) const;
   // The same for a leader that has received no heartbeats.
   void add_due_commands(Stamp now, BatchWriter& batch) const;
-  // See Hosted.
+  // These forward to the functions of the same name in Hosted (machine.h).
   void subjects(ServiceId service, std::string_view query, std::vector<std::string>& out) const;
   [[nodiscard]] bool has_subject(ServiceId service, std::string_view subject) const;
   [[nodiscard]] uint64_t wake_count() const;
 
-  // There may be one source at a time; it must not outlive the machine, nor a restore_begin().
+  // Starts a snapshot of the current state, which may keep changing while the source is read. Only
+  // one source may exist at a time, and it must be destroyed before this object or a call of
+  // restore_begin().
   [[nodiscard]] std::unique_ptr<SnapshotSource> freeze();
-  // After a failure the machine is empty. kPreconditionFailed means that the image is valid, but
-  // contains commands of a newer release that this one does not know.
+  // These replace the state with a snapshot, passed in pieces of any size. After a failure the
+  // state is empty. kPreconditionFailed means that the snapshot is intact, but was written at a
+  // format level that this release does not know.
   void restore_begin();
   [[nodiscard]] Status restore_piece(std::string_view piece);
   [[nodiscard]] Status restore_end();
@@ -127,19 +142,21 @@ class GroupMachine {
   [[nodiscard]] uint64_t digest() const;
   void check_invariants() const;
   [[nodiscard]] size_t memory_bytes() const;
-  // See Hosted. compact() does nothing while a command or a speculation is in progress.
+  // Defragments the memory; see Hosted::compact(). Does nothing while a command is paused or a
+  // speculative execution is in progress.
   [[nodiscard]] bool wants_compaction() const;
   void compact();
-  // The work of the costliest command that this replica has applied.
+  // The largest amount of work that a single command has needed here; see kCommandWorkMax.
   [[nodiscard]] uint64_t work_max() const { return work_max_; }
 
  private:
-  // The position of the restore in the image.
+  // The parser's state while a snapshot is restored piece by piece.
   struct Restore {
     std::string pending;      // an incomplete header
     uint32_t frame_left = 0;  // bytes of the frame that are still to come
+    // The service whose frame is being read.
     uint8_t part = 0;
-    uint32_t parts_seen = 0;  // a bit for each
+    uint32_t parts_seen = 0;  // one bit for each service that has had a frame
     bool magic_seen = false;
     bool ended = false;
     uint64_t digest = 0;  // the digest stored in the image
@@ -161,14 +178,16 @@ class GroupMachine {
   [[nodiscard]] bool serves(ServiceId service) const;
   // Creates the machine if it does not exist; returns null if the group has no such service.
   [[nodiscard]] Hosted* own(ServiceId service);
-  // The machines up to the last one that exists; some may be null. Called in every loop turn.
+  // Returns machines_ without its trailing null elements; others may still be null. This shortens
+  // loops that run in every iteration of the event loop.
   [[nodiscard]] std::span<const std::unique_ptr<Hosted>> hosted() const {
     return {machines_.data(), machines_end_};
   }
   // Sets is_known_ to false if this release does not know the command.
   [[nodiscard]] Status apply_one(BatchCommand& command, const ApplyContext& context, bool is_heard,
                                  Pace* pace);
-  // Begins the command of a service, or continues it.
+  // Executes the command in its service's machine, or resumes it if it is paused. `is_heard` says
+  // whether its answer is needed.
   [[nodiscard]] Status apply_in_service(const BatchCommand& command, const ApplyContext& context,
                                         bool is_heard, Pace* pace);
   [[nodiscard]] Status restore_header(std::string_view& piece);

@@ -42,7 +42,8 @@ void HashIndex::Buckets::shrink(size_t count) {
   }
 }
 
-// Buckets at or past the split point use one bit less, as their other half does not exist yet.
+// Returns the bucket for a hash. If the low bits name a bucket that does not exist yet, the key is
+// still in the bucket that will be split to create it, whose number has one bit less.
 size_t HashIndex::address(uint64_t hash) const {
   const size_t mask = std::bit_ceil(bucket_count_) - 1;
   const size_t number = hash & mask;

@@ -60,13 +60,14 @@ class HashIndex {
 
  private:
   static constexpr size_t kSlots = 12;
-  // Mean entries per bucket: more saves memory, fewer saves overflow buckets.
+  // The average number of entries per bucket above which the table grows. A higher value saves
+  // memory; a lower one needs fewer overflow buckets.
   static constexpr size_t kFill = 8;
 
   struct alignas(64) Bucket {
     uint32_t refs[kSlots];
     uint8_t tags[kSlots];  // 0: the slot is free; used slots come first
-    uint32_t overflow;     // number of the next bucket of the chain plus one
+    uint32_t overflow;     // 1 + the index of the next bucket in overflow_; 0: none
   };
   static_assert(sizeof(Bucket) == 64);
 

@@ -1,12 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
-// Leases: the heartbeats that the leader of a group has received for the leases in its machines.
+// Leases: the client heartbeats that the leader of a group has received. A client sends them to
+// keep a lease alive, for example on a lock. The thing that is leased is called the subject.
 //
 // Heartbeats are not logged. They are kept only here, and are lost when the leader changes, so a
 // new leader cannot know which owners are alive. It counts their silence from the start of its
 // leadership, which renews every lease in full. A leader that was suspended does the same, because
 // no heartbeat could reach it meanwhile.
 //
-// This is a pure machine: time enters as data. It runs on the shard's loop, like its group.
+// This class does no I/O and reads no clock: the caller passes the time. It must be used on the
+// event loop's thread.
 #pragma once
 
 #include <cstddef>
@@ -28,12 +30,14 @@ class Leases {
   // Called when this replica gains and loses leadership.
   void begin(Instant now);
   void end();
-  // Must be called several times a second, even if no heartbeats come: a gap shows that the process
-  // was suspended.
+  // Must be called several times a second, even if no heartbeats arrive. A gap of a second between
+  // calls means that the process was suspended, and renews all leases.
   void listen(Instant now);
-  // Records a heartbeat. Whenever the map has doubled, subjects that no longer exist are dropped.
+  // Records a heartbeat for `subject`. To bound memory, each time the map has doubled in size, the
+  // subjects for which `is_there` returns false are dropped.
   void hear(ServiceId service, std::string_view subject, Instant now, const IsThere& is_there);
 
+  // Returns the time since the subject's last heartbeat, or since begin() if there was none.
   [[nodiscard]] Duration silence_of(ServiceId service, std::string_view subject, Instant now) const;
   [[nodiscard]] size_t size() const { return heard_.size(); }
 

@@ -8,8 +8,8 @@
 //   3. apply() may reject a command or assert, but it has no environment errors.
 //   4. Equal state gives equal digest() and equal snapshot bytes on every replica.
 //
-// There are two interfaces: a service writes a class that meets the concept Machine; the node uses
-// it through the virtual interface Hosted, made by host<M>() in registry.h.
+// There are two interfaces. A service implements a class that satisfies the concept Machine
+// (registry.h). host<M>() wraps that class in the virtual interface Hosted, which the node uses.
 #pragma once
 
 #include <concepts>
@@ -26,7 +26,7 @@
 
 namespace quorate::state {
 
-// The numbers are stored in the log and must not change.
+// These values are stored in the log and must not change.
 enum class ServiceId : uint8_t {
   kNode = 0,  // the group's own command: the expiry of sessions and idempotency keys
   kKv = 1,
@@ -41,10 +41,10 @@ inline constexpr size_t kServicesMax = 16;
 // The service that issues fencing tokens. A fenced write needs a permission in that service.
 inline constexpr ServiceId kFenceIssuer = ServiceId::kLock;
 
-// The format level of this release: the set of commands that it understands, as one number. A
-// release that adds a service, a verb, a field or a larger limit raises it by one, and a command
-// that needs the addition names that level (Command::level). Releases with different levels may run
-// in one cluster:
+// The format level is a version number for the set of commands that a release understands. A
+// release that adds a service, a command, a field or a larger limit raises it by one, and a command
+// that needs the addition carries that level (Command::level). Releases with different levels may
+// run in one cluster:
 //
 //   - a leader refuses a command until every member of the group has reported its level or a later
 //     one, so that no member gets an entry that it cannot apply;
@@ -52,15 +52,16 @@ inline constexpr ServiceId kFenceIssuer = ServiceId::kLock;
 //     the entry and differing from the others from then on.
 inline constexpr uint8_t kFormatLevel = 0;
 
-// The budget of one command of any service, in lookups and steps of its table (Table::work()): a
-// replica yields to other groups only between two commands, and this is about a tenth of a second.
-// A verb that could need more must run in steps, or have limits that refuse such a request. The
-// simulator and the fuzzer of the machines fail if a command has needed more.
+// The maximum work of one command, counted in table lookups and cursor steps (Table::work()). It
+// corresponds to about a tenth of a second. The limit exists because an ordinary command blocks all
+// other groups on the thread while it runs. An operation that could need more must be split into
+// several commands, or refuse such requests. The simulator and the fuzzer fail if a command exceeds
+// the limit.
 inline constexpr uint64_t kCommandWorkMax = 500'000;
 
-// Lets the loop run in the middle of a long command. The command calls maybe_yield() after each
-// small amount of work. The call may return several loop turns later; meanwhile nothing changes or
-// reads the machine.
+// Lets the event loop run in the middle of a long command. The command calls maybe_yield() after
+// each small amount of work. The call may suspend the command while the loop serves other groups;
+// meanwhile nothing changes or reads this state machine.
 class Yielder {
  public:
   virtual ~Yielder() = default;
@@ -69,9 +70,10 @@ class Yielder {
   [[nodiscard]] virtual bool maybe_yield() = 0;
 };
 
+// Says how a command must be executed.
 enum class Effort : uint8_t {
-  kShort,  // within kCommandWorkMax
-  kLong,   // calls ApplyContext::yielder
+  kShort,  // runs without a pause, and stays within kCommandWorkMax
+  kLong,   // may run for long, and lets the event loop run through ApplyContext::yielder
   // The result may differ between replicas, so only the leader executes the command, speculatively.
   // A replacement command that reproduces its effects is logged.
   kSpeculative,
@@ -81,10 +83,10 @@ enum class Effort : uint8_t {
 struct SpeculationResult {
   std::string command = {};  // the replacement to log
   std::string answer = {};   // the answer that the replacement will return
-  bool changes = false;      // if false, the answer can be served as a linearizable read
+  bool changes = false;      // if false, nothing need be logged: `answer` can be served like a read
 };
 
-// The position of a command in the history.
+// The log index and the timestamp of the entry that contains a command.
 //
 // Timestamps come from the current leader's clock, so they may jump when the leader changes, and a
 // jump looks like elapsed time. A deadline that must never expire early therefore uses measured(),
@@ -99,7 +101,8 @@ struct ApplyContext {
   [[nodiscard]] Stamp measured() const { return at - leapt; }
 };
 
-// The heartbeats that a leader has received from the owners of leases. They are not logged.
+// Gives a state machine access to the client heartbeats that renew its leases. Only the leader has
+// them, in memory: they are not written to the log.
 class Heard {
  public:
   virtual ~Heard() = default;
@@ -112,16 +115,17 @@ class Heard {
 // answer is a status: ok, or not_found if nothing is running.
 inline constexpr std::string_view kStopSpeculationQuery = "\xfe";
 
-// The next step for records that are due.
+// A state machine's response when one of its deadlines has passed: either an expiry command for the
+// leader to propose, or a time to wait.
 struct DueStep {
   std::string command = {};  // the command to propose; empty if there is none yet
   Duration pause = {};       // if there is none: how long to wait, unless the state changes
   uint8_t level = 0;         // the format level of the command
 };
 
-// Produces a frozen image piece by piece while the machine continues to change: the machine keeps
-// the old value of each record that changes before it was written. Destroying the source ends the
-// freeze.
+// Produces a snapshot of the state as it was at freeze(), piece by piece, while the machine keeps
+// applying commands. This is copy-on-write: the machine saves the old value of each record that
+// changes before the snapshot has reached it. Destroying the source stops the copying.
 class SnapshotSource {
  public:
   virtual ~SnapshotSource() = default;
@@ -149,38 +153,43 @@ class Hosted {
   virtual void begin_speculation() {}
   virtual void speculate(std::string_view, const ApplyContext&, SpeculationResult&) {}
   virtual void end_speculation(Yielder*) {}
-  // Prefetches the memory that apply() uses for any command, in steps 0, 1, 2 with other work
-  // between them. Each step uses the data that the previous one has fetched. Changes nothing.
+  // Prefetches the memory that apply() uses for every command. It is called with the steps 0, 1 and
+  // 2, with other work in between, so each step can follow pointers that the previous one has
+  // fetched. Changes nothing.
   virtual void prefetch_self(int) const {}
-  // Prefetches the memory that apply() will use for this command, in two steps: the first returns
-  // the hint for the second. Both are optional.
+  // Prefetches the memory that apply() will use for one particular command. prefetch() returns a
+  // hint, which is passed to prefetch_more() a little later. A machine need not implement either.
   [[nodiscard]] virtual uint64_t prefetch(std::string_view) const { return 0; }
   virtual void prefetch_more(uint64_t) const {}
-  // Runs a query; `now` is the newest stamp of the group, or the leader's wall time if that is
-  // later.
+  // Runs a read-only query and appends its encoded answer. `now` is the time against which TTLs are
+  // checked: the timestamp of the group's newest entry, or the leader's wall time if that is later.
   virtual void query(std::string_view query, Stamp now, std::string& answer) const = 0;
   // The earliest stamp at which something is due (expiry); Stamp::never() if nothing is. When the
   // leader's wall time passes it, the node proposes due_command().
   [[nodiscard]] virtual Stamp next_due() const = 0;
   [[nodiscard]] virtual std::string due_command(Stamp now) const = 0;
   // ---- for machines with leases that heartbeats renew -------------------------------------------
-  // The same as due_command(), but keeps the leases that heartbeats have renewed.
+  // Like due_command(), but does not expire leases that client heartbeats have renewed.
   [[nodiscard]] virtual DueStep due_step(Stamp now, const Heard&) const {
     return {.command = due_command(now)};
   }
-  // Appends the existing subjects whose leases a heartbeat query renews.
+  // Given the query that a client sent as a heartbeat, appends the names of the existing leases
+  // ("subjects") that it renews.
   virtual void subjects(std::string_view, std::vector<std::string>&) const {}
   [[nodiscard]] virtual bool has_subject(std::string_view) const { return false; }
-  // A counter that grows whenever a command ends the wait of a client on any replica. It is not
-  // part of the replicated state.
+  // A counter that grows whenever a command allows a blocked client to continue, whichever node
+  // that client waits on. It is not part of the replicated state.
   [[nodiscard]] virtual uint64_t wake_count() const { return 0; }
-  // The number of clients waiting for this subject (a queue, say) that may continue now.
+  // Returns how many of the clients that are blocked on the given subject, such as a queue, could
+  // continue now.
   [[nodiscard]] virtual uint64_t ready(std::string_view) const { return 0; }
-  // Grows with the work of commands and queries; see kCommandWorkMax.
+  // A running total of the table lookups and cursor steps of all commands and queries; see
+  // kCommandWorkMax.
   [[nodiscard]] virtual uint64_t work() const { return 0; }
-  // The epoch that requests about this subject must carry (routing.h).
+  // Returns the version (epoch) of the settings of the given subject, such as a keyspace. A request
+  // that was routed with another epoch is rejected; see routing.h.
   [[nodiscard]] virtual uint64_t epoch_of(uint64_t) const { return 0; }
-  // There may be one source at a time.
+  // Starts a snapshot of the current state. Only one source may exist at a time.
   [[nodiscard]] virtual std::unique_ptr<SnapshotSource> freeze() = 0;
   // restore_begin() empties the machine; the pieces may have any size; restore_end() returns an
   // error if the image was incomplete. After a failure the machine is empty.
@@ -190,8 +199,9 @@ class Hosted {
   [[nodiscard]] virtual uint64_t digest() const = 0;
   virtual void check_invariants() const = 0;
   [[nodiscard]] virtual size_t memory_bytes() const = 0;
-  // compact() frees unused memory for a few milliseconds, and does not change the state. It
-  // invalidates all views into the machine. REQUIRES: no command or speculation is in progress.
+  // compact() defragments memory for a few milliseconds per call, and does not change the logical
+  // state. It invalidates all views into the machine. REQUIRES: no command or speculative execution
+  // is in progress.
   [[nodiscard]] virtual bool wants_compaction() const { return false; }
   virtual void compact() {}
 };

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// Namespaces follow folders. State machines and their verbs are written in the vocabulary of
-// `state` and `verb`, so their namespaces use those names without qualification. All other code
-// qualifies them.
+// Namespaces follow folders, and code normally qualifies names from other folders. State machines
+// and their commands use the names of `state` and `verb` all the time, so this header imports those
+// names into their namespaces.
 #pragma once
 
 namespace quorate {
@@ -10,7 +10,8 @@ namespace state {}
 
 namespace verb {
 using namespace state;
-// The public headers declare another Fence in `quorate`. Only a using-declaration hides that one.
+// The public headers declare a different Fence in namespace `quorate`. A using-directive would not
+// hide that one, so the services below also need `using verb::Fence`.
 struct Fence;
 }  // namespace verb
 

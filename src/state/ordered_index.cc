@@ -35,7 +35,9 @@ size_t common_prefix(std::string_view a, std::string_view b) {
 
 }  // namespace
 
-// Short keys are padded with zeros. Unequal heads decide a comparison; equal heads do not.
+// Returns the "head" of a key: the four bytes after the prefix as a number, padded with zeros. If
+// two heads differ, they give the order of their keys. If they are equal, the full keys must be
+// compared.
 uint32_t OrderedIndex::head_of(std::string_view key, size_t prefix) {
   uint32_t word = 0;
   if (key.size() >= prefix + sizeof(word)) {
@@ -85,7 +87,8 @@ void OrderedIndex::fit_prefix(Node& node, std::string_view key) {
 }
 
 size_t OrderedIndex::lower_bound(const Node& node, std::string_view key) const {
-  // Fences guarantee that the key has the prefix of the node. Without them, that must be checked.
+  // In a node with separators on both sides, any key that leads here has the node's prefix. The
+  // first and last node of a level lack that guarantee, so the prefix must be compared.
   if (node.is_open && node.prefix > 0 && node.count > 0) {
     const std::string_view common = entries_.key(node.refs[0]).substr(0, node.prefix);
     if (const int order = key.substr(0, node.prefix).compare(common); order != 0) {
@@ -94,16 +97,17 @@ size_t OrderedIndex::lower_bound(const Node& node, std::string_view key) const {
   }
   const uint32_t head = head_of(key, node.prefix);
   size_t low = 0;
-  // This finds the first head that is not less. It reads no key, and needs no branch on the result
-  // of a comparison.
+  // Binary search for the first head that is not less than `head`. It reads no keys, and is written
+  // without a branch on the comparison.
   for (size_t left = node.count; left > 0;) {
     const size_t half = left / 2;
     const bool less = node.heads[low + half] < head;
     low = less ? low + half + 1 : low;
     left = less ? left - half - 1 : half;
   }
-  // Usually one or two heads are equal, so scan first. If the keys differ only in later bytes,
-  // nearly all heads are equal, and a binary search is faster.
+  // Find the end of the range of equal heads. It usually has one or two elements, so try a linear
+  // scan first. If the keys differ only in later bytes, nearly all heads are equal, and a binary
+  // search is faster.
   constexpr size_t kFew = 4;
   const size_t few = std::min<size_t>(low + kFew, node.count);
   size_t high = low;
@@ -131,7 +135,8 @@ bool OrderedIndex::has_key_at(const Node& node, size_t at, std::string_view key)
          entries_.key(node.refs[at]) == key;
 }
 
-// A key equal to a separator belongs to its right.
+// Returns the index of the child that may hold `key`. A key equal to a separator belongs to the
+// child on the separator's right.
 size_t OrderedIndex::child_of(const Inner& node, std::string_view key) const {
   const size_t at = lower_bound(node, key);
   return has_key_at(node, at, key) ? at + 1 : at;
@@ -170,7 +175,8 @@ void OrderedIndex::close_slot(Node& node, size_t at) {
   --node.count;
 }
 
-// All keys are prefetched first, so that their cache misses overlap.
+// Sets the length of the node's common prefix and recomputes all heads. The keys are prefetched
+// first, so that their cache misses overlap.
 void OrderedIndex::set_prefix(Node& node, size_t prefix) {
   node.prefix = static_cast<uint32_t>(prefix);
   for (size_t at = 0; at < node.count; ++at) {
@@ -239,7 +245,8 @@ void OrderedIndex::add_separator(Inner& node, size_t at, Ref separator) {
   open_slot(node, at, head_of(key, node.prefix), separator);
 }
 
-// The shortest string above `left` and not above `right`.
+// Creates the shortest key that is greater than `left` and at most `right`. For "apple" and "axe"
+// it is "ax".
 Ref OrderedIndex::make_separator(std::string_view left, std::string_view right) {
   const std::string_view shortest = right.substr(0, common_prefix(left, right) + 1);
   ASSERT(left < shortest && shortest <= right);
@@ -321,7 +328,7 @@ Ref OrderedIndex::erase_from(Node& node, std::string_view key, const Fences& fen
   return ref;
 }
 
-// Joins the child with a neighbour if both together leave room to grow.
+// Merges a small child with a neighbour, if the merged node would still have room for inserts.
 void OrderedIndex::merge_child(Inner& parent, size_t child, const Fences& fences) {
   const size_t first = child == parent.count ? child - 1 : child;
   Node* const left = parent.children[first];
@@ -413,7 +420,8 @@ void OrderedIndex::free_node(Node* node) {
   delete here;
 }
 
-// This is a loop because a leaf may be empty.
+// If the cursor is past the end of its leaf, moves it to the next entry. Leaves may be empty, so
+// several may have to be skipped.
 void OrderedIndex::Cursor::skip_forward() {
   while (leaf_ != nullptr && at_ >= leaf_->count) {
     leaf_ = leaf_->next;

@@ -5,11 +5,11 @@
 // that follow the node's common prefix. A search compares heads, and reads an entry only if they
 // are equal.
 //
-// The common prefix is derived from the node's fences, the separators on its left and right. Every
-// key between two strings shares their common prefix, so the prefix need not be compared, and it
-// changes only in a split or merge. A node at either edge of the tree lacks a fence and uses the
-// common prefix of its own keys instead. A search must check that prefix first, and an insert may
-// shorten it.
+// A node's "fences" are the two separators in its ancestors that bound its keys from below and
+// above. Every key between two strings shares their common prefix, so a search can skip that
+// prefix, and it changes only in a split or merge. The first and the last node of each level lack
+// one fence ("open" nodes), and use the common prefix of their own keys instead. A search must
+// check that prefix first, and an insert may shorten it.
 //
 //   inner   [ sep 1 | sep 2 | ... ]         separators are entries without a record, as short
 //          /        |        \              as possible
@@ -36,14 +36,15 @@ class OrderedIndex {
     uint32_t prefix = 0;
     uint16_t count = 0;
     bool is_leaf = true;
-    bool is_open = true;  // lacks a fence
+    // true for the first or last node of a level, which lacks a bounding separator
+    bool is_open = true;
     uint32_t heads[kSlots];
     Ref refs[kSlots];
   };
   struct Leaf;
 
  public:
-  // `entries` must outlive the index; separators live in it too.
+  // `entries` must outlive the index. The index also allocates its separator keys there.
   explicit OrderedIndex(Entries& entries) : entries_(entries) {}
   OrderedIndex(const OrderedIndex&) = delete;
   OrderedIndex& operator=(const OrderedIndex&) = delete;
@@ -55,7 +56,7 @@ class OrderedIndex {
     Cursor() = default;
     [[nodiscard]] bool valid() const { return leaf_ != nullptr; }
     [[nodiscard]] Ref ref() const { return leaf_->refs[at_]; }
-    // The entry that next() reaches after a few calls, or an earlier one at the end of a leaf.
+    // For prefetching: returns the entry three positions ahead, or the last entry of this leaf.
     [[nodiscard]] Ref ref_ahead() const {
       return leaf_->refs[std::min<size_t>(at_ + 3, leaf_->count - 1u)];
     }
@@ -74,7 +75,8 @@ class OrderedIndex {
   void insert(Ref ref);
   // Removes the key and returns its entry. REQUIRES: the entry exists and has not been freed.
   Ref erase(std::string_view key);
-  // Prefetch in stages: first the root, and later its heads and references if it is a leaf.
+  // Prefetching works in stages. prefetch() fetches the root node. Called a little later,
+  // prefetch_leaf() fetches the root's arrays if the root is a leaf.
   void prefetch() const { fetch_ahead(root_); }
   void prefetch_leaf() const {
     if (root_ != nullptr && root_->is_leaf) {
@@ -82,14 +84,16 @@ class OrderedIndex {
       fetch_ahead(root_->refs, root_->count * sizeof(Ref));
     }
   }
-  // Some time later, this prefetches the entry with which every search begins.
+  // The third stage: prefetches the first key of a root leaf, which a search reads to check the
+  // common prefix.
   void prefetch_first() const {
     if (root_ != nullptr && root_->is_leaf && root_->count > 0) {
       entries_.prefetch(root_->refs[0]);
     }
   }
-  // Points the index at a new block with the same key. Returns false if `from` was one of its
-  // separators, and not an indexed entry. REQUIRES: neither block has been freed.
+  // Updates the index after an entry has moved from block `from` to block `to`. Returns false if
+  // the block held one of the tree's own separator keys and not an indexed entry. REQUIRES: neither
+  // block has been freed.
   bool replace(Ref from, Ref to);
   // Frees the nodes and separators, but not the indexed entries.
   void clear();
@@ -113,8 +117,8 @@ class OrderedIndex {
   void check_invariants() const;
 
  private:
-  // A node with fewer than kMergeBelow keys merges with a neighbour if the sum is at most
-  // kMergedMax.
+  // A node with fewer than kMergeBelow keys is merged with a neighbour if both together have at
+  // most kMergedMax keys.
   static constexpr size_t kMergeBelow = kSlots / 4;
   static constexpr size_t kMergedMax = kSlots * 3 / 4;
 
@@ -126,7 +130,8 @@ class OrderedIndex {
     Node* children[kSlots + 1];
     uint32_t sizes[kSlots + 1];
   };
-  // These are references, because only a split or a merge needs to read the separators.
+  // The separators that bound a node's keys: low <= key < high; kNone at the edge of the tree. They
+  // are passed as references and not as keys, because only a split or a merge reads them.
   struct Fences {
     Ref low = Slab::kNone;
     Ref high = Slab::kNone;
@@ -156,7 +161,8 @@ class OrderedIndex {
   [[nodiscard]] size_t prefix_of(const Node& node, const Fences& fences) const;
   // Updates the prefix for new fences. REQUIRES: the heads match the node's current prefix.
   void fence(Node& node, const Fences& fences);
-  // Shortens the prefix of an edge node, if necessary, before `key` is inserted.
+  // Before `key` is inserted into the first or last node of a level, shortens the node's common
+  // prefix if `key` does not share it.
   void fit_prefix(Node& node, std::string_view key);
 
   void add_separator(Inner& node, size_t at, Ref separator);

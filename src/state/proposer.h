@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-// Proposer: the interface through which a service's Api reaches the cluster. node implements it;
-// service never includes node. Everything runs on the shard's loop, including the callbacks. A
-// callback may run within the call (a read under a lease), so callers must be prepared for that.
+// Proposer: the interface through which a service's Api submits commands and queries to the Raft
+// groups. The node implements it, so that services do not depend on src/node. Everything runs on
+// the event loop's thread, including the callbacks. A callback may run before the call returns (a
+// read under the leader's lease), so callers must be prepared for that.
 #pragma once
 
 #include <cstdint>
@@ -17,10 +18,10 @@
 
 namespace quorate::state {
 
-// The origin and the staleness of an answer; every answer has one.
+// Says which replica produced an answer, and how stale the answer may be.
 struct Origin {
   GroupId group;
-  Index index;         // applied when the answer was made
+  Index index;         // the replica's applied index when it produced the answer
   Duration staleness;  // zero for linearizable answers
   NodeId node;         // the node that answered
 };
@@ -33,7 +34,7 @@ struct Command {
   GroupId group;
   ServiceId service = {};
   SessionId session;      // zero or kOwnSession; only a node sets other values (slots.h)
-  uint64_t sequence = 0;  // an encoded SlotUse
+  uint64_t sequence = 0;  // the deduplication slot and its generation; see SlotUse in slots.h
   std::string_view body;  // copied before propose() returns
   Duration timeout = Duration::seconds(10);
   CommandKey key = {};  // none: not deduplicated by key
@@ -50,16 +51,18 @@ enum class Consistency : uint8_t {
 struct ReadMode {
   Consistency consistency = Consistency::kLinearizable;
   Duration bound;
-  // If another node answers, the listeners of this one are notified of the group's next entry.
+  // If the query is forwarded to another node, this node's AppliedListeners are notified when the
+  // group applies its next entry there. This lets a node without a replica wait for changes.
   bool wants_notification = false;
-  // A node that is cut off may serve a stale value if its operator has set `minority_reads`.
+  // If true, a node that cannot reach a quorum may serve a stale value, provided that its operator
+  // has enabled `minority_reads`.
   bool allows_minority = false;
 };
 
-// For a client's read of keys that names no consistency level.
+// The mode for a key read whose client has not asked for a consistency level.
 inline constexpr ReadMode kUnspecifiedRead = {Consistency::kLinearizable, {}, false, true};
 
-// For a query that is repeated when its group has changed.
+// The mode for a query whose caller waits for a change of the group and then repeats the query.
 inline constexpr ReadMode kWithNotification = {Consistency::kLinearizable, {}, true};
 
 struct Query {
@@ -70,7 +73,8 @@ struct Query {
   Duration timeout = Duration::seconds(10);
 };
 
-// A machine that may be read in place, on this thread, until this turn ends.
+// Direct read access to a local state machine. It is valid only on this thread, and only until the
+// current iteration of the event loop ends.
 struct LocalRead {
   const Hosted* machine = nullptr;  // null: not possible here and now; use query()
   Stamp now;
@@ -82,7 +86,7 @@ struct LocalRead {
 class AppliedListener {
  public:
   virtual ~AppliedListener() = default;
-  // Called at the end of a turn of the loop; may call the proposer.
+  // Called at the end of an iteration of the event loop. It may call the Proposer.
   virtual void on_applied(GroupId group) = 0;
 };
 
@@ -91,12 +95,12 @@ class Proposer {
   virtual ~Proposer() = default;
   virtual void propose(const Command& command, Done done) = 0;
   virtual void query(const Query& query, Done done) = 0;
-  // A query that also renews the leases of the subjects that it names. The leader answers it, and
-  // only remembers it in memory. An ok answer means that no leader will let these leases expire
-  // sooner than their full length after this call.
+  // Sends a client heartbeat: a query that also renews the leases that it names. The leader answers
+  // it and records the renewal only in memory. If the answer is ok, no leader, present or future,
+  // will expire these leases until their full duration has passed since this call.
   virtual void heartbeat(const Query& beat, Done done) { query(beat, std::move(done)); }
-  // REQUIRES: the listener is not registered; it must be removed before it is destroyed. A caller
-  // whose listener is never called must poll.
+  // REQUIRES: the listener is not yet registered, and is removed before it is destroyed. The
+  // default implementation never calls the listener, so a caller must also poll.
   virtual void add_listener(AppliedListener&) {}
   virtual void remove_listener(AppliedListener&) {}
   // Reports that background work has failed and will be retried. `work` must be a one-word string
@@ -106,9 +110,11 @@ class Proposer {
   [[nodiscard]] virtual Duration round_trip() const { return {}; }
   // True while commands that may make the state of this service larger must be refused.
   [[nodiscard]] virtual bool is_short_of_memory(ServiceId) const { return false; }
-  // The fast way to read, without a copy or a callback.
+  // Gives direct access to the local state machine, without a copy or a callback, if `mode` can be
+  // satisfied right now. Otherwise the result's `machine` is null, and the caller must use query().
   [[nodiscard]] virtual LocalRead read_here(GroupId group, ServiceId service, ReadMode mode) = 0;
-  // For work that only one node should do. No lease is required, so the state may be stale.
+  // Gives access to the state machine only if this node leads the group. It is meant for background
+  // work that only one node should do. No lease is required, so the state may be stale.
   [[nodiscard]] virtual LocalRead read_if_leader(GroupId group, ServiceId service) {
     return read_here(group, service, {});
   }

@@ -6,9 +6,10 @@
 
 namespace quorate::state {
 
-// Replaces Code::kOk if the messages of nested errors follow.
+// The first byte of a successful answer, instead of Code::kOk, if the message texts of errors
+// nested in the answer follow; see encode_ok().
 static constexpr uint8_t kOkWithWords = 0x40;
-// Set in the code of an error if a reason follows.
+// This bit is set in an error's code byte if a Reason byte follows.
 static constexpr uint8_t kWithReason = 0x80;
 
 void encode_status(const Status& status, std::string& out) {
@@ -23,7 +24,8 @@ void encode_status(const Status& status, std::string& out) {
   }
 }
 
-// An error that was stored for retries has no message, so it gets the default text.
+// An error that was stored for retries has lost its message (see without_words()), so it gets the
+// default text of its reason or code.
 Status decode_status(Reader& reader) {
   const uint8_t first = reader.u8();
   if (first == kOkWithWords) {
@@ -79,7 +81,8 @@ std::string_view without_words(std::string_view answer, std::string& room) {
   return room;
 }
 
-// No verb has this tag (verb/bytes.h).
+// The first byte of the query made by encode_ready_query(). No query of a service starts with this
+// byte (verb/bytes.h).
 static constexpr uint8_t kReadyTag = 0xff;
 
 std::string encode_ready_query(const std::vector<std::string>& subjects) {

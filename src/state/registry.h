@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// Registry: the list of services. The composition root (server, simulator, embedded node) fills one
-// and passes it to node, so that node only knows services by their numbers.
+// Registry: the list of services. The program that creates a node (the server, the simulator or the
+// embedding API) fills a registry and passes it in, so that src/node knows services only by their
+// numbers.
 //
 // host<M>() converts a typed machine to Hosted: decode the command, apply, encode the answer. Every
 // service's encoded answer begins with its status, so that refusals have the same form everywhere:
@@ -51,25 +52,25 @@ concept Machine = requires(M machine, const M& seen, const typename M::Command& 
   { seen.memory_bytes() } -> std::same_as<size_t>;
 };
 
-// A machine whose clients may wait for the actions of others.
+// A machine whose commands can unblock waiting clients; see Hosted::wake_count().
 template <class M>
 concept Telling = requires(const M& seen) {
   { seen.wake_count() } -> std::same_as<uint64_t>;
 };
 
-// A machine that can free the memory between its records.
+// A machine that can defragment its memory; see Hosted::compact().
 template <class M>
 concept Compacting = requires(M& machine) {
   machine.compact();
 };
 
-// A machine that reports how many waiting clients may continue.
+// A machine that reports how many blocked clients could continue; see Hosted::ready().
 template <class M>
 concept Awaited = requires(const M& seen, std::string_view subject) {
   { seen.ready(subject) } -> std::same_as<uint64_t>;
 };
 
-// A machine that keeps leases.
+// A machine with leases that client heartbeats renew; see Hosted::due_step().
 template <class M>
 concept Leased = requires(const M& seen, const typename M::Query& query, const Heard& heard,
                           Stamp now, std::string_view subject, std::vector<std::string>& subjects) {
@@ -78,8 +79,8 @@ concept Leased = requires(const M& seen, const typename M::Query& query, const H
   { seen.has_subject(subject) } -> std::same_as<bool>;
 };
 
-// A machine with a fast path for its most frequent command. It returns false, and does nothing, for
-// another command or an invalid one.
+// A machine with a fast path for its most frequent command. For any other command, or an invalid
+// one, apply_quickly() must do nothing and return false; the normal path then handles it.
 template <class M>
 concept Quick = requires(M machine, std::string_view command, const ApplyContext& context,
                          std::string* answer) {
@@ -110,26 +111,31 @@ void encode_status(const Status& status, std::string& out);
 // answer.
 [[nodiscard]] Status decode_status(Reader& reader);
 
-// Begins a successful answer. `words` holds the messages of any errors nested in it.
+// Writes the status of a successful answer. Such an answer may still contain errors, for example
+// those of single operations in a batch. `words` holds their message texts, which are kept apart so
+// that without_words() can strip them.
 void encode_ok(std::string_view words, std::string& out);
 // Returns the messages written by encode_ok(); empty if there are none or they were stripped.
 [[nodiscard]] std::string_view words_of(std::string_view answer);
-// Strips the error messages from an answer before it is stored. The result is a view of `answer` or
-// of `room`.
+// Strips the error messages from an answer before it is stored for retries. Their wording may
+// differ between releases, so they must not become part of the replicated state. The result points
+// into `answer` or into the buffer `room`.
 [[nodiscard]] std::string_view without_words(std::string_view answer, std::string& room);
 // Returns the status code of an encoded answer.
 [[nodiscard]] Code code_of(std::string_view answer);
 
-// A query that every service understands. For each subject, it returns how many waiting clients may
-// continue now (Hosted::ready()).
+// Encodes a query that every service understands. For each subject, such as a queue, it returns how
+// many blocked clients could continue now (Hosted::ready()).
 //
 //   query  = 0xff, subjects: count varint, bytes each
 //   answer = status, count varint each, in the same order
 [[nodiscard]] std::string encode_ready_query(const std::vector<std::string>& subjects);
-// Returns false if these bytes are another query; otherwise answers it.
+// If `query` was made by encode_ready_query(), appends its answer and returns true. Otherwise
+// returns false.
 [[nodiscard]] bool answer_ready_query(std::string_view query, const Hosted& machine,
                                       std::string& answer);
-// Decodes the answer for `subjects` subjects; empty if the bytes are no such answer.
+// Decodes the answer to such a query, which named `subjects` subjects. Returns one count for each,
+// or an empty vector if the answer is an error or malformed.
 [[nodiscard]] std::vector<uint64_t> decode_ready_answer(std::string_view answer, size_t subjects);
 
 template <Machine M>
@@ -285,8 +291,8 @@ template <Machine M, class... Args>
   return std::make_unique<HostedMachine<M>>(std::forward<Args>(args)...);
 }
 
-// Returns the machine itself, for reads in place without encoding; null if it is another kind of
-// machine.
+// Returns the concrete machine inside `hosted`, so that a caller can read it directly without
+// encoding a query. Returns null if `hosted` is null or wraps another type.
 template <Machine M>
 [[nodiscard]] const M* typed(const Hosted* hosted) {
   if (hosted == nullptr || typeid(*hosted) != typeid(HostedMachine<M>)) {
@@ -295,8 +301,8 @@ template <Machine M>
   return &static_cast<const HostedMachine<M>*>(hosted)->machine();
 }
 
-// The groups share the contents of a registry, so it must be filled before the first group is
-// created.
+// The set of services that a node runs. All copies of a Registry share one list, so it must be
+// complete before the first group is created.
 class Registry {
  public:
   using Factory = std::function<std::unique_ptr<Hosted>()>;

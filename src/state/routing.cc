@@ -6,7 +6,8 @@
 namespace quorate::state {
 namespace {
 
-// No verb has this tag: it would be the 63rd of its service.
+// The first byte of a routing prefix. A command's first byte is its tag, and no service has enough
+// commands to reach this value.
 constexpr uint8_t kRoutedMark = 0xfe;
 
 }  // namespace
@@ -29,7 +30,7 @@ Routing take_routing(std::string_view& body) {
   Reader reader(body.substr(1));
   const Routing routing{static_cast<ServiceId>(reader.u8()), reader.varint(), reader.varint()};
   if (!reader.ok()) {
-    return {};  // the machine refuses these bytes
+    return {};  // malformed: the body stays unchanged, and the state machine will reject it
   }
   body = reader.rest();
   return routing;

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Routing: the epoch of the settings that a node used to route a request.
+// Routing: a prefix that tells a group with which version (epoch) of the settings a node has routed
+// a request.
 //
 // Each node has its own copy of the catalogue, which may be stale. So a request that depends on
 // settings carries their epoch, and the group rejects it unless its own epoch is the same. The
@@ -37,12 +38,13 @@ void begin_routed(const Routing& routing, std::string& out);
   return body;
 }
 
-// True if the request, or a part of a batch, was rejected because of its epoch. It had no effect
-// and may be sent again.
+// Returns true if the request, or one operation of a batch, was rejected because it was routed with
+// outdated settings. It had no effect and may be sent again.
 [[nodiscard]] inline bool is_misrouted(const Status& status) {
   return status.reason() == Reason::kSettingsChanged;
 }
-// Returns the failure with another code. Only the reason for is_misrouted() is preserved.
+// Returns a copy of `failure` with the given code, and with `prefix` before its message. Its Reason
+// is dropped, unless is_misrouted() depends on it.
 [[nodiscard]] Status recoded(const Status& failure, Code code, std::string_view prefix = {});
 
 }  // namespace quorate::state

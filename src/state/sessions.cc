@@ -22,11 +22,11 @@ constexpr uint8_t kKept = 1;
 
 constexpr int64_t kAgeUnitMillis = 100;
 constexpr int64_t kAgeMax = (1 << 24) - 1;
-// The number of keyed answers that are removed at once, because recording that they were forgotten
-// costs as much as removing many.
+// When answers must be dropped early, this many are dropped together. Each such step must also
+// update the record "f", which costs as much as dropping several answers.
 constexpr int kForgottenAtOnce = 16;
 
-// A key of the table, built in place, because each command needs several.
+// Builds a table key in a fixed buffer. Each command needs several keys, so they must not allocate.
 class RecordKey {
  public:
   explicit RecordKey(char tag) { bytes_[0] = tag; }
@@ -65,14 +65,16 @@ RecordKey keyed_key(const CommandKey& key) {
   return RecordKey(kKeyedTag).raw(key.name()).raw(kNoAge);
 }
 
-// Returns zero if the request does not say that it is repeated.
+// Returns the time since the first attempt that a retry states in its key (see repeated()), or zero
+// if it states none.
 Duration age_of(const CommandKey& key) {
   int64_t age = 0;
   std::memcpy(&age, key.age().data(), CommandKey::kAgeBytes);
   return Duration::millis(age * kAgeUnitMillis);
 }
 
-// True if nothing was done, and the same request may succeed later.
+// Returns true if the answer is a temporary refusal, such as a full queue: the command had no
+// effect, and the same request may succeed later.
 bool is_for_now(std::string_view answer) {
   const Code code = code_of(answer);
   return row_of(code).retry == Retry::kSafe || code == Code::kQuotaExceeded;
@@ -82,7 +84,8 @@ Sessions::Verdict refuse(Code code, std::string message) {
   return {Sessions::Gate::kRefuse, Status(code, std::move(message))};
 }
 
-// Returns the stored answer, if there is one.
+// Handles a retry whose idempotency key is known: appends the stored answer, or refuses the retry
+// if the answer was too long to be stored.
 Sessions::Verdict repeat(Reader kept, std::string& answer) {
   if (kept.u8() == kTooLong) {
     return refuse(Code::kUnknownOutcome,
@@ -193,7 +196,8 @@ Sessions::Verdict Sessions::admit_key(const BatchCommand& command, const ApplyCo
   return repeat(reader, answer);
 }
 
-// True if a command that was done at `sent` or later may have no answer here any more.
+// Returns true if the answer of a command that was executed at `sent` or later may have been
+// dropped by now, because it expired or to make room.
 bool Sessions::may_have_forgotten(Stamp sent, Stamp now) const {
   const auto forgotten = table_.find(kForgottenKey);
   return sent <= now - Duration::millis(limits::kKeyedAnswerMillis) ||
@@ -202,7 +206,8 @@ bool Sessions::may_have_forgotten(Stamp sent, Stamp now) const {
 
 void Sessions::keep(const BatchCommand& command, const ApplyContext& context,
                     std::string_view answer) {
-  // Store temporary errors too: a delayed duplicate must not get a different outcome.
+  // A slot records every answer, even a temporary refusal. Otherwise a delayed duplicate could be
+  // executed after the client was told that the command had failed.
   if (!command.session.none()) {
     keep_in_slot(command, context, answer);
   }
@@ -238,8 +243,9 @@ void Sessions::keep_by_key(const BatchCommand& command, const ApplyContext& cont
   keyed_.add(due, key);
 }
 
-// Removes the answers that are due first, even before their time. Sessions are only closed if that
-// is not enough.
+// Enforces the limits on stored answers by dropping the oldest ones before they expire. Above
+// kKeyedAnswersMax, an answer is dropped only if it is at least kKeyedAnswerMillisMin old. Above
+// kSessionBytesMax, any answer is dropped, and then sessions are closed if that is not enough.
 void Sessions::make_room(Stamp now) {
   constexpr Duration kAheadOfTime =
       Duration::millis(limits::kKeyedAnswerMillis - kKeyedAnswerMillisMin);
@@ -255,7 +261,8 @@ void Sessions::make_room(Stamp now) {
   }
 }
 
-// REQUIRES: there are keyed answers.
+// Drops the oldest answers that are stored by idempotency key, and records in "f" when the newest
+// of them was stored; see may_have_forgotten(). REQUIRES: there is such an answer.
 void Sessions::forget_oldest_keys() {
   Stamp done;
   for (int count = 0; count < kForgottenAtOnce && !keyed_.empty(); ++count) {
@@ -280,8 +287,8 @@ void Sessions::apply(std::string_view body, const ApplyContext& context, std::st
   encode_status(Status::success(), answer);
 }
 
-// The lease is an eighth longer than needed, so that a busy session does not move in the order of
-// expiry with each command.
+// A session's expiry is set an eighth of the TTL later than necessary. A busy session then needs to
+// be moved in the expiry queue only occasionally, not with each command.
 void Sessions::renew(SessionId id, Stamp now) {
   constexpr Duration kTtl = Duration::millis(limits::kSessionTtlMillisMax);
   const RecordKey key = session_key(id);
@@ -315,7 +322,7 @@ void Sessions::expire(const ExpireSessions& command, const ApplyContext& context
   }
 }
 
-// Returns the number of removed records.
+// Removes the session that expires first, with its slots. Returns the number of removed records.
 size_t Sessions::close_first_due() {
   const size_t before = table_.size();
   const SessionId id(big_endian_at(leases_.first_item(), 1));
@@ -360,7 +367,8 @@ Status Sessions::restore_piece(std::string_view piece) { return table_.restore_p
 
 Status Sessions::restore_end() { return table_.restore_end(); }
 
-// The snapshot's digest has not been verified yet, so the record may contain anything.
+// Validates one record of a snapshot and adds it to the expiry queues. The snapshot's digest is
+// only verified at its end, so the record may contain anything.
 bool Sessions::on_restored(std::string_view key, std::string_view record) {
   constexpr size_t kIdBytes = sizeof(uint64_t);
   Reader reader(record);

@@ -11,12 +11,12 @@
 //
 // Sessions and keys are removed by an expiry command that the leader proposes when they are due.
 //
-// The client chooses the key, so an unknown key does not prove that the request is new. An answer
-// is normally kept for ten minutes. If there are more than limits::kKeyedAnswersMax, it is kept for
-// half a minute, which is longer than clients retry. If the answers exceed kSessionBytesMax, it is
-// dropped even sooner. A retry may state the time since its first attempt (repeated()). It is then
-// refused if its answer may have been dropped, which record "f" shows. A retry without that time is
-// executed again.
+// The client chooses the key, so an unknown key does not prove that the request is new: its answer
+// may have been dropped. An answer is normally kept for ten minutes. If there are more than
+// limits::kKeyedAnswersMax answers, it is kept for half a minute, which is longer than clients
+// retry. If the answers exceed kSessionBytesMax, it is dropped even sooner. A retry may state the
+// time since its first attempt (repeated()). If its answer may have been dropped (see record "f"
+// below), such a retry is refused, whereas a retry without that time is executed again.
 //
 // Error messages are not stored, because they may differ between replicas of different releases. A
 // retry gets the same code, with the default text from base/status.h.
@@ -31,8 +31,9 @@
 //                               leader's first entry u64, or 0 once a command has followed
 // (ids and slots big-endian; kept 0: the answer was too long to be kept)
 //
-// All stamps in these records are in measured time (machine.h), so that a leader whose clock is an
-// hour ahead does not make replicas forget answers.
+// All timestamps in these records exclude the clock jumps at leader changes (see
+// ApplyContext::measured()), so that a new leader whose clock is an hour ahead does not make the
+// replicas forget answers.
 #pragma once
 
 #include <algorithm>
@@ -58,14 +59,15 @@ namespace quorate::state {
 // nodes must compute the same key, because a retry may go to another node.
 [[nodiscard]] CommandKey scoped_key(std::initializer_list<std::string_view> scope,
                                     std::string_view name);
-// Marks the key of a retry with its age. `since` is an upper bound on the time from the first
-// attempt until the retry is applied. The age is stored in the last three bytes, which are zero in
-// CommandKey::of(). An age that is already larger is kept.
+// Returns `key` marked as a retry of the given age, so that the group can refuse the retry if it
+// may have forgotten the first attempt. `since` must be an upper bound on the time from the first
+// attempt until the retry is applied. The age is stored in the key's last three bytes, which are
+// zero in CommandKey::of(). If the key already has a larger age, that is kept.
 [[nodiscard]] CommandKey repeated(const CommandKey& key, Duration since);
 
-// The last answer in each slot. Every replica that applies a command has its answer, but they are
-// not part of the state: they are in no digest and no snapshot. Beyond limits::kSessionBytesMax the
-// older half is dropped.
+// A cache of the last answer in each session slot (slots.h), from which a node's retry is answered.
+// Every replica fills it while it applies commands, but it is not replicated state: it is in no
+// digest and no snapshot. When it exceeds limits::kSessionBytesMax, the older half is dropped.
 class SlotAnswers {
  public:
   void keep(SessionId session, const SlotUse& use, std::string_view answer);
@@ -83,7 +85,7 @@ class SlotAnswers {
 
   void drop_older_half();
 
-  std::map<SessionId, std::vector<Kept>> sessions_;  // by slot
+  std::map<SessionId, std::vector<Kept>> sessions_;  // each vector is indexed by slot
   size_t bytes_ = 0;                                 // total size of the stored answers
   uint64_t written_ = 0;                             // total size of all answers ever stored
 };
@@ -109,10 +111,12 @@ class Sessions : private Table::RestoreObserver {
     Status refusal;
   };
 
-  // Starts a period that does not count as measured time. It ends with the next command.
+  // Must be called for a new leader's first entry. The time from that entry's timestamp to the
+  // timestamp of the next command may be a clock jump, so it is added to ApplyContext::leapt and
+  // does not count as elapsed.
   void on_new_leader(const ApplyContext& context);
-  // Returns the context of a command entry with `leapt` filled in. The functions below require such
-  // a context.
+  // Returns `context` with `leapt`, the total of all clock jumps at leader changes, filled in. It
+  // must be called for each command entry, and the functions below must be given its result.
   [[nodiscard]] ApplyContext attended(const ApplyContext& context) {
     if (leader_since_ != Stamp()) {
       count_leap(context.at);
@@ -123,18 +127,20 @@ class Sessions : private Table::RestoreObserver {
   // Decides whether the command is new. REQUIRES: it has a session or a key.
   [[nodiscard]] Verdict admit(const BatchCommand& command, const ApplyContext& context,
                               std::string& answer) const;
-  // Returns what attended() will return for the next entry.
+  // Returns what attended() would return, without changing the state. For speculative execution.
   [[nodiscard]] ApplyContext foreseen(const ApplyContext& context) const;
   // True if admit() would return kRun now. REQUIRES: as for admit().
   [[nodiscard]] bool would_run(const BatchCommand& command, const ApplyContext& context) const;
-  // REQUIRES: admit() returned kRun for this command, and it was run.
+  // Records the command and its answer, so that a retry is recognised. REQUIRES: admit() returned
+  // kRun for this command, and it was executed.
   void keep(const BatchCommand& command, const ApplyContext& context, std::string_view answer);
   // Applies an encoded ExpireSessions, and appends the encoded answer.
   void apply(std::string_view body, const ApplyContext& context, std::string& answer);
 
   [[nodiscard]] bool is_open(SessionId id) const;
 
-  // The next due time as a stamp of the leader.
+  // Returns when the next session or stored answer expires, on the leader's clock, that is, with
+  // the clock jumps added back.
   [[nodiscard]] Stamp next_due() const {
     const Stamp next = first_due();
     return next == Stamp::never() ? next : next + leapt_;
@@ -176,13 +182,14 @@ class Sessions : private Table::RestoreObserver {
   bool on_restored(std::string_view key, std::string_view record) override;
 
   Table table_;
-  // Derived from table_; the items are its keys.
+  // Expiry queues, rebuilt from table_ on restore. Their items are keys of table_.
   Due leases_;                // every session
   Due keyed_;                 // every keyed answer, by its age
   SlotAnswers slot_answers_;  // not part of the replicated state
-  // Copies of record "t", which each command needs.
+  // The two values of the table's record "t" (clock jumps), cached because every command needs
+  // them.
   Duration leapt_;
-  Stamp leader_since_;  // Stamp() once the leader has applied a command
+  Stamp leader_since_;  // timestamp of a new leader's first entry; zero once a command has followed
 };
 
 }  // namespace quorate::state

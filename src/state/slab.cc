@@ -11,8 +11,8 @@
 namespace quorate::state {
 namespace {
 
-constexpr size_t kFineBytesMax = 1024;  // classes in steps of 8 up to here
-constexpr size_t kFineWidth = 11;       // bits of kFineBytesMax
+constexpr size_t kFineBytesMax = 1024;  // up to this size, size classes are 8 bytes apart
+constexpr size_t kFineWidth = 11;       // std::bit_width(kFineBytesMax)
 constexpr size_t kFineClasses = kFineBytesMax / 8;
 constexpr size_t kStepsPerDoubling = 16;
 constexpr size_t kLargeRounding = 1024;
@@ -110,8 +110,8 @@ void Slab::free(Ref ref, size_t bytes) {
   if (was_full) {
     link(number);
   }
-  // Keep the last chunk with free space, so that alternating allocate and free does not thrash the
-  // heap.
+  // An empty chunk is returned to the heap, unless it is the only chunk of its size class with free
+  // space. Otherwise alternating allocate() and free() would allocate a chunk each time.
   const bool is_only_one = chunk.next == kNoChunk && chunk.previous == kNoChunk;
   if (chunk.live == 0 && !is_only_one) {
     release(number);
@@ -221,7 +221,8 @@ void Slab::compact(const OnMoved& on_moved) {
 size_t Slab::evacuate(uint32_t number, const OnMoved& on_moved) {
   const uint16_t size_class = chunks_[number].size_class;
   const size_t bytes = bytes_of(size_class);
-  // While the chunk is not linked, allocate() cannot choose it.
+  // Take the chunk off the list of chunks with free space, so that allocate() cannot choose it as
+  // the target.
   unlink(number);
   std::vector<Ref> moved;
   for (const uint16_t offset : live_offsets(chunks_[number])) {
@@ -237,7 +238,8 @@ size_t Slab::evacuate(uint32_t number, const OnMoved& on_moved) {
   for (const Ref ref : moved) {
     free(ref, bytes);
   }
-  freed_bytes_ -= moved.size() * bytes;  // these must not cause another pass
+  // blocks freed by compaction must not trigger another compaction
+  freed_bytes_ -= moved.size() * bytes;
   if (chunks_[number].base != nullptr && chunks_[number].live == 0) {
     release(number);
   }

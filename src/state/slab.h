@@ -8,9 +8,10 @@
 //
 //   reference = chunk number (19 bits) | offset in the chunk in units of 8 bytes (13 bits)
 //
-// Scattered deletions leave chunks that are nearly empty, and whose room only blocks of the same
-// size can use. compact() moves the blocks out of such chunks. No other call moves a block. The
-// values of references are not part of any replicated state.
+// Scattered deletions leave chunks that are nearly empty, and whose free space only blocks of the
+// same size class can use. compact() moves the blocks out of such chunks. No other call moves a
+// block. References may differ between replicas, so replicated state must not depend on their
+// values.
 #pragma once
 
 #include <cstddef>
@@ -75,9 +76,11 @@ class Slab {
   [[nodiscard]] bool wants_compaction() const {
     return next_to_compact_ != 0 || (freed_bytes_ > kUnusedBytesMin && is_sparse());
   }
-  // Receives a moved block, and must update all references to it. Both copies are readable.
+  // Called by compact() for each block that it moves. It must update all references to the block.
+  // Both copies are readable during the call.
   using OnMoved = std::function<void(Ref from, Ref to)>;
-  // Does one step of a pass over all chunks, which takes a few milliseconds.
+  // Defragments by moving blocks out of sparsely used chunks. Each call takes a few milliseconds,
+  // and continues where the previous call stopped.
   void compact(const OnMoved& on_moved);
 
   [[nodiscard]] char* at(Ref ref) {
@@ -86,7 +89,7 @@ class Slab {
     return chunk.size_class == kLargeClass ? large_at(slot) : slot;
   }
   [[nodiscard]] const char* at(Ref ref) const { return const_cast<Slab*>(this)->at(ref); }
-  // Prefetches the cache lines that contain most small blocks completely.
+  // Prefetches the first three cache lines of a block, which cover most small blocks completely.
   void prefetch(Ref ref) const {
     const char* const at = chunks_[ref >> kOffsetBits].base + size_t{ref & kOffsetMask} * kUnit;
     fetch_ahead(at);
@@ -94,8 +97,9 @@ class Slab {
     fetch_ahead(at + 128);
   }
 
-  // Prefetches the memory that allocate() will use if all blocks have about the same size: the
-  // newest chunk, and some time later its next block.
+  // These prefetch the memory that allocate() will probably use next, assuming that all blocks have
+  // about the same size. prefetch_room() fetches the descriptor of the newest chunk. Called a
+  // little later, prefetch_block() fetches that chunk's first unused block.
   void prefetch_room() const {
     if (!chunks_.empty()) {
       fetch_ahead(&chunks_.back());
@@ -161,9 +165,10 @@ class Slab {
   std::vector<uint32_t> with_room_;
   size_t large_bytes_ = 0;
   size_t chunk_count_ = 0;
-  size_t live_bytes_ = 0;         // of the blocks in chunks
-  size_t freed_bytes_ = 0;        // since the last pass of compact() began
-  uint32_t next_to_compact_ = 0;  // 0 between two passes
+  size_t live_bytes_ = 0;   // total size of the live blocks, not counting heap-allocated large ones
+  size_t freed_bytes_ = 0;  // bytes freed since compact() last started from the first chunk
+  // the chunk at which compact() continues; 0 if no pass is in progress
+  uint32_t next_to_compact_ = 0;
 };
 
 // Entries: stores a key and its record in one Slab block. The indexes of a Table point to these.
@@ -172,7 +177,8 @@ class Slab {
 
 using Ref = Slab::Ref;
 
-// A record in two parts, so that a machine's own header need not be joined with a value first.
+// A record given as two pieces that are stored one after the other. A state machine can thus put
+// its own header before a value without first concatenating them.
 struct RecordParts {
   std::string_view head;
   std::string_view body;
@@ -236,7 +242,7 @@ class Entries {
     uint32_t record;
   };
 
-  // The two words overlap, so that each length takes one load.
+  // Reads the two 24-bit lengths with two overlapping 32-bit loads, at offsets 0 and 2.
   static Sizes sizes_at(const char* at) {
     Sizes words{};
     std::memcpy(&words.key, at, sizeof(words.key));

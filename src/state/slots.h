@@ -2,10 +2,11 @@
 // Slots: let a node retry its clients' commands with exactly-once semantics, and without a
 // handshake to open a session.
 //
-// Each run of a node has a random session id of its own. A command takes a free slot of the node
-// until it has an outcome, and each use of a slot has a higher generation. So a group only needs
-// the last generation of each slot to recognise a repeat or a late copy, however many commands are
-// in flight and in whatever order they arrive. NFS 4.1 does the same.
+// Each time a node starts, it picks a random session id. A command occupies one of the session's
+// numbered slots until its outcome is known, and each use of a slot has a higher generation number.
+// So a group only has to remember the last generation of each slot to recognise a retry or a
+// delayed duplicate, however many commands are in flight and in whatever order they arrive. The
+// sessions of NFS 4.1 work the same way.
 //
 //   sequence = generation, slot (18 bits), is_repeat (1 bit)
 #pragma once
@@ -17,11 +18,12 @@
 
 namespace quorate::state {
 
-// A caller passes this session to make the node retry the command until it is applied exactly once.
-// Such commands are not ordered among each other. The node replaces it with its own session.
+// A caller puts this value in Command::session to make the node retry the command until it is
+// applied exactly once. The node replaces it with its own session id. Such commands may be applied
+// in any order.
 inline constexpr SessionId kOwnSession{UINT64_MAX};
 
-// Returns the id for a random number; it is neither zero nor kOwnSession.
+// Turns a random number into a session id that is neither zero nor kOwnSession.
 [[nodiscard]] constexpr SessionId session_of_node(uint64_t random) {
   return SessionId(1 + (random >> 2));
 }
@@ -32,7 +34,8 @@ struct SlotUse {
 
   uint32_t slot = 0;
   uint64_t generation = 0;
-  // An earlier copy may still arrive, so this one must be logged even if it changes nothing.
+  // True for a retry. An earlier attempt may still arrive, so the retry must be logged even if it
+  // changes nothing: its record in the slot keeps the earlier attempt from being executed.
   bool is_repeat = false;
 
   [[nodiscard]] static constexpr SlotUse of(uint64_t sequence) {

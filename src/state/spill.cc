@@ -15,15 +15,15 @@ namespace {
 constexpr uint64_t kWritingBytesMax = 8 * 1024 * 1024;
 // After a write has failed, the next one is tried when this much more is in memory.
 constexpr uint64_t kRetryBytes = 1024 * 1024;
-// A block in a file frees individual pages once at most 1/kSparse of its items are left. Otherwise
-// a few long-lived messages would pin all of the disk space.
+// Once at most 1/kSparse of the items of a block on disk are left, its unused pages are freed one
+// by one. Otherwise a few long-lived messages could keep the space of all blocks allocated.
 constexpr uint32_t kSparse = 8;
 
 constexpr uint64_t rounded_up(uint64_t value, uint64_t unit) {
   return (value + unit - 1) / unit * unit;
 }
 
-// A short string is stored inline and uses no heap.
+// Returns the heap memory of a string, which is zero if it is short enough to be stored inline.
 size_t heap_bytes(const std::string& bytes) {
   return bytes.capacity() > std::string().capacity() ? bytes.capacity() : 0;
 }
@@ -77,7 +77,7 @@ void Spill::put(const Spilled& item, std::string_view bytes, When when) {
   Block& block = blocks_[number];
   ASSERT(block.where == Where::kMemory || when == When::kRestoring,
          "the newest block stays in memory");
-  // A restore may write a block before it has all of its items.
+  // Items of a snapshot arrive in any order, so the item's block may already be in a file.
   const bool is_in_file = block.where == Where::kFile && area_->write_now(item.address, bytes);
   if (is_in_file) {
     window_number_ = window_number_ == number ? UINT64_MAX : window_number_;
@@ -258,8 +258,9 @@ void Spill::clear() {
 
 // ---- into files ---------------------------------------------------------------------------------
 
-// Writes the oldest blocks first. The blocks of a busy queue are consumed before they become the
-// oldest, so mostly cold data goes to disk.
+// Writes blocks to files until the memory budget is met, oldest first. The block `newest` stays in
+// memory, because items are still being added to it. The blocks of a busy queue are consumed before
+// they become the oldest, so mostly cold data goes to disk.
 void Spill::make_room(uint64_t newest, When when) {
   while (budget_ != nullptr && budget_->bytes - budget_->writing > budget_->bytes_max &&
          budget_->bytes >= retry_at_ && !in_memory_.empty()) {
@@ -307,7 +308,8 @@ void Spill::written(uint64_t number, bool is_written) {
   if (block.items == 0 && !is_held_) {
     drop(found);
   } else if (block.items == 0) {
-    // Its last item was removed before the snapshot began, so release() does not know of it yet.
+    // The block is empty, but a snapshot holds the spill. If its last item was removed before
+    // hold(), removed_ has no record of it, so add one to make release() drop the block.
     removed_.push_back({.address = address_of(number), .bytes = 1});
   }
 }

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Spill: bytes that a machine holds but seldom reads, such as the bodies of waiting messages. They
-// are in memory while there is room, and in files beyond that.
+// Spill: storage for data that a state machine holds but seldom reads, such as the bodies of queued
+// messages. The data stays in memory up to a budget, and is spilled to files beyond that.
 //
 // A spill extends the memory of a process and is not durable. It begins empty; its contents are
 // also in the log and in snapshots, like the rest of a machine, and a restart fills it again. So a
@@ -31,7 +31,7 @@
 
 namespace quorate::state {
 
-// The position of an item in a spill, and its CRC32C.
+// A handle for an item in a Spill: its address, its size and its CRC32C.
 struct Spilled {
   uint64_t address = 0;
   uint64_t bytes = 0;
@@ -44,25 +44,28 @@ class Spill {
  public:
   static constexpr uint64_t kBlockBytes = 128 * 1024;
 
-  // All replicas of a machine must have the same block size: whole pages, and kBlockBytes at most.
+  // `block_bytes` must be a multiple of the page size, at most kBlockBytes, and the same on all
+  // replicas, because the addresses depend on it.
   explicit Spill(uint64_t block_bytes = kBlockBytes) : block_bytes_(block_bytes) {}
   Spill(const Spill&) = delete;
   Spill& operator=(const Spill&) = delete;
   ~Spill() { clear(); }
 
-  // Without a disk everything stays in memory. REQUIRES: the spill is empty; the disk must outlive
-  // it.
+  // Enables spilling to `disk`. Without this call everything stays in memory. REQUIRES: the spill
+  // is empty, and `disk` outlives it.
   void use(SpillDisk& disk);
 
   // Assigns the address of the next item. `end` is the end of the previous item, and is advanced.
   // REQUIRES: !bytes.empty().
   [[nodiscard]] Spilled place(std::string_view bytes, uint64_t& end) const;
 
-  // True if place() could have assigned this item before reaching `end`.
+  // Validates a handle from a snapshot: returns true if place() could have assigned it before
+  // reaching `end`.
   [[nodiscard]] bool is_place(const Spilled& item, uint64_t end) const;
 
-  // REQUIRES: the address is unused. During a restore, items arrive in any order and the loop does
-  // not run, so writes are synchronous.
+  // put() stores an item at the address that place() has assigned, which must be unused. Pass
+  // kRestoring while a snapshot is restored: items then arrive in any order, and file writes are
+  // synchronous because the event loop does not run.
   enum class When : uint8_t { kNow, kRestoring };
   void put(const Spilled& item, std::string_view bytes, When when = When::kNow);
   // Must follow the last put() of a restore. `end` is the position that place() had reached. The
@@ -72,17 +75,19 @@ class Spill {
   void remove(const Spilled& item);
   void clear();
 
-  // The view is valid until the next call except read(). Empty if the item is damaged on disk
-  // (SpillArea::on_damage()).
+  // Returns the item's bytes. The view stays valid across further read() calls, but not across any
+  // other call. It is empty if the item is damaged on disk (see SpillArea::on_damage()).
   [[nodiscard]] std::string_view read(const Spilled& item) const;
-  // Always appends as many bytes as the item has. Returns false if they are damaged.
+  // Appends the item's bytes to `out`. Returns false if they are damaged on disk; `out` grows by
+  // the item's size even then.
   bool append(const Spilled& item, std::string& out) const;
   // True if any item was found to be damaged.
   [[nodiscard]] bool is_damaged() const { return is_damaged_; }
   // Frees the copies that read() has made.
   void end_reads() const { read_.clear(); }
 
-  // Keeps removed items readable until release() (invariant 3). A held spill must not be cleared.
+  // Keeps removed items readable until release(), because a snapshot in progress may still need
+  // them. clear() must not be called in between.
   void hold() { is_held_ = true; }
   void release();
 
@@ -142,10 +147,12 @@ class Spill {
   std::map<uint64_t, uint32_t> files_;  // the number of blocks in each file
   uint64_t memory_bytes_ = 0;
   uint64_t file_bytes_ = 0;
-  uint64_t retry_at_ = 0;  // after a failed write: the budget's size at which to retry
+  // after a failed write: do not write again until SpillBudget::bytes reaches this
+  uint64_t retry_at_ = 0;
   bool is_held_ = false;
   std::vector<Spilled> removed_;  // removals deferred until release()
-  // The block that was read last, since items are mostly read in order.
+  // A cached copy of the block that was last read from a file. Items are mostly read in order, so
+  // the next one is usually in the same block.
   mutable uint64_t window_number_ = UINT64_MAX;
   mutable std::string window_;
   mutable bool is_damaged_ = false;

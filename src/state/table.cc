@@ -15,16 +15,18 @@ namespace {
 
 constexpr char kAbsent = 0;
 constexpr char kPresent = 1;
-// Bounds the keys visited per piece. Keys added since freeze() cost time but produce no bytes.
+// The maximum number of keys that one call of next() visits. The byte limit alone does not bound
+// the time, because keys added since freeze() are skipped without producing bytes.
 constexpr size_t kStepsMax = 2'000;
-// The longest header of an entry of an image: two varints.
+// The maximum size of an entry's header in a snapshot: two varints.
 constexpr size_t kImageHeaderBytesMax = 20;
-// The room for a machine's own header before the largest value.
+// The maximum size of a record: the largest value, plus room for a state machine's own header.
 constexpr uint64_t kRecordBytesMax = limits::kValueBytesMax + 64 * 1024;
 
 }  // namespace
 
-// Merges the live entries with the side table, in key order.
+// Writes the table as it was at freeze(). It merges, in key order, the live entries with the side
+// table that holds the old records of the keys changed since then.
 class Table::Source final : public SnapshotSource {
  public:
   Source(Table& table, std::string header) : table_(table), header_(std::move(header)) {}
@@ -317,7 +319,8 @@ Status Table::restore_entries() {
   return Status::success();
 }
 
-// Returns false if the present bytes have no further complete entry, or on a failure.
+// Restores one entry, or verifies the end marker. Returns false if `reader` does not yet hold a
+// complete one, or after setting `failure`.
 bool Table::restore_one(Reader& reader, Status& failure) {
   if (reader.left() == 0) {
     return false;

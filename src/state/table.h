@@ -73,7 +73,7 @@ class Journal {
       blocks_.pop_back();
     }
   }
-  // Keeps one small block for the next changes.
+  // Removes all changes. One small block stays allocated for reuse.
   void clear() {
     blocks_.resize(!blocks_.empty() && blocks_.front().capacity() < 2 * kBlockBytes ? 1 : 0);
     for (std::string& block : blocks_) {
@@ -113,8 +113,8 @@ class Table {
   // REQUIRES: no snapshot source is alive.
   ~Table();
 
-  // The position of a key, or the one that it would have. Valid until the next change; contains a
-  // view of the key.
+  // The result of a lookup, which put() and erase() can use without searching again. It stays valid
+  // until the table changes, and refers to the caller's key without copying it.
   class Place {
    public:
     [[nodiscard]] bool found() const { return ref_ != Slab::kNone; }
@@ -128,14 +128,16 @@ class Table {
   };
 
   [[nodiscard]] Place locate(std::string_view key) const;
-  // For batches: prefetches the memory that locate() will use first and, some time later, with the
-  // returned hint, the entry itself.
+  // Prefetches the hash bucket of `key` for a later locate(). Returns a hint that can be passed to
+  // prefetch_entry() a little later, to fetch the entry itself.
   [[nodiscard]] uint64_t prefetch(std::string_view key) const {
     const uint64_t hash = hash_.hash(key);
     hash_.prefetch(hash);
     return hash;
   }
-  // Prefetches the memory that any change uses: first the roots, and later the ends.
+  // These prefetch the memory that every insert uses, in two stages. prefetch_roots() fetches the
+  // top-level structures. Called a little later, prefetch_ends() fetches the free block and the
+  // leaf that they point to.
   void prefetch_roots() const {
     entries_.prefetch_room();
     hash_.prefetch_root();
@@ -160,13 +162,14 @@ class Table {
   void erase(const Place& place);
   // Returns true if the key existed.
   bool erase(std::string_view key);
-  // REQUIRES: there is no freeze.
+  // REQUIRES: no snapshot is in progress (see freeze()).
   void clear();
-  // See Slab. Like a change, compact() invalidates all views, places and cursors.
+  // Defragments the memory; see Slab::compact(). Like a change, compact() invalidates all views,
+  // places and cursors.
   [[nodiscard]] bool wants_compaction() const { return entries_.wants_compaction(); }
   void compact();
 
-  // Iterates in the order of keys; any change of the table invalidates it.
+  // Iterates in key order. Any change of the table invalidates the cursor.
   class Cursor {
    public:
     Cursor() = default;  // not valid
@@ -203,12 +206,14 @@ class Table {
   }
   // The entry with this zero-based rank.
   [[nodiscard]] Cursor at_rank(size_t rank) const { return {*this, order_.at_rank(rank)}; }
-  // A random entry with begin <= key < end, each with the same probability; invalid if there is
-  // none. Equal tables find the same entry for the same `random`, which is any number.
+  // Picks an entry with begin <= key < end uniformly at random, or returns an invalid cursor if
+  // there is none. The choice depends only on the table's content and on `random`, which may be any
+  // number, so all replicas pick the same entry.
   [[nodiscard]] Cursor any_between(std::string_view begin, std::string_view end,
                                    uint64_t random) const;
 
-  // From now on each change first writes the old record to the journal; null ends that.
+  // Makes each later change first save the old record in `journal`, so that it can be undone. Pass
+  // null to stop that.
   void set_journal(Journal* journal) { journal_ = journal; }
 
   [[nodiscard]] size_t size() const { return order_.size(); }
@@ -252,7 +257,8 @@ class Table {
   struct Freeze {
     std::string cursor;  // last key that was written
     bool has_cursor = false;
-    std::string last_key;  // at freeze()
+    // the largest key at the time of freeze(); larger keys are not in the snapshot
+    std::string last_key;
     std::unique_ptr<Table> aside;
     uint64_t count = 0;
     uint64_t digest = 0;
