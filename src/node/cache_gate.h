@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-// CacheGate: the interface between a group and the cache protocol (docs/internals/cache.md). The
-// gate holds a write back until no node can serve the old value from its cache. Only then is the
-// entry proposed. node_cache.cc implements it.
+// CacheGate: the interface between a group and the cache protocol (docs/internals/cache.md). Other
+// nodes may cache a group's values under a lease. The gate holds a write back on the leader until
+// no node can still serve the old value from its cache. Only then is the log entry proposed.
+// node_cache.cc implements it.
 //
 //   may_pass(), until it is true  ->  the entry is proposed  ->  passed()  ->  on_applied()
 #pragma once
@@ -27,26 +28,30 @@ class CacheGate {
   virtual ~CacheGate() = default;
 
   // ---- writes -----------------------------------------------------------------------------------
-  // True if entries must call may_pass(). False for most groups, because nothing of them is cached.
+  // Returns true if the caller must ask may_pass() before it proposes an entry. It is false for
+  // most groups, because none of their values are cached.
   [[nodiscard]] virtual bool is_guarded() const = 0;
-  // True if the entry may be proposed now. REQUIRES: the caller passes the same payload until it
-  // calls passed() for this source.
+  // Starts to invalidate the cached values that the entry may change, and returns true once the
+  // entry may be proposed. REQUIRES: the caller passes the same payload in each call until it calls
+  // passed() for this source.
   [[nodiscard]] virtual bool may_pass(EntrySource source, std::string_view payload,
                                       Instant now) = 0;
   // Reports the index at which the entry was proposed, or an error if it will not be proposed.
   virtual void passed(EntrySource source, const Result<Index>& index) = 0;
   virtual void on_applied() = 0;
-  // True if may_pass() has returned false since the last call.
+  // Returns true if may_pass() has blocked an entry since the last call of this function, so that
+  // the group should try to propose it again.
   [[nodiscard]] virtual bool take_waiting() = 0;
 
   // ---- requests from other caches ---------------------------------------------------------------
-  // Writes the coherence::Fill that precedes the response to a read with a keeper (the node that
-  // wants to cache the response). `time` is the time of the read.
+  // Appends to `answer` the coherence::Fill, a header that says whether and for how long the
+  // requesting node (`read.keeper`) may cache the response. `time` is the time of the read.
   virtual void write_fill(const WaitingRead& read, Stamp time, std::string& answer) = 0;
   // Marks the response as not cacheable, because another replica will serve the read.
   virtual void forbid_caching(WaitingRead& read) = 0;
-  // Serves a request for a value that is only in the leader's memory. Returns false, and leaves the
-  // request unchanged, if caching is off. REQUIRES: this replica leads.
+  // Serves a request for an unlogged value: a cache entry that is not replicated and exists only in
+  // the leader's memory. Returns false, and leaves the request unchanged, if caching is off.
+  // REQUIRES: this replica is the leader.
   [[nodiscard]] virtual bool serve_from_memory(Forwarded& request) = 0;
 
   // ---- leadership -------------------------------------------------------------------------------
@@ -54,15 +59,16 @@ class CacheGate {
   virtual void restart(Instant now) = 0;
   // The replica is about to be destroyed.
   virtual void close(Instant now) = 0;
-  // True if the leadership may be transferred now. False if values that only this node has are
-  // being saved; tick() then begins the transfer. An error if they cannot be saved.
+  // Returns true if the leadership may be transferred now. Returns false while cached values that
+  // only this node has are being written back to their store; tick() starts the transfer when that
+  // is done. Returns an error if a recent attempt to write them back has failed.
   [[nodiscard]] virtual Result<bool> prepare_transfer(NodeId target, Instant now) = 0;
   // Called when a leadership transfer begins.
   virtual void on_transfer() = 0;
 
   // ---- time -------------------------------------------------------------------------------------
   virtual void tick(Instant now) = 0;
-  // True if the group needs ticks even while it is quiet.
+  // Returns true if the group needs tick() calls even while it is idle and sends no heartbeats.
   [[nodiscard]] virtual bool wants_ticks() const = 0;
   // True if an entry or a transfer waits, so that the group must not skip a tick.
   [[nodiscard]] virtual bool is_blocking() const = 0;

@@ -64,7 +64,7 @@ bool Caching::hit(const coherence::Read& read, std::string& answer) {
   return line != nullptr;
 }
 
-// Reads an unlogged value from its home, bypassing this node's cache.
+// Reads an unlogged value from the memory of the group's leader, bypassing this node's cache.
 void Caching::read_home(const state::Query& query, state::Done done) {
   if (!settings_.is_on) {
     return refuse(query.group, std::move(done));
@@ -152,7 +152,8 @@ void Caching::on_fetched(coherence::Holder::RequestId request, const Status& sta
 coherence::Fill Caching::fill(GroupId group, const coherence::Keepable& answer, NodeId reader) {
   const Instant now = ports_.now();
   coherence::Fill fill;
-  // Grant the lease first, because that may start a new session.
+  // Grant the reader's lease first: that may start a new session with the reader, and the cached
+  // line must be recorded in that session.
   if (!home_.is_leased(reader, now)) {
     const std::optional<coherence::Grant> grant = home_.renew(reader, {}, now, ports_);
     fill.lease = grant.has_value() ? grant->lease : Duration();
@@ -255,7 +256,8 @@ void Caching::handle(NodeId from, const coherence::Message& message) {
   }
 }
 
-// A node that caches responses of groups that it leads is its own home.
+// A node may cache responses of groups that it leads itself. Its messages to itself are handled
+// directly.
 void Caching::send(NodeId to, const coherence::Message& message) {
   if (to == settings_.self) {
     handle(to, message);

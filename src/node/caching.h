@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 // Caching: this node's part in the cache protocol (docs/internals/cache.md). It passes time,
-// requests and messages to two pure state machines: the Holder, which stores this node's cache
-// lines, and the Home, which tracks the lines that other nodes hold.
+// requests and messages to two state machines that do no I/O. The Holder stores the responses that
+// this node has cached ("lines"). The Home tracks, for the groups that this node leads, which other
+// nodes have cached what.
 //
 //   read() --> Holder --hit--> done
 //                |
@@ -9,8 +10,9 @@
 //                                                              |
 //   done <-- Holder <------------- answer behind a Fill <------+
 //
-// Groups consult the Home before they propose (cache_gate.h). Unlogged values live only in the
-// memory of their home node (home_calls.h).
+// A group's leader asks the Home to invalidate cached copies before it proposes a write
+// (cache_gate.h). Unlogged values are not replicated, and live only in the memory of their group's
+// leader (home_calls.h).
 #pragma once
 
 #include <cstdint>
@@ -38,9 +40,10 @@ class Caching final : public coherence::Front {
     Duration lease;
     Duration heartbeat;
     uint64_t incarnation;
-    bool is_on;  // if false, no node may cache through this one
-    // Not null if other threads call hit(). They cannot read the state machines, so the node then
-    // also caches responses of the groups that it leads.
+    bool is_on;  // if false, this node caches nothing and lets no other node cache its responses
+    // The lock that protects the cache if other threads call hit(); otherwise null. Those threads
+    // cannot read the state machines directly, so the node then also caches responses of the groups
+    // that it leads.
     coherence::Exclusion* exclusion = nullptr;
   };
 
@@ -73,24 +76,29 @@ class Caching final : public coherence::Front {
   [[nodiscard]] bool may_keep(NodeId reader) const {
     return settings_.is_on && (reader != settings_.self || settings_.exclusion != nullptr);
   }
-  // Decides for how long `reader` may cache a response that was read from committed state.
-  // REQUIRES: this node is certain that it leads the group, and the Home watches the group.
+  // Registers `reader` as caching a response that was read from committed state, and returns for
+  // how long it may do so. REQUIRES: this node leads the group under a valid lease, and the Home
+  // tracks the group's writes (Home::watches()).
   [[nodiscard]] coherence::Fill fill(GroupId group, const coherence::Keepable& answer,
                                      NodeId reader);
   // Wraps `done` for a read that is forwarded to another leader. The wrapper marks the response as
-  // not cacheable, because that leader does not know the original reader.
+  // not cacheable: that leader does not know which node asked, and so could not invalidate its
+  // copy.
   [[nodiscard]] static state::Done without_keeping(state::Done done);
   // Returns false if the message cannot be decoded.
   [[nodiscard]] bool on_message(NodeId from, std::string_view bytes);
-  // Serves a request to a value in this node's memory. REQUIRES: this node leads the group.
+  // Serves a request for an unlogged value, which exists only in this node's memory. REQUIRES: this
+  // node leads the group.
   void handle_call(HomeCall call);
   // Called when this node becomes the leader of the group in `term`. A zero `term` means that it
   // has lost the leadership.
   void restart(GroupId group, Term term, Instant now);
-  // Retries the waiting home calls. Called on every tick, because leases expire with time.
+  // Retries the waiting requests for unlogged values. It is called on every tick, because they may
+  // wait for a cache lease to expire.
   void advance();
   [[nodiscard]] bool has_calls() const { return !calls_.empty(); }
-  // Called with each heartbeat.
+  // Asks the nodes whose responses are cached here to extend the cache leases. Called once per
+  // heartbeat interval.
   void renew_leases();
   // Sends the invalidations that the Home has queued.
   void send_out();

@@ -14,14 +14,18 @@ bool is_far(Duration off) {
   return off > ClusterClock::kAgreed || off < Duration() - ClusterClock::kAgreed;
 }
 
-// The number of consecutive smaller readings that lower an offset: 0.5 to 1 s of heartbeats. During
-// that time the nodes may disagree about the median, and drift apart by 1/8 of it.
+// A peer's clock offset is lowered only after this many consecutive smaller readings, which is 0.5
+// to 1 s of heartbeats. During that time the nodes may disagree about the median, and their times
+// may drift apart by 1/8 of that time.
 constexpr int kEnough = 10;
 
-// A node whose slew is ahead of a peer's by more than this pauses for a few heartbeats.
+// All nodes should adjust their time at the same pace. If this node has got further than a peer by
+// more than kLeadMax, it pauses its adjustment for kWaitForPeer.
 constexpr Duration kLeadMax = Duration::millis(30);
 constexpr Duration kWaitForPeer = Duration::millis(250);
 
+// `own_way` and `other_way` are the adjustments that this node and a peer still have to make.
+// Returns true if the peer has noticeably further to go.
 bool has_lead(Duration own_way, Duration other_way) {
   return is_far(own_way) &&
          (own_way > Duration() ? other_way > own_way + kLeadMax : other_way < own_way - kLeadMax);
@@ -45,8 +49,8 @@ void ClusterClock::on_reading(NodeId peer, std::string_view bytes, Instant now) 
     return;
   }
   machines_[peer].add(offset_of(machine, now));
-  // Until this node has stamped an entry, it may jump to the time of a peer. Once it has a time, it
-  // only jumps forward.
+  // As long as this node has not timestamped a log entry, it may jump to a peer's cluster time. If
+  // it already has a cluster time of its own, it only jumps forward.
   if (!is_relied_on_ && time > Stamp()) {
     const Duration off = time - wall_at(now);
     if (settled_ ? off > kAgreed : is_far(off)) {

@@ -48,7 +48,8 @@ class ClusterClock final : public env::Clock {
   // How far the machine's wall clock is ahead of wall(), for the operator.
   [[nodiscard]] Duration behind() const { return steady_.behind(); }
 
-  // Called when this node leads a group. Fixes its time, which other nodes may then adopt.
+  // Called when this node uses its time as the leader of a group. From then on the time never
+  // jumps, and other nodes may adopt it.
   void establish() {
     if (!settled_) {
       decide();
@@ -66,7 +67,8 @@ class ClusterClock final : public env::Clock {
     steady_.leap(kept - steady_.offset());
   }
 
-  // Writes the readings for a heartbeat: system clock, cluster time or 0, and remaining slew.
+  // Appends the three readings for a heartbeat: this machine's system clock, the cluster time (0 if
+  // there is none yet), and the adjustment that the cluster time still has to make gradually.
   void write_reading(std::string& out) const;
   // Ignores bytes that it cannot decode, because a peer of an older version sends no reading.
   void on_reading(NodeId peer, std::string_view bytes, Instant now);
@@ -78,7 +80,8 @@ class ClusterClock final : public env::Clock {
   // The difference between the median of the machine clocks and this machine's clock.
   [[nodiscard]] Duration correction() const;
 
-  // A peer's system clock minus our monotonic clock, filtered against delays.
+  // A peer's system clock minus this node's monotonic clock. A delayed heartbeat makes the offset
+  // appear too small, so a smaller reading is only accepted after several in a row.
   class Offset {
    public:
     void add(Duration reading);
@@ -93,9 +96,10 @@ class ClusterClock final : public env::Clock {
   const env::Clock& machine_;
   env::SteadyClock steady_;
   bool settled_ = false;
-  bool is_relied_on_ = false;  // entries may carry its time, so it must not jump
+  // log entries may carry this clock's time, so it must not jump any more
+  bool is_relied_on_ = false;
   std::map<NodeId, Offset> machines_;
-  Instant waits_until_;  // slewing pauses until then, for a peer that lags
+  Instant waits_until_;  // until then, the time is not adjusted, so that a slower peer can catch up
 };
 
 }  // namespace quorate::node

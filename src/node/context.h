@@ -39,10 +39,11 @@ struct Counters {
   uint64_t forwarded = 0;
   uint64_t displaced = 0;  // commands retried because their entry was overwritten
   uint64_t repeated = 0;   // commands sent again although they may have been applied
-  uint64_t pauses = 0;     // yields of long commands and speculations
+  uint64_t pauses = 0;     // how often a long command or script paused to let the event loop run
   uint64_t speculations = 0;
-  uint64_t speculation_micros = 0;  // time for which speculations blocked their groups
-  // Commands aborted by their time limit, by a client, or by loss of the leadership.
+  uint64_t speculation_micros = 0;  // total time for which speculative execution blocked its group
+  // Speculative commands, such as scripts, that were aborted by their time limit, by a client, or
+  // by the loss of the leadership.
   uint64_t speculations_stopped = 0;
   uint64_t leader_changes = 0;
   uint64_t snapshots_taken = 0;
@@ -53,7 +54,8 @@ struct Counters {
   uint64_t halts = 0;              // see GroupState::is_halted()
   uint64_t start_damages = 0;      // places in log and snapshots that recovery found damaged
   uint64_t replicas_diverged = 0;  // replaced because the leader lacked committed entries
-  uint64_t states_unequal = 0;     // digests that matched the leader's and then differed
+  // state digests that differed from the leader's after matching earlier
+  uint64_t states_unequal = 0;
   uint64_t flush_failures = 0;
   uint64_t slow_disk_transfers = 0;  // leaderships given to a node with a faster disk
   uint64_t stalls = 0;               // ticks skipped because the process had stalled
@@ -66,7 +68,8 @@ struct Retries {
     uint64_t count = 0;
     Status last = {};
   };
-  // `work` must be a literal.
+  // Counts a failure. `work` names the kind of work and must be a string literal, because only a
+  // view of it is stored.
   void note(std::string_view work, const Status& status) {
     Kind& kind = kinds[work];
     kind = {kind.count + 1, status};
@@ -84,7 +87,8 @@ struct World {
   const state::Registry& registry;
 };
 
-// Clock, options and counters. It refers to no other part, so a test can create it without a node.
+// The clock, options and counters that all components of a node share. It refers to none of those
+// components, so a test can create it without a node.
 struct Context {
   Context(const env::Clock& clock_in, env::Timer& timer_in, const Options& options_in)
       : clock(clock_in), timer(timer_in), options(options_in), now(clock_in.now()) {}
@@ -92,7 +96,9 @@ struct Context {
   ClusterClock clock;
   env::Timer& timer;
   const Options& options;
-  Instant now;  // time of the last event; too stale for lease checks
+  // The time at which the current event began to be handled. It is too stale for lease checks,
+  // which must read the clock.
+  Instant now;
   Counters counters;
   Retries retries;
   // Scratch memory for the group that is being processed, so that thousands of groups need none of
@@ -100,9 +106,12 @@ struct Context {
   raft::Ready ready;
   std::vector<wal::Record> records;
   Fibers fibers;
-  std::optional<GroupId> applies_suspect;  // see crash_guard.h
-  // The time that immediate reads took in this turn. Beyond a limit, further reads wait for the
-  // next turns, so that a client that reads much does not block the node.
+  // The group that is now applying an entry that is suspected of crashing the node. Only one group
+  // may do so at a time; see crash_guard.h.
+  std::optional<GroupId> applies_suspect;
+  // The time that reads served on arrival have taken in this iteration of the event loop. Beyond a
+  // limit, further reads wait for later iterations, so that a client that reads much does not block
+  // the node.
   Duration reads_took;
 };
 

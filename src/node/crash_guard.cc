@@ -14,14 +14,15 @@ CrashFile::Record* crash_record_of(GroupId id, CrashFile* file) {
 
 }  // namespace
 
-// Unused records are only read, so that their pages stay clean.
+// Unused records are not written, so that the kernel need not write their pages to disk.
 void CrashFile::on_start(uint64_t current_boot) {
   for (Record& record : groups) {
     if (record.running == 0 && record.suspect == 0) {
       continue;
     }
     if (boot != current_boot) {
-      record = {};  // after a power cut, the file shows some arbitrary earlier state
+      // The machine has rebooted. The file is never synced, so its contents cannot be trusted.
+      record = {};
     } else if (record.running != 0) {
       if (record.running != record.suspect) {
         record = {.running = 0, .suspect = record.running, .command = 0, .crashes = 0};
@@ -44,7 +45,8 @@ void CrashFile::on_clean_stop() {
 CrashGuard::CrashGuard(GroupId id, Context& context, Index last)
     : id_(id), context_(context), record_(crash_record_of(id, context.options.crash_file)) {
   if (record_ != nullptr) {
-    // A follower may apply an entry before it is durable, so the suspect may be beyond the log.
+    // A follower may apply an entry before it is durable, so the entry that caused the crash may
+    // lie beyond the end of the recovered log.
     watched_until_ = std::max(last, Index(record_->suspect));
   }
   for (const CommandId& skipped : context.options.skipped) {

@@ -2,7 +2,8 @@
 // CrashGuard: keeps one committed entry from crashing a node at every start.
 //
 // The guard records in the CrashFile which entry its group is applying. If the next process finds
-// such a record, it counts a crash for that entry, which is then the group's suspect.
+// such a record, it counts a crash for that entry, which is from then on called the group's
+// "suspect".
 //
 //   crashes   at the suspect entry, the replica
 //   1         applies it one command at a time, and while no other group applies its own suspect.
@@ -11,10 +12,10 @@
 //             kRetryAfter.
 //   3         halts until the process is stopped cleanly, which allows one more attempt.
 //
-// A store to a mapped file may block on the disk. So only two kinds of entry are recorded: those
-// that were in the log at the start of the process, and those that have been running for
-// kLongEntry. An entry that crashes a process at once is therefore first recorded by the next
-// process.
+// A store to a memory-mapped file may block on the disk, so recording every entry would be too
+// slow. Only two kinds are recorded: entries that were already in the log when the process started,
+// and entries that have been running for kLongEntry. A new entry that crashes the process at once
+// is therefore first recorded when the next process replays it.
 #pragma once
 
 #include <array>
@@ -33,8 +34,8 @@ struct CrashFile {
   struct Record {
     uint64_t running;  // the index of the entry that is being applied, or zero
     uint64_t suspect;  // the index of the entry that was being applied at the last crash, or zero
-    uint32_t command;  // the position in the suspect of the command that was started last
-    uint32_t crashes;  // consecutive crashes at the suspect
+    uint32_t command;  // the position, within entry `suspect`, of the command that was started last
+    uint32_t crashes;  // the number of consecutive crashes while entry `suspect` was applied
   };
 
   // Counts the crash of the previous process, if it had one. `current_boot` is Options::boot.
@@ -50,17 +51,20 @@ class CrashGuard {
   static constexpr Duration kLongEntry = Duration::millis(100);
   static constexpr Duration kRetryAfter = Duration::seconds(60);
 
-  // `last` is the end of the replica's log.
+  // `last` is the last index of the replica's log. All entries through it are recorded while they
+  // are applied.
   CrashGuard(GroupId id, Context& context, Index last);
   ~CrashGuard() { stop_recording(); }
   CrashGuard(const CrashGuard&) = delete;
   CrashGuard& operator=(const CrashGuard&) = delete;
 
-  // False for an ordinary entry, which needs only on_pause() and on_applied().
+  // Returns true if the functions of the next section must be called for this entry. An ordinary
+  // entry needs only on_pause() and on_applied().
   [[nodiscard]] bool watches(Index index) const { return index <= watched_until_; }
 
   // ---- before each part of a watched entry ------------------------------------------------------
-  // True while another group applies its suspect.
+  // Returns true if this entry is suspected of a crash and another group is applying such an entry
+  // right now. They must take turns, so that a crash can be attributed to one of them.
   [[nodiscard]] bool must_wait(Index index) const;
   [[nodiscard]] bool must_halt(Index index) const;
   // True if the operator has asked to skip this command (Options::skipped).
@@ -76,18 +80,20 @@ class CrashGuard {
       end_entry();
     }
   }
-  // The entry is abandoned, for example because a snapshot replaces the state.
+  // Called if the current entry is abandoned, for example because a snapshot replaces the state.
   void stop_recording();
 
   // ---- the halt ---------------------------------------------------------------------------------
   void on_halt(Instant now) { halted_at_ = now; }
   // The replica has halted for another reason, which a retry would not remove.
   void cancel_retry() { halted_at_ = Instant::never(); }
-  // Returns true if the halted replica should apply its suspect again now.
+  // Returns true if the halted replica should now make its one automatic retry of the entry that
+  // crashed the node.
   [[nodiscard]] bool begin_retry(Instant now);
   // When the replica halted because of crashes, or never() if it is not halted for that reason.
   [[nodiscard]] Instant halted_at() const { return halted_at_; }
-  // REQUIRES: must_halt() for some entry.
+  // Returns which entry and command crashed the node, and how often. REQUIRES: must_halt() has
+  // returned true.
   [[nodiscard]] const CrashFile::Record& crashes() const { return *record_; }
 
  private:
@@ -99,12 +105,12 @@ class CrashGuard {
   void end_entry();
 
   Index watched_until_;
-  Progress progress_ = Progress::kNone;  // of the next entry
+  Progress progress_ = Progress::kNone;  // of the entry that is being applied
   bool is_retrying_ = false;
   const GroupId id_;
   Context& context_;
   CrashFile::Record* const record_;  // null if the node has no CrashFile
-  Instant paused_at_;                // the first pause of the next entry
+  Instant paused_at_;                // when that entry first paused
   Instant halted_at_ = Instant::never();
 };
 

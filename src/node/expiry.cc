@@ -9,7 +9,8 @@
 namespace quorate::node {
 namespace {
 
-// An expiry command that some member does not know yet waits until that member is upgraded.
+// If a member of the group runs a release that does not know the expiry command, the leader tries
+// again after this time, until that member is upgraded.
 constexpr Duration kUpgradePause = Duration::seconds(1);
 
 class HeardAt final : public state::Heard {

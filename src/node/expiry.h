@@ -26,12 +26,14 @@ class Expiry {
   explicit Expiry(const GroupState& state) : state_(state), next_(state.machine().next_due()) {}
 
   // ---- the command ------------------------------------------------------------------------------
-  // False while a command is in the log and not applied, or during a pause.
+  // Returns false while an expiry command is in the log but not yet applied, or while the wait that
+  // make_command() has set is not over.
   [[nodiscard]] bool may_check(Instant now) const { return index_.none() && now >= again_; }
   // True if something is due at the leader's `time`, and there is no command for it yet.
   [[nodiscard]] bool check(Stamp time, Instant now);
-  // Creates the expiry command, or pauses if heartbeats have renewed everything that was due.
-  // `level` is the highest format level that all members support.
+  // Creates the expiry command. If client heartbeats have renewed everything that was due, it
+  // instead sets a time before which no check is needed. `level` is the highest format level (see
+  // state::kFormatLevel) that all members of the group support.
   void make_command(Stamp time, Instant now, uint8_t level);
   // Empty unless a command waits to be proposed.
   [[nodiscard]] const Buffer& command() const { return command_; }
@@ -45,7 +47,8 @@ class Expiry {
       index_ = Index();
     }
   }
-  // Called after all entries of this turn have been applied.
+  // Called after the group has applied one or more entries, which may have changed its next
+  // deadline.
   void on_applied() {
     is_known_ = false;
     again_ = Instant();
@@ -61,7 +64,8 @@ class Expiry {
   }
   // Renews the leases that the heartbeat names. REQUIRES: !must_beats_wait().
   void hear(const WaitingRead& beat, Instant now);
-  // Queues a heartbeat that must wait, or rejects it if the queue is full.
+  // Queues a client heartbeat that must wait (see must_beats_wait()), or rejects it if the queue is
+  // full.
   void keep(WaitingRead beat);
   [[nodiscard]] std::vector<WaitingRead> take_beats() { return std::exchange(beats_, {}); }
   void refuse_beats();
@@ -76,14 +80,15 @@ class Expiry {
   [[nodiscard]] bool wants_check(Instant now) const {
     return is_known_ ? is_due(now) : may_check(now);
   }
-  // The time of the next check, or never() if nothing becomes due `within` this time.
+  // Returns when the next check is needed, or never() if nothing expires in the period `within`
+  // from now.
   [[nodiscard]] Instant next_check(Instant now, Duration within) const;
 
  private:
   const GroupState& state_;
   Stamp next_;            // the machine's next due time, as of the last check
   bool is_known_ = true;  // next_ is up to date
-  Instant again_;         // the end of a pause
+  Instant again_;         // no check is needed before this time
   Index index_;           // the expiry command in flight; zero if there is none
   Buffer command_;
   state::Leases leases_;

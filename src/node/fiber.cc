@@ -26,7 +26,8 @@ namespace {
 // makes a system call per switch. So this file uses the low-level fcontext functions.
 namespace fcontext = boost::context::detail;
 
-// Large enough that no stack frame skips the guard, and a multiple of every usual page size.
+// The size of the inaccessible region below the stack. It is large enough that no stack frame jumps
+// over it, and a multiple of every usual page size.
 constexpr size_t kGuardBytes = 64 * 1024;
 constexpr size_t kIdleFibersMax = 4;
 

@@ -36,7 +36,8 @@ class Fiber {
   void pause();
 
  private:
-  // One side of a context switch. Only the sanitizers need the fields after `context`.
+  // The saved state of one of the two stacks between which a switch happens: the fiber's or its
+  // caller's. Only the sanitizers need the fields after `context`.
   struct Side {
     void* context = nullptr;
     const void* bottom = nullptr;
@@ -54,7 +55,8 @@ class Fiber {
   Side caller_;
 };
 
-// The idle fibers of a node. Only a job that pauses keeps its fiber, so one is usually enough.
+// A pool of the node's unused fibers. Only a job that pauses keeps its fiber, so one is usually
+// enough.
 class Fibers {
  public:
   // Returns null if there is no memory for a new stack.

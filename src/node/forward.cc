@@ -16,22 +16,25 @@ namespace quorate::node {
 namespace {
 
 constexpr uint8_t kForwardVersion = 2;
-// The maximum timeout or staleness bound on the wire. Capping one only makes the request stricter.
+// Timeouts and staleness bounds are capped at one day on the wire. A smaller value only makes the
+// request stricter.
 constexpr int64_t kMicrosMax = int64_t{24} * 3600 * 1'000'000;
-// The kind byte of a question. It is not a value of ForwardKind.
+// The kind byte of a request to a node itself (see encode_question()). ForwardKind leaves this
+// value out.
 constexpr uint8_t kQuestion = 4;
 constexpr uint8_t kWantsNotification = 0x80;  // a bit in the byte of the consistency
 constexpr Duration kRetryPause = Duration::millis(20);
 constexpr uint32_t kImmediateRetries = 3;
-// A node that is not the leader responds at once, so its silence means a lost frame rather than
-// slow replication.
+// The timeout for a queue's first command if it went to a node that has turned out not to be the
+// leader. Such a node responds at once, so silence means that a message was lost.
 constexpr Duration kStrayTimeout = Duration::millis(50);
 
 const Status kPassed(Code::kUnavailable,
                      "not applied: later commands have already gone to another leader");
 
-// Long enough for an election and a replication round. It also bounds the wait for an open outcome,
-// because this node learns in about the same time what a new leader has committed.
+// Returns how long a group's queue waits for the response to its first command before it sends the
+// next. It is long enough for an election and a replication round. It also limits how long the
+// queue waits for the outcome of this node's own earlier proposals, which takes about as long.
 Duration probe_timeout(const ForwardRoutes& routes) {
   return Duration::millis(600) + routes.round_trip() * 6;
 }
@@ -48,9 +51,10 @@ bool deduplicated(const Forwarded& request) {
   return request.session.none() && !request.key.none();
 }
 
-// Wraps `done` so that later rejections become kUnknownOutcome, even if the request passes through
-// other queues. Also marks the key as a retry with a maximum age, because the group may have
-// forgotten the first result. The age assumes that the retry is applied before its deadline.
+// Marks a request whose earlier attempt may have been applied. It wraps `done`, so that a later
+// rejection, which would claim that nothing was done, becomes kUnknownOutcome. It also adds the
+// maximum age of the retry to the idempotency key, because the group may have forgotten the first
+// result. That age assumes that the retry is applied before its deadline.
 void put_in_doubt(Forwarded& request) {
   if (std::exchange(request.in_doubt, true)) {
     return;
@@ -225,7 +229,7 @@ NodeId Targets::of(const Forwarded& request) {
   if (const auto hint = hints_.find(request.group); hint != hints_.end()) {
     return hint->second;
   }
-  // No leader is known: try the replicas in turn.
+  // No leader is known, so each attempt tries the next replica.
   std::vector<NodeId> holders = routes_.holders_of(request.group);
   std::erase(holders, self_);
   return holders.empty() ? NodeId() : holders[request.attempts % holders.size()];
@@ -405,8 +409,8 @@ bool Forwarder::holds(GroupId group, Line& line) {
   return routes_.now() - line.held_since < probe_timeout(routes_);
 }
 
-// Sends the rest of the queue after a leader has accepted the probe. The queue exists until its
-// last request is sent, so that no new request overtakes them.
+// Sends the rest of the group's queue after a leader has accepted its first command. The queue
+// exists until its last request is sent, so that no new request overtakes them.
 void Forwarder::follow(GroupId group) {
   const auto at = lines_.find(group);
   ASSERT(at != lines_.end() && at->second.probe == 0);
@@ -456,7 +460,8 @@ void Forwarder::tick(Instant now) {
   }
 }
 
-// Callbacks of expired requests may enqueue new ones. These go behind the requests that remain.
+// Fails the timed-out requests in the group's queue, and retries the first of the others. The
+// callbacks of the failed requests may add new ones, which must go behind those that remain.
 void Forwarder::maintain_line(GroupId group, Instant now) {
   const auto at = lines_.find(group);
   if (at == lines_.end()) {
@@ -470,7 +475,8 @@ void Forwarder::maintain_line(GroupId group, Instant now) {
   in_lines_ += waiting.size();
   line.waiting.insert(line.waiting.begin(), std::make_move_iterator(waiting.begin()),
                       std::make_move_iterator(waiting.end()));
-  // The probe has timed out and others wait: let the next command overtake it.
+  // The command that was sent first (the probe) has had no response in time, and others are
+  // waiting. Stop waiting for it, and send the next command.
   if (line.probe != 0 && !line.waiting.empty() &&
       now - line.probed_at >= retry_timeout(group, line)) {
     passed_.insert(std::exchange(line.probe, 0));
@@ -511,7 +517,8 @@ void Forwarder::end_late(Requests& requests, Instant now) {
   }
 }
 
-// A failure does not show whether there is a leader, so the next queued request is a probe again.
+// Fails the request. A failure does not show that the group has a leader, so the rest of its queue
+// is not released: the next command is again sent alone.
 void Forwarder::end(Forwarded& request, const Status& status) {
   const GroupId group = request.group;
   request.done(status, {}, state::Origin{group, {}, {}, self_});
@@ -558,7 +565,9 @@ void Repeater::send(uint32_t number) {
   auto counts = [this, alive = alive_, number, attempt] {
     return *alive && slots_[number].attempt == attempt;
   };
-  if (leader == self_.node || leader.none()) {  // without a leader, a halted replica refuses it
+  // Try the local replica first. Even if no leader is known, a halted replica can fail the command
+  // at once.
+  if (leader == self_.node || leader.none()) {
     slot.target = leader;
     request.done = [this, number, counts](const Status& status, std::string_view answer,
                                           const state::Origin& origin) {
@@ -605,12 +614,14 @@ void Repeater::on_answer(uint32_t number, const ForwardAnswer& answer) {
   Slot& slot = slots_[number];
   const Forwarded& request = *slot.request;
   const Code code = answer.status.code();
-  // A kUnknownOutcome with an index comes from the group's deduplication, so a retry would get the
-  // same result. Without an index, a retry may still find the outcome.
+  // A kUnknownOutcome that has a log index comes from the group's deduplication: the command was
+  // applied, but its answer is gone. A retry would get the same result. Without an index, a retry
+  // may still learn the outcome.
   if (code == Code::kUnknownOutcome && answer.origin.index.none()) {
     return doubt(number, false);
   }
-  // These errors reject only this attempt. An earlier one may still have been applied.
+  // These errors reject only this attempt. If an earlier attempt may have been applied, they must
+  // not be reported as the command's result, so it is retried.
   const bool is_of_attempt = code == Code::kResourceExhausted || code == Code::kPreconditionFailed;
   if (code != Code::kNotLeader && code != Code::kUnavailable && code != Code::kTimeout &&
       !(is_of_attempt && request.in_doubt)) {

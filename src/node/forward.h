@@ -6,12 +6,12 @@
 // retries there. While no leader is known, the request is parked and retried until its deadline.
 //
 // Retries preserve the order of a group's commands. A command that must be retried waits in the
-// group's queue (Line), and later commands queue up behind it. The first one is sent alone, as a
-// probe. When a leader has accepted the probe, the others follow at once, in order. If the probe
-// times out (for example, the leader is suspended), its outcome is unknown and the next command
-// becomes the probe. The timeout is shorter if the target was a guess and another node turns out to
-// lead. An overtaken probe that is rejected later fails with kUnavailable, because a retry would
-// reorder it.
+// group's queue (Line), and later commands queue up behind it. The first command is sent alone, as
+// a "probe" that finds the leader. When a leader has accepted the probe, the others follow at once,
+// in order. If the probe gets no response in time (for example, the leader is suspended), its
+// outcome is unknown and the next command becomes the probe. That timeout is shorter if the target
+// was a guess and another node turns out to lead. If the old probe is rejected after later commands
+// have overtaken it, it fails with kUnavailable, because a retry would reorder it.
 //
 //   start()       the group has no queue  send
 //                 the group has a queue   append to the queue
@@ -19,9 +19,10 @@
 //   take_back()   it is in no log         enqueue, and send the first of the queue
 //   rejected      no leader, link down    enqueue, and retry after a pause
 //
-// An outcome is open if this node was the leader and does not know yet whether its last proposals
-// were committed. If another leader overwrites them, they return to the head of the queue. That is
-// no longer allowed once a later command has left the node.
+// An outcome is "open" if this node was the leader and does not know yet whether its last proposals
+// were committed. If another leader overwrites them, they return to the head of the queue and are
+// sent again. Once a later command has left this node, they fail instead, because a retry would
+// reorder them.
 //
 // If the link breaks after a command was sent, the command is in doubt: it may have been applied.
 // Without an idempotency key it fails with kUnknownOutcome. With a key it is sent again, because
@@ -56,8 +57,8 @@ enum class ForwardKind : uint8_t {
   kQuery = 2,
   kHeartbeat = 3,
   kFetch = 5,         // a linearizable query with a cacheable response (cache_gate.h)
-  kHomeRead = 6,      // a cacheable read of an unlogged value (home_calls.h)
-  kChange = 7,        // a write of an unlogged value
+  kHomeRead = 6,      // a cacheable read of a value in the leader's memory (home_calls.h)
+  kChange = 7,        // a write of such a value, which bypasses the log
   kNotification = 8,  // tells a node that the group applied an entry; never retried
 };
 
@@ -72,22 +73,23 @@ struct Forwarded {
   uint8_t level = 0;  // see state::Command
   state::ReadMode mode;
   std::string body;
-  // The wire format carries the remaining time instead.
+  // On the wire this is sent as the remaining time, because nodes do not share a monotonic clock.
   Instant deadline;
   NodeId asked_by;  // the node that sent it; zero for this node
   state::Done done;
   uint32_t attempts = 0;
-  Instant sent_at;        // when it was last sent to another node
-  uint64_t probe = 0;     // not zero if it was sent as the probe of its queue
-  bool in_doubt = false;  // it may have been applied; see put_in_doubt()
+  Instant sent_at;  // when it was last sent to another node
+  // the probe's id if it was sent ahead of its queue to find the leader; else 0
+  uint64_t probe = 0;
+  bool in_doubt = false;  // an earlier attempt may have been applied; see put_in_doubt()
 };
 
-// Both copy the bytes of the request.
+// These build a Forwarded that owns a copy of the command's or query's body.
 [[nodiscard]] std::unique_ptr<Forwarded> to_forward(const state::Command& command, Instant deadline,
                                                     state::Done done);
 [[nodiscard]] std::unique_ptr<Forwarded> to_forward(ForwardKind kind, const state::Query& query,
                                                     Instant deadline, state::Done done);
-// The command of a request, with views into it.
+// Converts a request back into a Command, whose body points into `request`.
 [[nodiscard]] state::Command command_of(const Forwarded& request, Instant now);
 
 struct ForwardAnswer {
@@ -102,7 +104,8 @@ struct ForwardAnswer {
 [[nodiscard]] std::string encode_answer(const ForwardAnswer& answer);
 [[nodiscard]] Result<ForwardAnswer> decode_answer(std::string_view bytes);
 
-// A question to the node itself (Requests::ask) is encoded as a request without a group.
+// Encodes a request that is addressed to a node itself and not to one of its groups; see
+// Requests::ask().
 [[nodiscard]] std::string encode_question(std::string_view question);
 // Returns nothing if the bytes are a request for a group, or damaged.
 [[nodiscard]] std::optional<std::string_view> decode_question(std::string_view bytes);
@@ -113,8 +116,10 @@ class ForwardRoutes {
   virtual ~ForwardRoutes() = default;
   // Serves the request on this node if possible. Otherwise returns false and leaves it unchanged.
   [[nodiscard]] virtual bool serve_here(Forwarded& request) = 0;
-  // See the top of this file for open outcomes. overtake() is called when a later command leaves
-  // this node.
+  // outcome_open() returns true if this node has lost the group's leadership and does not yet know
+  // whether its last proposals were committed. They may still need a retry, so later commands wait.
+  // overtake() reports that a later command has left this node all the same, so that those
+  // proposals must no longer be retried.
   [[nodiscard]] virtual bool outcome_open(GroupId group) = 0;
   virtual void overtake(GroupId group) = 0;
   // The node that probably leads the group; zero if none is known.
@@ -137,8 +142,8 @@ class Targets {
  public:
   Targets(ForwardRoutes& routes, NodeId self) : routes_(routes), self_(self) {}
 
-  // The leader, or a guess that changes with the request's attempts; zero if there is no other
-  // node.
+  // Returns the node to try next: the group's leader if it is known, and otherwise a different
+  // replica for each attempt. Returns zero if there is no other node to try.
   [[nodiscard]] NodeId of(const Forwarded& request);
   // Records that `asked` does not lead the group and has named `leader`, which may be zero.
   void learn(GroupId group, NodeId asked, NodeId leader);
@@ -160,11 +165,12 @@ class Forwarder {
   Forwarder& operator=(const Forwarder&) = delete;
 
   void start(std::unique_ptr<Forwarded> request);
-  // Requeues a command that this node accepted as the leader but that is in no log. It stays ahead
-  // of later commands of its group. If `first` is true, it goes to the head of the queue, which
-  // then waits for go_on().
+  // Requeues a command that this node accepted as the leader but that is not in any log. It stays
+  // ahead of later commands of its group. If `first` is true, it goes to the head of the queue, and
+  // nothing is sent until go_on() or the next tick.
   void take_back(std::unique_ptr<Forwarded> request, bool first);
-  // Resumes the group's queue when no outcome is open any more.
+  // Resumes sending the group's queued commands, once this node knows the outcome of the proposals
+  // that it made as the leader.
   void go_on(GroupId group) { try_first(group); }
   // True while commands of the group are queued here, so that a new one must queue behind them.
   [[nodiscard]] bool has_line(GroupId group) const { return lines_.contains(group); }
@@ -179,16 +185,20 @@ class Forwarder {
 
  private:
   using Requests = std::deque<std::unique_ptr<Forwarded>>;
+  // The queue of one group's commands that wait for a retry. Its first command is sent alone, as a
+  // "probe", and the others follow when a leader has accepted it.
   struct Line {
     Requests waiting;
     uint64_t probe = 0;  // the id of the probe in flight, or zero
     NodeId guessed;      // the probe's target, if it was not the known leader
     Instant probed_at;
-    Instant held_since = Instant::never();  // start of the wait for an open outcome
+    // since when the queue has waited because of outcome_open()
+    Instant held_since = Instant::never();
   };
   enum class AttemptResult : uint8_t { kTaken, kSent, kNobody };
 
-  // kNobody leaves the request as it is.
+  // Serves the request here (kTaken) or sends it to another node (kSent). Returns kNobody, and
+  // leaves `request` with the caller, if there is no node to send it to.
   [[nodiscard]] AttemptResult attempt_once(std::unique_ptr<Forwarded>& request);
   void attempt(std::unique_ptr<Forwarded> request);
   void answered(std::unique_ptr<Forwarded> request, NodeId target, const Status& status,
@@ -200,21 +210,24 @@ class Forwarder {
   void follow(GroupId group);
   void end_late(Requests& requests, Instant now);
   void maintain_line(GroupId group, Instant now);
-  // How long the probe of a queue may wait for its response.
+  // Returns how long the first command of a queue may stay without a response before the next
+  // command is sent instead.
   [[nodiscard]] Duration retry_timeout(GroupId group, const Line& line);
   [[nodiscard]] bool is_probe(const Forwarded& request) const;
-  // Ends the probe and returns true if `request` is the current probe of its group's queue.
+  // If `request` is the command that its group's queue is waiting for (the probe), ends that wait
+  // and returns true.
   [[nodiscard]] bool end_probe(const Forwarded& request);
   void end(Forwarded& request, const Status& status);
 
   ForwardRoutes& routes_;
   const NodeId self_;
   Targets targets_;
-  Requests parked_;                // queries
-  std::map<GroupId, Line> lines_;  // commands; a Line is empty only while its probe is in flight
+  Requests parked_;  // waiting requests other than commands, whose order does not matter
+  std::map<GroupId, Line> lines_;  // waiting commands, in order, for each group
   size_t in_lines_ = 0;
   uint64_t probes_ = 0;
-  std::set<uint64_t> passed_;  // timed-out probes that later commands have overtaken
+  // the ids of probes that timed out and were overtaken by later commands
+  std::set<uint64_t> passed_;
   Instant retry_at_;
   uint64_t sent_ = 0;
   std::shared_ptr<bool> alive_ = std::make_shared<bool>(true);
@@ -240,7 +253,7 @@ class Repeater {
  public:
   struct Self {
     NodeId node;
-    SessionId session;  // unique across all runs of all nodes
+    SessionId session;  // unique across all nodes and all their restarts
   };
 
   // The references must outlive the Repeater.
@@ -287,7 +300,9 @@ class Repeater {
   const Self self_;
   Targets targets_;
   std::vector<Slot> slots_;
-  std::vector<uint32_t> free_;  // used as a stack, so that groups have to track few slots
+  // Indexes of free slots. The most recently freed one is reused first, so that few slots are ever
+  // used and the groups have to remember few.
+  std::vector<uint32_t> free_;
   uint64_t attempts_ = 0;
   Instant next_check_at_;
   std::shared_ptr<bool> alive_ = std::make_shared<bool>(true);

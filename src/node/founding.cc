@@ -24,8 +24,9 @@ Status Founding::begin(bool groups_unknown, Instant now) {
   const bool asks = alone ? is_empty && options_.lone_founder_listens > Duration()
                           : !MUTANT(founds_without_asking);
   if (asks) {
-    // Any groups here come from an interrupted start, and never acknowledged anything. If they
-    // voted or led now, the cluster would appear to have been in use.
+    // Any groups on this disk come from an interrupted first start, and never acknowledged
+    // anything. They are removed, because if they voted or led now, other founders would conclude
+    // that the cluster has been in use.
     site_.destroy_all();
     has_lived_ = false;
     is_pending_ = true;
@@ -61,14 +62,15 @@ std::string Founding::stage() const {
   return bytes;
 }
 
-// If the node restarts before its groups are durable, it is new again. A founder without replicas
-// has nothing to make durable.
+// Returns true if this node's initial groups are durable. It must not announce that earlier,
+// because after a restart it would begin from scratch. A founder that holds no replicas has nothing
+// to make durable.
 bool Founding::has_founded() const {
   return !is_pending_ && (storage_.identity().established || !site_.has_replicas());
 }
 
-// Peers repeat their stage with each heartbeat. So a step that fails on the disk is simply tried
-// again with the next one.
+// Peers repeat their stage with each heartbeat. So if a disk write fails here, the next heartbeat
+// simply causes a retry.
 void Founding::on_stage(NodeId from, std::string_view bytes) {
   Reader reader(bytes);
   const auto stage = static_cast<Stage>(reader.u8());
@@ -83,7 +85,7 @@ void Founding::on_stage(NodeId from, std::string_view bytes) {
   }
   if (!is_pending_) {
     if (has_founded() && (lived || (stage == Stage::kFounded && all_are_ready(from)))) {
-      has_lived_ = site_.join();  // a non-voter of group 0 gets a replica too
+      has_lived_ = site_.join();  // a founder that is no voter of group 0 needs a replica of it too
     }
     return;
   }
@@ -94,7 +96,8 @@ void Founding::on_stage(NodeId from, std::string_view bytes) {
                      static_cast<uint32_t>(partitions))) {
     return;
   }
-  // Any node that has lived is believed, not only founders: they may all have been replaced since.
+  // The cluster has already run, so this node has lost its data and must rejoin. This report is
+  // believed from any node, because all other founders may have been replaced since.
   if (lived) {
     storage_.note(
         "the data directory is new, but its cluster has already run: rebuilding from other nodes");
@@ -117,9 +120,10 @@ bool Founding::all_are_ready(NodeId founder) {
   return ready_.size() + 1 >= options_.initial.size();
 }
 
-// All nodes must agree on these numbers, or they would look for the same key or queue in different
-// groups. A node that has groups decides. The founders of a new cluster all take the largest
-// numbers that one of them was given. Returns false if the numbers cannot be written to disk.
+// Adopts a peer's numbers of groups and partitions. All nodes must agree on them, or they would
+// look for the same key in different groups. If the peer already has groups, its numbers win.
+// Otherwise each founder takes the largest numbers that any founder was configured with. Returns
+// false if the numbers cannot be written to disk.
 bool Founding::agree_on_size(bool has_groups, uint32_t groups, uint32_t partitions) {
   if (!has_groups && size_is_final_) {
     return true;

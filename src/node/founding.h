@@ -2,10 +2,11 @@
 // Founding: bootstraps a new cluster, and lets a node with an empty directory distinguish a new
 // cluster from one that has already run.
 //
-// A founding replica is a voter from the start, and its log is complete by definition. That is true
-// only once. A node that has lost its directory looks the same, but it has forgotten entries that
-// it acknowledged, and its vote could elect a leader that lacks them too. So every node announces
-// its stage, and a founder advances only when all other founders have reached its stage:
+// The replicas that found a cluster are voters from the start, and their logs are complete by
+// definition. That is true only once. A node that has lost its directory looks like a new founder,
+// but it has forgotten entries that it acknowledged, and its vote could elect a leader that lacks
+// them too. So every node announces its stage, and a founder advances only when all other founders
+// have reached its stage:
 //
 //   new       The directory is empty. If all other founders are new or founded, the node creates
 //             its groups. If any node has lived, this node has lost its directory: it creates only
@@ -15,8 +16,8 @@
 //             node has lived.
 //   lived     The replicas may have taken part in elections.
 //
-// So if a new founder meets a node that has lived, it must have lost its data. A slow start or a
-// restart cannot cause this combination.
+// So if a founder with an empty directory meets a node in the stage "lived", the founder must have
+// lost its data. A slow start or a restart cannot cause this combination.
 //
 // The only founder of a cluster has no other founders to ask. But nodes that joined later keep
 // connecting to its address, so it listens briefly before it creates its groups.
@@ -46,27 +47,30 @@ class Founding {
    public:
     [[nodiscard]] virtual bool has_replicas() const = 0;
     virtual void destroy_all() = 0;
-    // Creates this node's replicas of a new cluster. `is_late` is true if the node is already
-    // running.
+    // Creates this node's replicas of a new cluster. `is_late` is true if that happens after
+    // startup, because the node first had to wait for the other founders.
     virtual void found(bool is_late) = 0;
-    // Creates a suspect replica of group 0 unless there is one. False if the disk fails.
+    // Creates an empty replica of the meta group (group 0), unless there is one. It may not vote
+    // until a leader has brought it up to date. Returns false on a disk error.
     [[nodiscard]] virtual bool join() = 0;
 
    protected:
     ~Site() = default;
   };
 
-  // `resized` is called when the identity has new numbers of groups and partitions.
+  // `resized` is called when this node has adopted the numbers of groups and partitions from other
+  // nodes.
   Founding(const Options& options, Storage& storage, Site& site, UniqueFunction<void()> resized)
       : options_(options), storage_(storage), site_(site), resized_(std::move(resized)) {}
 
-  // Called at startup if the directory is not established. Fails if the log may have lost unknown
-  // groups and there is no other node to ask.
+  // Called at startup if the data directory does not yet belong to a running cluster (see
+  // Identity::established). Fails if log damage may have erased whole groups and there is no other
+  // node to ask.
   [[nodiscard]] Status begin(bool groups_unknown, Instant now);
   // Reads the stage() of another node.
   void on_stage(NodeId from, std::string_view bytes);
   void tick(Instant now);
-  // Called when a local replica has seen an election.
+  // Called when a local replica has seen an election, which shows that the cluster is in use.
   void note_life() { has_lived_ = true; }
 
   // Encodes this node's stage for the other nodes.
@@ -78,7 +82,8 @@ class Founding {
   [[nodiscard]] bool awaits_founders() const { return !has_lived_ && options_.initial.size() > 1; }
   // The founders that this node still waits for.
   [[nodiscard]] std::vector<NodeId> awaited() const;
-  // The first command for group 0, if this node was to found the cluster.
+  // Returns the meta group's first command, which records the initial nodes and settings. Returns
+  // nothing if this node is not one of the founders.
   [[nodiscard]] std::optional<meta::Bootstrap> first_map() const;
 
  private:
@@ -93,11 +98,13 @@ class Founding {
   Storage& storage_;
   Site& site_;
   UniqueFunction<void()> resized_;
-  std::vector<NodeId> ready_;               // founders that have reached this node's stage
-  bool is_pending_ = false;                 // see is_pending()
-  bool size_is_final_ = false;              // a node with groups has told us their number
-  bool has_lived_ = false;                  // the replicas here may have taken part in elections
-  std::optional<Instant> founds_alone_at_;  // unless a node that has lived calls first
+  std::vector<NodeId> ready_;   // founders that have reached this node's stage
+  bool is_pending_ = false;     // see is_pending()
+  bool size_is_final_ = false;  // a node that already has groups has reported how many there are
+  bool has_lived_ = false;      // the replicas here may have taken part in elections
+  // When a sole founder creates its cluster, unless a node of an existing cluster contacts it
+  // first.
+  std::optional<Instant> founds_alone_at_;
 };
 
 }  // namespace quorate::node

@@ -12,18 +12,20 @@
 namespace quorate::node {
 namespace {
 
-// A follower defers applying for at most two turns: one to write its entries, one to acknowledge
-// them.
+// Applying is postponed for at most two iterations of the event loop. A follower needs one to write
+// its entries and one to acknowledge them.
 constexpr int kSettleWaitsMax = 2;
 
 // The longest tick interval of an active group. Ticks also time out proposals and notice clock
 // changes.
 constexpr Duration kTickEvery = Duration::millis(50);
 
-// The fixed cost of an entry in the apply budget of a turn, in bytes, on top of its payload.
+// Each applied entry counts as this many bytes plus its payload against Options::apply_step_bytes,
+// so that many tiny entries are limited too.
 constexpr size_t kEntryCost = 512;
 
-// The bytes of a payload that are prefetched. A longer one keeps the processor busy by itself.
+// Only this much of a payload is prefetched. For a longer payload, the cache miss matters little
+// compared with the work of applying it.
 constexpr size_t kPayloadAheadBytes = 128;
 
 // Returns an empty command if the entry has none at this position.
@@ -59,7 +61,8 @@ Group::Group(GroupId id, uint64_t birth, const raft::Options& options, ReplicaSt
       sender_({context_, storage_, {turns_, *this}, log_, state_}, taker_),
       installer_({context_, storage_, {turns_, *this}, log_, state_}, taker_, *this) {}
 
-// Paused work must finish before its speculation and its entry are destroyed.
+// A paused command refers to the entry and the Speculation, which are members. It must be aborted
+// before they are destroyed.
 Group::~Group() { state_.stop(); }
 
 // ---- inputs -------------------------------------------------------------------------------------
@@ -101,8 +104,8 @@ void Group::on_persisted(const raft::PersistPoint& point, std::span<const raft::
   after_step();
 }
 
-// Most acknowledgements produce no Ready. But a quiet group may have woken up, and then needs ticks
-// again.
+// Schedules work() only if necessary: most acknowledgements produce no Ready. A group that was idle
+// and gets no ticks is scheduled anyway, because the message may have woken it up.
 void Group::after_step() {
   if (raft().has_ready() || !gets_ticks()) {
     turns_.mark_dirty(*this);
@@ -222,7 +225,8 @@ Instant Group::next_tick(Instant now) const {
   if (queries_.pending() != 0 || gate_->is_blocking() || wants_compaction()) {
     return now;
   }
-  // This is called after every turn. Counted from now, steady traffic would delay the tick forever.
+  // The interval is counted from the last tick and not from now. This function is called after each
+  // piece of work, so steady traffic would otherwise postpone the tick for ever.
   const Instant next = std::min(raft().deadline(), ticked_at_ + kTickEvery);
   return leads() ? std::min(next, expiry_.next_check(now, kTickEvery)) : next;
 }
@@ -301,7 +305,8 @@ bool Group::apply_committed(Instant now) {
   settle_waits_ = 0;
   const bool has_entries = apply(now);
   const bool has_reads = queries_.serve_granted();
-  // Waiting heartbeats go first, so that the next expiry command does not expire their owners.
+  // Process the waiting client heartbeats first, so that the next expiry command does not expire
+  // the leases that they renew.
   if (!expiry_.beats().empty() && !expiry_.must_beats_wait() && leads()) {
     for (WaitingRead& beat : expiry_.take_beats()) {
       heartbeat(std::move(beat));
@@ -370,7 +375,8 @@ void Group::fetch_ahead(int step) {
   if (step == 1) {
     return raft().prefetch();
   }
-  // The previous steps have fetched the position of the entry, and then the entry itself.
+  // The entry is prefetched in step kFetchToApply, so only later steps may read its payload
+  // pointer.
   const raft::Entry* const entry = raft().entry_at(applied().next());
   std::string_view payload;
   if (step == kFetchToApply) {
@@ -385,7 +391,8 @@ void Group::fetch_ahead(int step) {
       state_.is_occupied() ? 0 : machine().prefetch(step - kFetchToApply, payload, fetch_hint_);
 }
 
-// True if there are entries left that can be applied in the next turn.
+// Applies committed entries for a limited time. Returns true if entries are left that can be
+// applied in the next iteration of the event loop.
 bool Group::apply(Instant now) {
   const Speculation* const speculation = writes_.speculation();
   if (state_.is_rebuilding() || state_.is_halted() ||
@@ -413,13 +420,14 @@ bool Group::apply(Instant now) {
     }
     // Callbacks below may call into Raft and change the log, so hold a reference to the payload.
     raft::Entry held = log_.extract_entry(*entry);
-    // Stop after an entry that spanned several turns. Reads wait for an entry boundary, and the
-    // next entry may be just as long.
+    // If this entry was begun in an earlier iteration of the event loop, stop after it. Reads can
+    // only be served between entries, and the next entry may take just as long.
     const bool was_begun = !state_.is_between_entries();
     if (!apply_entry(held)) {
       has_more = !state_.is_between_entries();
       if (has_more) {
-        log_.put_back(std::move(held));  // a paused command has views into it
+        // a paused command points into the payload, so it must stay alive
+        log_.put_back(std::move(held));
       }
       break;
     }
@@ -482,12 +490,13 @@ bool Group::apply_entry(const raft::Entry& entry) {
   return true;
 }
 
-// Only single commands are skipped. The earlier commands of the entry may have been acknowledged
-// before the crash, so they must be applied.
+// Applies an entry while the crash guard records the progress, and skips the commands that the
+// operator has listed (Options::skipped). The other commands of the entry must still be applied,
+// because they may have been acknowledged before the crash.
 Status Group::apply_watched(const raft::Entry& entry, state::AnswerSink* proposers) {
   while (!state_.is_occupied() && guard_.skips(entry.index, state_.next_command())) {
     state_.skip_command();
-    taker_.request();  // so that a future replica gets the state instead of this entry
+    taker_.request();  // so that a new replica gets a snapshot and never sees this entry
   }
   guard_.record(entry.index, state_.next_command());
   state_.slices().set_stepping(guard_.must_step(entry.index));
@@ -508,7 +517,7 @@ void Group::halt_after_crashes(const raft::Entry& entry) {
   guard_.on_halt(context_.now);
 }
 
-// The replica halted before it began the entry, so its state is intact.
+// Resuming is safe: the replica halted before it began to apply the entry, so its state is intact.
 bool Group::retry_after_crashes(Instant now) {
   if (!guard_.begin_retry(now)) {
     return false;
@@ -519,7 +528,8 @@ bool Group::retry_after_crashes(Instant now) {
   return true;
 }
 
-// A replica that went on without an entry or a snapshot would diverge from the others permanently.
+// The replica cannot just skip an entry or a snapshot that it fails to apply, because its state
+// would then differ from the other replicas' for ever.
 void Group::halt(const std::string& why) {
   stop_work();
   state_.set_halted(true);

@@ -1,14 +1,15 @@
 // SPDX-License-Identifier: Apache-2.0
-// Group: one replica on this node. It drives the pure raft::Node and the pure GroupMachine. Its
-// parts own the state; the group passes events between them.
+// Group: one replica on this node. It drives raft::Node and the GroupMachine, which do no I/O
+// themselves. Its components (GroupLog, GroupState, Writes, Queries, Expiry) own the state, and the
+// Group passes events between them.
 //
 //   commands --> Writes ---\                 /--> messages (PeerOutboxes)
 //   messages ---------------+--> GroupLog --+---> entries (WAL) --> on_persisted() --> messages
 //   time ------> Expiry ---/                 \--> commit --> GroupState --> answers, Queries
 //
-// Everything runs on the node's event loop. Inputs only mark the group dirty; work() runs once per
-// turn and does all pending work. A callback may re-enter with a new proposal or query, so the
-// group's state must be consistent before each callback.
+// Everything runs on the node's event loop. Inputs only mark the group as dirty; work() then runs
+// once per iteration of the loop (a "turn") and does all pending work. A callback may re-enter with
+// a new proposal or query, so the group's state must be consistent before each callback.
 #pragma once
 
 #include <cstdint>
@@ -47,7 +48,7 @@ struct GroupView {
   Index applied;
   Index last;
   Index first;
-  uint64_t digest = 0;  // zero during a long command or a speculation
+  uint64_t digest = 0;  // zero while an entry is partly applied or a command is paused
   bool quiet = false;
   bool holes = false;
   bool halted = false;  // see GroupState::is_halted()
@@ -58,10 +59,11 @@ struct GroupView {
   std::vector<raft::PeerView> peers;  // on the leader only
 };
 
-// A command that has occupied its group for more than one turn.
+// A long command, such as a script, that has paused to let the event loop run and still blocks its
+// group.
 struct PausedCommand {
   Instant since;
-  state::BatchCommand command;  // its body is valid until the next turn
+  state::BatchCommand command;  // its body is valid only until the event loop continues
 };
 
 // StateCheck: followers compare their state with their leader's, about once a second.
@@ -92,17 +94,22 @@ class StateCheck {
  public:
   enum class Verdict : uint8_t { kEqual, kOtherHistory, kMismatch };
 
-  // `recovered` is the commit index at which the replica started. Every later leader must have it.
+  // `recovered` is the commit index that the replica found on disk at startup. Every later leader's
+  // log must reach it.
   explicit StateCheck(Index recovered) : recovered_(recovered) {}
 
   // ---- leader -----------------------------------------------------------------------------------
-  // True if the leader should send a mark to its followers now.
+  // Returns true if the leader should now send its digest (a StateMark) to a follower: if its state
+  // has changed, or a repeat is pending.
   [[nodiscard]] bool is_due(Index applied);
-  // Sends the next few marks even if the state is unchanged, because a follower may have restarted.
+  // Makes the leader send its digest a few more times even if the state is unchanged, because a
+  // follower may have restarted.
   void repeat() { repeats_ = kRepeats; }
 
   // ---- follower ---------------------------------------------------------------------------------
-  // Saves the mark for comparison. Returns false if the leader's log ends before `recovered`.
+  // Saves the leader's digest, to be compared when this replica has applied the same index. Returns
+  // false if the leader's log ends before this replica's commit index at startup, which proves that
+  // the leader has lost committed entries.
   [[nodiscard]] bool expect(const StateMark& mark);
   [[nodiscard]] bool waits_for(Index applied) const { return expected_.applied == applied; }
   // Compares `digest` with the saved mark. REQUIRES: waits_for() is true for the digest's index.
@@ -118,7 +125,8 @@ class StateCheck {
   bool was_equal_ = false;
 };
 
-// The initial state of a replica: its recovered log, and the machine at the log's snapshot.
+// The initial state of a replica: its recovered log, and the state machine and timestamp as of the
+// snapshot with which that log begins.
 struct ReplicaState {
   raft::Restored log;
   std::unique_ptr<state::GroupMachine> machine;
@@ -139,8 +147,8 @@ class Group final : public Ticked, private SnapshotInstaller::Owner {
    protected:
     ~Owner() = default;
   };
-  // The constructor distributes these to the parts of the group. Each part keeps only what it
-  // needs.
+  // References to the rest of the node. The constructor passes each component of the group only
+  // those that it needs.
   struct Wiring {
     Owner& owner;
     GroupLog::Parts log;
@@ -164,16 +172,18 @@ class Group final : public Ticked, private SnapshotInstaller::Owner {
   // A linearizable query that renews the leases of the clients that it names. REQUIRES: leads().
   void heartbeat(WaitingRead beat);
   [[nodiscard]] Status propose_config(const raft::ConfigChange& change);
-  // Transfers the leadership. transfer() first writes back the cached values that only this node
-  // has; if their backing store does not respond, this node remains the leader.
+  // These transfer the leadership. transfer() first writes back the cached values that only this
+  // node has; if their backing store does not respond, this node remains the leader.
+  // transfer_at_once() does not wait for that.
   [[nodiscard]] Status transfer(NodeId target);
   [[nodiscard]] Status transfer_at_once(NodeId target);
   void wake(Instant now);
-  // Retries an entry that waits at the cache gate, for example after an invalidation was
-  // acknowledged.
+  // Retries an entry that waits until other nodes have dropped their cached copies (cache_gate.h),
+  // for example after a node has acknowledged an invalidation.
   void go_on();
   void on_link(NodeId peer, bool up, Instant now);
-  // See GroupState::is_halted(). `why` is a message for the operator.
+  // Stops applying the log and serving requests; see GroupState::is_halted(). `why` is a message
+  // for the operator.
   void halt(const std::string& why);
   // Resumes a replica that has halted because of crashes, if its retry is due. Returns true if so.
   [[nodiscard]] bool retry_after_crashes(Instant now);
@@ -182,7 +192,8 @@ class Group final : public Ticked, private SnapshotInstaller::Owner {
   // Fails all waiting requests. Called before the replica is destroyed.
   void abandon();
 
-  // The mark with which the followers compare their machines; nothing if no comparison is due.
+  // On a leader, returns the state digest that followers compare with their own (see StateCheck),
+  // or nothing if no comparison is due.
   [[nodiscard]] std::optional<StateMark> state_mark();
   void repeat_state_mark() { state_check_.repeat(); }
   void on_state_mark(const StateMark& mark, NodeId from);
@@ -200,11 +211,12 @@ class Group final : public Ticked, private SnapshotInstaller::Owner {
   // Applies committed entries and responds to callers. Returns true if work remains for the next
   // turn.
   [[nodiscard]] bool apply_committed(Instant now);
-  // True if apply_committed() may be deferred in favour of work that other nodes wait for. Returns
-  // true for only a few turns in a row.
+  // Returns true if apply_committed() may be postponed to the next iteration of the event loop, in
+  // favour of work that other nodes wait for. It does so at most twice in a row.
   [[nodiscard]] bool may_settle_later();
-  // Prefetches the memory that apply_committed() will use, in steps 0 to 6 with other work between
-  // them.
+  // fetch_ahead() prefetches the memory that work() and apply_committed() will use. It is called
+  // with the steps 0 to 6, with other work in between, so that each step can follow pointers that
+  // the previous one has fetched.
   static constexpr int kFetchSteps = 7;
   static constexpr int kFetchToApply = 2;  // steps from here on serve only apply_committed()
   void fetch_ahead(int step);
@@ -256,11 +268,11 @@ class Group final : public Ticked, private SnapshotInstaller::Owner {
   Writes writes_;
   StateCheck state_check_;
   Instant ticked_at_;
-  uint64_t wake_count_ = 0;  // the machine's wake count when followers were last told
+  uint64_t wake_count_ = 0;  // the machine's wake_count() when the commit index was last sent early
   uint64_t fetch_hint_ = 0;  // passed from one step of fetch_ahead() to the next
-  int settle_waits_ = 0;     // turns for which apply_committed() has been put off
+  int settle_waits_ = 0;     // how many times in a row apply_committed() has been postponed
 
-  // Few turns use the members from here on, so fetch_ahead() leaves them out.
+  // The members from here on are rarely used, so fetch_ahead() does not prefetch them.
   SnapshotTaker taker_;
   SnapshotSender sender_;
   SnapshotInstaller installer_;
@@ -268,10 +280,11 @@ class Group final : public Ticked, private SnapshotInstaller::Owner {
 
 // ---- prefetching ------------------------------------------------------------------------------
 
-// Fewer groups than this stay in the CPU caches between turns, so prefetching gains nothing.
+// With fewer groups than this, all of them stay in the CPU caches, so prefetching gains nothing.
 inline constexpr size_t kWorthFetching = 32;
 
-// Prefetches the memory that the next groups will use. `at(n)` is the n-th of `count`, or null.
+// Called while group `i` of `count` is processed, to prefetch the groups a few positions ahead.
+// `at(n)` must return the n-th group, or null.
 template <class At>
 void prefetch_for_work(size_t count, size_t i, const At& at) {
   constexpr size_t kNear = 3;

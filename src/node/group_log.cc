@@ -116,7 +116,8 @@ raft::Entry GroupLog::extract_entry(const raft::Entry& entry) {
   return held;
 }
 
-// A follower that lags asks for the next entries as soon as it has received some.
+// Reads the entries that Raft has requested for lagging followers. Raft may request the next ones
+// at once; those wait for the next call, so that other groups can run in between.
 void GroupLog::answer_reads(Instant now) {
   for (const raft::LogRead& read : std::exchange(reads_, {})) {
     ++context_.counters.log_reads;
@@ -134,8 +135,9 @@ void GroupLog::answer_reads(Instant now) {
   }
 }
 
-// An entry that was durable has become unreadable. If it is corrupted, Raft fetches it from a peer.
-// If the group has no peers, the node stops, and the next start tries to read it again.
+// Handles the status of a WAL read. If the entry is corrupted, Raft fetches it from a peer. After
+// an I/O error in a group without peers (kUnavailable), the node stops, and the next start tries to
+// read the entry again. Any other status is ignored.
 void GroupLog::on_unreadable(Index index, const Status& status, Instant now) {
   if (status.code() == Code::kUnavailable) {
     storage_.fail(status.saying("entry " + std::to_string(index.value()) + " of group " +

@@ -2,8 +2,8 @@
 // GroupLog: the replicated log of one group. It owns the pure raft::Node, and performs the network
 // and WAL operations that Raft requests.
 //
-// A disk read blocks all groups of the node. So a group reads little per turn: once for each
-// lagging follower, and once for its own state machine.
+// A disk read blocks all groups of the node. So in one iteration of the event loop, a group reads
+// at most once for each lagging follower and once for its own state machine.
 #pragma once
 
 #include <algorithm>
@@ -30,7 +30,8 @@ class GroupLog {
     Flushes& flushes;
   };
 
-  // `birth` distinguishes this replica from earlier ones of the same group (replicas.h).
+  // `birth` is a number that distinguishes this replica from earlier, destroyed replicas of the
+  // same group on this node (replicas.h).
   GroupLog(GroupId id, uint64_t birth, const raft::Options& options, raft::Restored restored,
            const Parts& parts)
       : id_(id),
@@ -45,7 +46,8 @@ class GroupLog {
   // ---- writing ----------------------------------------------------------------------------------
   // Appends a batch of commands as the leader, and returns its index.
   [[nodiscard]] Result<Index> propose(Buffer payload, Stamp at, Instant now);
-  // The fast path for an append on a follower. Returns false if it must be stepped as a message.
+  // Handles an append on a follower without building a Ready. Returns false if that fast path does
+  // not apply; the caller must then pass the append to Raft as an ordinary message.
   [[nodiscard]] bool accept(const raft::SingleAppend& append, NodeId from, Instant now);
   // Sends the messages of the Ready, and appends its entries and state to the WAL.
   void carry_out(raft::Ready& ready);
@@ -68,9 +70,10 @@ class GroupLog {
   }
   // Reads entry `next` and some committed entries after it from the WAL. Returns null on failure.
   [[nodiscard]] const raft::Entry* read_back(Index next, Instant now);
-  // Copies an entry that find() or read_back() returned. The copy's payload survives log changes.
+  // Returns a copy of an entry that find() or read_back() returned, and removes it from the
+  // read-ahead buffer. The copy shares the payload, and keeps it alive if the log changes.
   [[nodiscard]] raft::Entry extract_entry(const raft::Entry& entry);
-  // Returns a partly applied entry, so that find() yields it again.
+  // Stores an entry that is only partly applied, so that find() returns it again.
   void put_back(raft::Entry entry) { replay_.push_back(std::move(entry)); }
   void drop_replay() { replay_.clear(); }
 
@@ -95,8 +98,9 @@ class GroupLog {
   Flushes& flushes_;
   raft::Node raft_;
   Index commit_;
-  std::vector<raft::Entry> replay_;   // read but not yet applied, in reverse order
-  std::vector<raft::LogRead> reads_;  // for the next turn
+  // entries read from the WAL and not yet applied; the next is last
+  std::vector<raft::Entry> replay_;
+  std::vector<raft::LogRead> reads_;  // Raft's requests for old entries; see answer_reads()
 };
 
 }  // namespace quorate::node

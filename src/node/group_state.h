@@ -54,11 +54,12 @@ class GroupTime {
   Instant since_;
 };
 
-// Slices: the time that a group's machine gets in one turn of the loop.
+// Slices: the time slice that a group's state machine gets in one iteration of the event loop.
 //
-// Short commands run on the loop's stack, and a slice ends between two of them. A long command or a
-// speculation runs on a fiber, and its maybe_yield() returns to the loop when the slice is over.
-// The next slice resumes it. A group has at most one such piece of work at a time.
+// Short commands run on the loop's stack, and a slice can only end between two of them. A long
+// command or a speculative execution runs on a fiber, so that its maybe_yield() can return to the
+// loop when the slice is over. The next slice resumes it. A group has at most one such paused job
+// at a time.
 class Slices final : public state::Pace, private state::Yielder, private Fiber::Job {
  public:
   static constexpr Duration kLength = Duration::millis(3);
@@ -72,8 +73,9 @@ class Slices final : public state::Pace, private state::Yielder, private Fiber::
   bool may_go_on() override { return !is_stepping_ && has_time(); }
   // While this is set, a slice ends after each command.
   void set_stepping(bool is_stepping) { is_stepping_ = is_stepping; }
-  // Starts or resumes `work`, and returns true if it has finished. When resumed work finishes, the
-  // slice ends too, so that reads get a turn before the next pause.
+  // Starts or resumes `work`. Returns true if it has finished, and false if it has paused. When
+  // resumed work finishes, the slice ends too, so that waiting reads are served before the next
+  // long command starts.
   bool carry_out(state::LongWork& work) override;
   // Aborts paused work, if there is any: maybe_yield() returns false until the work has finished.
   void stop();
@@ -90,7 +92,7 @@ class Slices final : public state::Pace, private state::Yielder, private Fiber::
   Context& context_;
   Instant end_;
   Instant paused_since_;
-  uint32_t yield_points_ = 0;  // in this slice
+  uint32_t yield_points_ = 0;  // calls of maybe_yield() in this slice
   bool is_stopping_ = false;
   bool is_stepping_ = false;
   state::LongWork* work_ = nullptr;
@@ -112,14 +114,16 @@ class GroupState {
   }
 
   // ---- applying ---------------------------------------------------------------------------------
-  // Called before each part of an entry.
+  // Must be called before each call of apply(). An entry takes several calls if it does not fit
+  // into one time slice.
   void begin_entry(const raft::Entry& entry) {
     ASSERT(entry.index == applied_.next(), "entries are applied in order, each once");
     stamp_ = std::max(stamp_, entry.at);
     applied_ = entry.index;
   }
-  // Applies the entry until it is done or the slice is over. In the second case, applied() returns
-  // to the previous entry. Fails if this release cannot decode the entry. `sink` may be null.
+  // Applies the entry's commands until all are done or the time slice is over. In the second case,
+  // applied() goes back to the previous index, and the same entry must be passed again. Fails if
+  // this release cannot decode the entry. `sink` may be null.
   [[nodiscard]] Status apply(const raft::Entry& entry, state::AnswerSink* sink) {
     Status status;
     if (entry.kind == raft::EntryKind::kNoop) {
@@ -133,11 +137,11 @@ class GroupState {
     }
     return status;
   }
-  // Leaves out the command at next_command(). REQUIRES: !is_occupied().
+  // Skips the command at next_command() without applying it. REQUIRES: !is_occupied().
   void skip_command() { ++in_entry_; }
-  // The time of the group continues from the newest stamp, which this replica has learned `now`.
+  // Makes the group's clock continue from the newest applied timestamp, as of `now`; see GroupTime.
   void learn_time(Instant now) { time_.learn(stamp_, now); }
-  // The machine was restored from a snapshot.
+  // Sets the applied index and the timestamp, after the machine was restored from a snapshot.
   void jump_to(Position at, Instant now) {
     applied_ = at.applied;
     stamp_ = at.stamp;
@@ -187,7 +191,9 @@ class GroupState {
   // Some commands of the next entry are applied already.
   [[nodiscard]] bool is_in_entry() const { return in_entry_ != 0; }
   [[nodiscard]] bool is_between_entries() const { return !is_in_entry() && !is_occupied(); }
-  // The machine as it is, for the node's own statistics and estimates. Not for reads of clients.
+  // Gives access to the state machine without any consistency guarantee, for the node's own
+  // statistics and estimates. It must not serve reads of clients. The result is empty if the
+  // machine is unusable, or if `must_rest` is set and a command is paused.
   [[nodiscard]] state::LocalRead peek(state::ServiceId service, bool must_rest = true) const {
     if (!is_whole() || (must_rest && is_occupied())) {
       return {};

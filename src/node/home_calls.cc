@@ -45,14 +45,16 @@ void HomeCalls::submit(HomeCall call) {
   tell(id, std::move(finished));
 }
 
-// Serves the newest request if possible, and returns true if that may have unblocked others.
-// Scanning the queue on every submit would be quadratic: thousands of requests may wait for the
-// same thing, such as room for unsaved values, and as many may arrive in one turn.
+// Tries to serve only the request that was just queued. Returns true if that may have unblocked
+// others. Scanning the whole queue on every submit would be quadratic: thousands of requests may be
+// waiting, for example for unsaved values to be written back, and as many may arrive at once.
 bool HomeCalls::begin(GroupId id, Group& group, Queue& finished) {
   const auto newest = std::prev(group.queue.end());
   const HomeRequest& request = newest->request;
   if (request.changes() && ++group.changes[std::string(request.key)] > 1) {
-    // It waits behind the other writes of its key, unless it may end the claim that they wait for.
+    // An earlier write of this key is still queued, so this one waits behind it. But the earlier
+    // one may be waiting for a client's claim on the key to end, and a write with a number as its
+    // condition may be the one that ends it. So the queue is scanned in that case.
     return request.condition == HomeRequest::Condition::kNumber;
   }
   return may_serve(id, group, ports_.now()) &&
@@ -110,7 +112,8 @@ bool HomeCalls::may_serve(GroupId id, Group& group, Instant now) {
   if (group.term.none() || !ports_.is_certain(id) || !ports_.knows_earlier_leaders(id)) {
     return false;
   }
-  // Other nodes may still serve lines from an earlier home, which this home cannot invalidate.
+  // Other nodes may still serve values that they cached from the previous leader. This node cannot
+  // invalidate those, so it waits until their leases have expired.
   if (!home_.may_serve(id, now) && !MUTANT(cache_new_home_reads_at_once)) {
     return false;
   }
@@ -134,8 +137,9 @@ bool HomeCalls::pass(GroupId id, Group& group, Queue& finished) {
     const Step step = serve(id, group, at, blocked.contains(at->request.key), finished);
     has_changed = has_changed || step == Step::kChanged;
     if (step == Step::kWaits && at->is_open) {
-      // A request that waits for a claim blocks no other one: the next may be the change that ends
-      // the claim.
+      // Only a write that has begun its invalidations blocks later writes of the key. A write that
+      // waits for a client's claim on the key must not, because a later write may be the one that
+      // ends the claim.
       blocked.insert(at->request.key);
     }
     at = next;
@@ -198,8 +202,9 @@ bool HomeCalls::try_change(GroupId id, Waiting& waiting, Instant now) {
   const HomeRequest& request = waiting.request;
   const Stamp wall = ports_.wall();
   const HomeStore::Readiness readiness = store_.check(id, request, wall);
-  // A write-back value may only be accepted once the log tells the next leader to wait for a lease.
-  // That wait gives this node time to save the value.
+  // A value that is written back to its store only later ("dirty") exists on this node alone. It
+  // may be accepted only once the log records the cache lease, which makes a new leader wait for
+  // that long. That wait gives this node time to save the value.
   if (readiness == HomeStore::Readiness::kBusy || (request.is_dirty() && !ports_.may_be_kept(id))) {
     return false;
   }

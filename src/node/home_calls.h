@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-// HomeCalls: the queue of requests for unlogged values in this node's memory
-// (coherence/home_store.h). A request waits until the node is certain that it leads the group and
-// the leases of earlier leaders have expired. A write also waits until no other node serves the old
-// value.
+// HomeCalls: the queue of requests for unlogged values, which are cache entries that are not
+// replicated and live only in the memory of their group's leader, the "home"
+// (coherence/home_store.h). A request waits until this node leads the group under a valid lease and
+// the cache leases that earlier leaders granted have expired. A write also waits until no other
+// node can serve the old value from its cache.
 //
 //   submit() --> certain? --> ready? --> holders have dropped the key? --> apply --> done
 //                 ^            ^             ^
@@ -50,13 +51,15 @@ class CachingPorts : public coherence::Leadership {
   virtual void fetch(const state::Query& query, state::Done done) = 0;
   // Sends a write that the leader applies to its memory, without the log.
   virtual void change(const state::Query& request, state::Done done) = 0;
-  // Retries the group's entries that wait at the cache gate.
+  // Retries the group's log entries that wait for cached copies to be invalidated (cache_gate.h).
   virtual void go_on(GroupId group) = 0;
   [[nodiscard]] virtual bool leads(GroupId group) const = 0;
-  // REQUIRES, for both: this node is certain that it leads the group.
+  // knows_earlier_leaders() returns true once this node knows when the cache leases granted by
+  // earlier leaders expire. may_be_kept() returns true if other nodes may cache the group's
+  // responses. REQUIRES, for both: this node leads the group under a valid lease.
   [[nodiscard]] virtual bool knows_earlier_leaders(GroupId group) = 0;
   [[nodiscard]] virtual bool may_be_kept(GroupId group) = 0;
-  // The location of the region's values, according to the group's applied state.
+  // Returns where the values of a cache region are stored, according to the group's applied state.
   [[nodiscard]] virtual coherence::Place place_of(GroupId group, uint32_t region) const = 0;
   [[nodiscard]] virtual Instant now() const = 0;
   [[nodiscard]] virtual Stamp wall() const = 0;  // the clock for timestamps
@@ -86,7 +89,7 @@ class HomeCalls {
   struct Waiting {
     HomeCall call;
     coherence::HomeRequest request = {};  // points into call.body
-    bool is_open = false;                 // `ticket` has been requested
+    bool is_open = false;                 // invalidation has begun, and `ticket` identifies it
     coherence::Home::Ticket ticket = 0;
     Status status = {};  // of the response, once there is one
     std::string answer = {};
@@ -101,8 +104,8 @@ class HomeCalls {
   enum class Step : uint8_t { kWaits, kServed, kChanged };
 
   [[nodiscard]] bool may_serve(GroupId id, Group& group, Instant now);
-  // Moves requests that have a response to `finished`. True if a value changed, so that other
-  // requests may continue.
+  // Goes through the group's queue once, and moves the requests that it can answer to `finished`.
+  // Returns true if a value changed, so that another pass may serve more.
   [[nodiscard]] bool pass(GroupId id, Group& group, Queue& finished);
   [[nodiscard]] bool begin(GroupId id, Group& group, Queue& finished);
   // Serves one request if possible, and moves it to `finished`. `is_blocked` is true if an earlier

@@ -11,7 +11,8 @@
 namespace quorate::node {
 namespace {
 
-// Differs between any two starts of a node, unless both of its clocks were turned back together.
+// Returns a number that identifies this start of the process. It differs between any two starts of
+// a node, unless the wall clock and the monotonic clock both repeat their values.
 uint64_t incarnation_at(const env::Clock& clock) {
   return mix64(static_cast<uint64_t>(clock.wall().micros())) ^
          static_cast<uint64_t>(clock.now().nanos());
@@ -44,8 +45,8 @@ Result<std::unique_ptr<Node>> Node::open(const World& world, const Options& opti
   return node;
 }
 
-// Some parts receive references to members that are constructed later. Their constructors must not
-// use these references.
+// Some members receive references to members that are constructed after them. Their constructors
+// must only store these references, not use them.
 Node::Node(const World& world, Options settings)
     : net_(world.net),
       options_(std::move(settings)),
@@ -71,7 +72,8 @@ Node::Node(const World& world, Options settings)
   }
 }
 
-// Waiting callers are notified while all parts exist, because their callbacks may use the node.
+// Waiting requests are failed first, while all members still exist, because their callbacks may use
+// the node.
 Node::~Node() {
   shut_down();
   if (options_.crash_file != nullptr) {
@@ -122,7 +124,8 @@ void Node::turn() {
   context_.reads_took = Duration();
   replicas_.replace_diverged();
   turns_.rounds().begin_turn(context_.now);
-  if (!founding_.awaits_founders()) {  // even a sole voter must not lead yet
+  // Until all founders of a new cluster are ready, no group may run, not even a sole voter.
+  if (!founding_.awaits_founders()) {
     turns_.advance(turns_.is_crowded());
   }
   if (!failure().ok()) {
@@ -156,7 +159,8 @@ void Node::send_out() {
   outboxes_.flush();
 }
 
-// `has_groups` is true if this node had founded its groups when the flush began.
+// Called when a WAL flush is complete. `has_groups` is true if this node had already created its
+// initial groups when the flush began, so that the flush has made them durable.
 void Node::flushed(const Status& status, bool has_groups) {
   context_.now = context_.clock.now();
   flush_times_.add(flushes_.age(context_.now), context_.now);
@@ -168,8 +172,9 @@ void Node::flushed(const Status& status, bool has_groups) {
   if (!failure().ok()) {
     return flushes_.clear();
   }
-  // Mark the directory as established before anything is acknowledged. Otherwise the next start
-  // could found the groups again and lose acknowledged entries.
+  // Record in the identity file that this directory belongs to a running cluster, before anything
+  // is acknowledged. Otherwise the next start could create the groups from scratch and lose
+  // acknowledged entries.
   if (!identity().established && has_groups && !founding_.is_pending()) {
     if (const Status stored = storage_.establish(); !stored.ok()) {
       return storage_.fail(stored);
@@ -254,7 +259,8 @@ void Node::beat() {
 
 void Node::on_frame(NodeId from, std::string_view bytes) {
   context_.now = context_.clock.now();
-  // Entries keep slices of this copy, in raft and in the log.
+  // Copy the frame once. The payloads of its entries then share this buffer, in Raft and in the
+  // WAL.
   const Buffer frame = Buffer::copy(bytes);
   rpc::FrameReader reader(frame);
   // Decode in bounded chunks, because a frame may contain millions of empty items.
@@ -271,7 +277,7 @@ void Node::on_frame(NodeId from, std::string_view bytes) {
       on_item(from, items[i]);
       if (crowded && (i + 1) % options_.block == 0 && failure().ok() &&
           !founding_.awaits_founders()) {
-        turns_.advance(true);  // while these groups are still in the CPU caches
+        turns_.advance(true);  // process these groups now, while they are still in the CPU caches
       }
     }
   } while (items.size() == kItemsAtOnce);
@@ -312,7 +318,8 @@ void Node::on_item(NodeId from, const rpc::Item& item) {
       break;
     case rpc::ItemKind::kRemoved:
       peers_.on_removed();
-      replicas_.on_peer_changed(from);  // we may have been removed while the groups were quiet
+      // this node may have been removed while its idle groups were asleep
+      replicas_.on_peer_changed(from);
       break;
     default: ++context_.counters.messages_bad; break;
   }
@@ -320,7 +327,8 @@ void Node::on_item(NodeId from, const rpc::Item& item) {
 
 void Node::on_link(NodeId peer, bool up) {
   context_.now = context_.clock.now();
-  // The greeting precedes any vote, so the winner of an election knows the clocks of its voters.
+  // Send a heartbeat, which carries this node's clock, before any Raft message. The winner of an
+  // election then knows the clocks of its voters before it timestamps an entry.
   if (up && failure().ok() && peers_.contains(peer)) {
     peers_.greet(peer, founding_.has_lived());
     turns_.schedule();
@@ -329,7 +337,8 @@ void Node::on_link(NodeId peer, bool up) {
   peers_.set_link(peer, up);
   replicas_.on_link(peer, up);
   if (!up) {
-    replicas_.on_peer_changed(peer);  // detects a dead process without a heartbeat timeout
+    // wakes idle groups at once, without waiting for a heartbeat timeout
+    replicas_.on_peer_changed(peer);
   }
 }
 
@@ -344,7 +353,8 @@ void Node::remove_peer(NodeId peer) {
   if (peers_.remove(peer)) {
     requests_.calls().forget(peer);
     net_.remove_peer(peer);
-    replicas_.on_peer_changed(peer);  // take_lost() will never report a removed peer
+    // take_lost() never reports a removed peer, so wake its groups here
+    replicas_.on_peer_changed(peer);
   }
 }
 

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// Node: all groups of one process on one loop. Its parts own the state; the node connects them, and
-// decides the order in which things happen.
+// Node: all Raft groups of one process, on one event loop. Its components own the state; the node
+// connects them, and decides the order in which things happen. One iteration of the loop is called
+// a "turn".
 //
 //   frames, proposals, disk completions, timers       mark groups dirty (Turns)
 //   turn():  work() of each dirty group               step Raft, collect Readys
@@ -79,7 +80,8 @@ class Node final : public state::Proposer,
   [[nodiscard]] uint32_t groups() const override { return identity().groups; }
   [[nodiscard]] GroupId group_of_slot(uint16_t slot) const override;
 
-  // The services that must reject commands that make the state larger, for either reason.
+  // These set the services that must reject commands that would make their state larger, because
+  // memory or disk space is short.
   using ServiceSet = std::bitset<state::kServicesMax>;
   void set_short_of_memory(ServiceSet services) { short_of_memory_ = services; }
   void set_short_of_disk(ServiceSet services) { short_of_disk_ = services; }
@@ -119,7 +121,8 @@ class Node final : public state::Proposer,
   [[nodiscard]] Group* group(GroupId id) { return replicas_.find(id); }
   [[nodiscard]] const Group* group(GroupId id) const { return replicas_.find(id); }
   [[nodiscard]] std::vector<GroupId> group_ids() const { return replicas_.ids(); }
-  // The machine in its present state, for the node's own statistics. Not for reads of clients.
+  // Gives access to a local state machine without any consistency guarantee, for the node's own
+  // statistics. It must not serve reads of clients.
   [[nodiscard]] state::LocalRead peek(GroupId id, state::ServiceId service);
 
  private:

@@ -14,8 +14,8 @@
 namespace quorate::node {
 namespace {
 
-// The command that records the lease in the log may be lost in a leader change. It is proposed
-// again after this time.
+// Before it grants cache leases, a leader records their length in the log; see mark_log(). That
+// command may be lost, so it is proposed again after this time.
 constexpr Duration kMarkTimeout = Duration::seconds(1);
 
 const coherence::State* marks_of(const state::GroupMachine& machine) {
@@ -45,22 +45,23 @@ class GroupGate final : public CacheGate {
 
   // True once this leader knows when the cache leases of earlier leaders expire.
   [[nodiscard]] bool know_earlier_leaders();
-  // True if other nodes may cache responses of the group. REQUIRES: this replica is certain that it
-  // leads.
+  // Returns true if other nodes may cache responses of the group. REQUIRES: this replica leads
+  // under a valid lease.
   [[nodiscard]] bool may_be_kept(Instant now);
 
  private:
   struct Passage {
-    bool is_open = false;  // `ticket` has been requested
+    // invalidation for the waiting entry has begun, and `ticket` identifies it
+    bool is_open = false;
     uint64_t ticket = 0;
   };
   // The state of one term of leadership.
   struct OfTerm {
     bool is_known = false;       // the leases of earlier leaders are known
-    bool is_waited_for = false;  // an entry waits to pass
+    bool is_waited_for = false;  // may_pass() has blocked an entry; see take_waiting()
     Instant leads_since;
-    Instant marked_at;  // when the lease was last proposed to the log
-    Index unwatched;    // entries up to here bypassed the Home
+    Instant marked_at;  // when the length of the cache lease was last proposed to the log
+    Index unwatched;    // entries through this index were proposed without invalidating caches
     std::array<Passage, 2> passages;
   };
 
@@ -78,11 +79,13 @@ void GroupGate::restart(Instant now) {
   handover_.end();
   caching_.restart(group_.id(), group_.leads() ? group_.raft().term() : Term(), now);
   term_ = OfTerm();
-  // Any lease of an earlier leader began before now, even one granted during the election.
+  // Every cache lease that an earlier leader granted began before now, even one granted during the
+  // election. So this time plus the lease length is when all of them have expired.
   term_.leads_since = group_.leads() ? context_.clock.now() : Instant();
 }
 
-// Earlier leaders may have granted leases even if caching is off on this node.
+// A new leader checks its entries until it knows whether earlier leaders granted cache leases. They
+// may have done so even if caching is off on this node.
 bool GroupGate::is_guarded() const {
   return !term_.is_known || caching_.home().watches(group_.id());
 }
@@ -152,16 +155,16 @@ bool GroupGate::may_be_kept(Instant now) {
   if (!know_earlier_leaders() || marks == nullptr) {
     return false;
   }
-  // The lease length must be in the log before the first grant, so that the next leader waits for
-  // it.
+  // The length of the cache lease must be in the log before the first lease is granted, so that the
+  // next leader knows how long to wait before it accepts writes.
   if (marks->lease() < caching_.lease()) {
     mark_log(now);
     return false;
   }
   if (!caching_.home().watches(group_.id())) {
     caching_.home().begin(group_.id(), Instant());
-    // Entries already in the log sent no invalidations. Nothing may be cached until they are
-    // applied.
+    // The entries that are already in the log were proposed without invalidating any cache. So
+    // nothing may be cached until they are applied.
     term_.unwatched = group_.raft().last_index();
   }
   return group_.applied() >= term_.unwatched;
@@ -186,7 +189,8 @@ void GroupGate::write_fill(const WaitingRead& read, Stamp time, std::string& ans
   coherence::Fill fill;
   const state::Hosted* const machine = group_.machine().service(read.service);
   std::string_view query = read.body;
-  // Only a leader with a valid lease may allow caching, and only for a correctly routed query.
+  // Only a leader with a valid Raft lease may allow caching, and only if the query was routed with
+  // the group's current settings (state/routing.h).
   if (group_.machine().is_current(state::take_routing(query)) && caching_.may_keep(read.keeper) &&
       machine != nullptr && group_.raft().lease_read(now).has_value()) {
     const std::optional<coherence::Keepable> keepable =
@@ -236,7 +240,8 @@ void GroupGate::tick(Instant now) {
   if (const NodeId heir = handover_.tick(store, group_.id(), now); !heir.none()) {
     (void)group_.transfer_at_once(heir);
   }
-  // The store accepts writes again if the transfer has failed.
+  // The store refuses writes during a handover. Let it accept them again if the transfer has
+  // failed.
   store.hand_over(group_.id(), handover_.is_saving() || group_.raft().transferring());
 }
 
@@ -268,7 +273,7 @@ bool NodeCache::is_certain(GroupId id) {
   if (here == nullptr || !here->leads() || !parts_.failure.ok()) {
     return false;
   }
-  // A quiet group sends no heartbeats, so nothing would renew its lease.
+  // An idle (quiet) group sends no heartbeats, so it must be woken up to renew the leader's lease.
   if (here->raft().quiet()) {
     here->wake(now());
   }

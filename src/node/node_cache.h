@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// NodeCache: connects the cache protocol (caching.h) to a real node. It gives the protocol its
-// ports, and each group its CacheGate.
+// NodeCache: connects the cache protocol (caching.h) to a real node. It implements the functions
+// that the protocol needs from the node (CachingPorts), and creates each group's CacheGate.
 #pragma once
 
 #include <cstdint>
@@ -28,7 +28,8 @@ namespace quorate::node {
 class Handover {
  public:
   static constexpr Duration kTimeout = Duration::seconds(2);
-  // The pause after a failed attempt. It is long because an attempt may block writes to the cache.
+  // The time after a failed attempt during which no new one starts. It is long because an attempt
+  // may block writes to the cache.
   static constexpr Duration kPause = Duration::seconds(30);
 
   enum class Step : uint8_t { kReady, kSaving, kRefused };
@@ -50,7 +51,8 @@ class Handover {
     return Step::kSaving;
   }
 
-  // Returns the heir once everything is saved.
+  // Returns the next leader once all values are saved, so that the transfer can begin. Returns zero
+  // until then, and after a timeout.
   [[nodiscard]] NodeId tick(const coherence::HomeStore& store, GroupId group, Instant now) {
     if (is_saving() && store.unsaved(group) == 0) {
       return std::exchange(heir_, NodeId());
@@ -91,7 +93,8 @@ class NodeCache final : private CachingPorts {
   NodeCache(Context& context, const Parts& parts, state::Proposer& proposer,
             const state::Registry& registry, uint64_t incarnation);
 
-  // `group` may still be under construction.
+  // Creates the CacheGate of `group`. It is called from the group's constructor, so it must not use
+  // the group yet.
   [[nodiscard]] std::unique_ptr<CacheGate> make_gate(Group& group);
   [[nodiscard]] Caching& protocol() { return caching_; }
 

@@ -27,8 +27,8 @@ using TouchedKeys = coherence::TouchedLines;
 struct CacheOptions {
   // The rules that say which responses may be cached. If empty, caching is off.
   coherence::Rules rules;
-  // Not null if other threads of the program read this node's cache. The node then also caches
-  // responses of the groups that it leads.
+  // The lock that protects this node's cache if other threads of the program read it; otherwise
+  // null. With such threads, the node also caches responses of the groups that it leads.
   coherence::Exclusion* shared = nullptr;
 
   // Returns the keys that a command may change. Without rules, these are all keys.
@@ -46,9 +46,11 @@ struct Peer {
   std::string resp_address;
 };
 
-// Functions that estimate the hidden work of one service's requests, in bytes (pacer.h). A Test is
-// called for every request, so it must be fast. An Estimate may run while a command is paused, and
-// must then only look up single records. The estimate of a search never runs during a pause.
+// Functions that estimate how many bytes a request of one service makes a replica copy or read, so
+// that expensive requests can be throttled (pacer.h). A short APPEND to a large value is an
+// example. A Test is called for every request, so it must be fast. An Estimate may run while a long
+// command is paused halfway, and must then only look up single records. The estimate for a range
+// scan is never called during such a pause.
 struct Costs {
   using Test = bool (*)(std::string_view request);
   using Estimate = uint64_t (*)(std::string_view request, const state::Hosted& machine, Stamp now);
@@ -82,8 +84,9 @@ struct Options {
   // The founders of a new cluster, including this node. Ignored if the data directory already
   // belongs to a cluster.
   std::vector<Peer> initial;
-  // How long the only founder of a cluster listens for peers before it creates the cluster. It may
-  // have founded one earlier and lost its directory since.
+  // How long the only founder of a cluster waits for other nodes to contact it before it creates
+  // the cluster. If one does, the cluster already exists, and this node has lost its data
+  // directory.
   Duration lone_founder_listens;
   // Addresses of nodes of an existing cluster to join, as an alternative to `initial`.
   std::vector<std::string> seeds;
@@ -100,15 +103,15 @@ struct Options {
   // A group takes a snapshot when its log has grown by this many bytes, or by the size of its state
   // if that is larger. So a restart never replays a log that is much larger than the state.
   uint64_t snapshot_log_bytes = 64ull * 1024 * 1024;
-  // The log must also reach this percentage of the state's size. The simulator sets 0, to take
-  // frequent snapshots.
+  // The log must also reach this percentage of the state's size before a snapshot is taken. The
+  // simulator sets 0, to take frequent snapshots.
   uint64_t snapshot_machine_percent = 100;
   // Bytes of a snapshot written or restored per step. Bounds how long other groups wait.
   size_t snapshot_step_bytes = 128 * 1024;
-  // Bytes of entries applied per group and turn, for the same reason.
+  // Bytes of entries that a group applies per iteration of the event loop, for the same reason.
   size_t apply_step_bytes = 4 * 1024 * 1024;
-  // A long command pauses after this many calls of maybe_yield(), even if its slice has time left.
-  // The simulator needs this, because its clock stands still during a turn.
+  // A long command pauses after this many calls of maybe_yield(), even if its time slice is not
+  // over. The simulator needs this, because its clock stands still while a command runs.
   uint32_t yield_points_per_turn = UINT32_MAX;
   // If at least `crowd` groups have work at once, they are processed in blocks of `block` groups,
   // so that the data of a block fits into the L2 cache.
@@ -117,8 +120,9 @@ struct Options {
   CacheOptions cache;
   // If not set, requests are paced by their size alone.
   std::optional<Costs> costs;
-  // A replica that has been without a leader for seconds downgrades the linearizable reads of this
-  // service to eventual ones.
+  // If set, a replica that has had no leader for a few seconds serves this service's reads from its
+  // own, possibly stale, state instead of failing them. Only reads with ReadMode::allows_minority
+  // are affected.
   std::optional<state::ServiceId> minority_reads;
   Duration tick = Duration::millis(5);
   uint64_t seed = 1;

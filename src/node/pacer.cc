@@ -10,9 +10,11 @@
 namespace quorate::node {
 namespace {
 
-// A waiting request is rejected once it has less time left than this, or than half of its timeout
-// if that is less. Sending it so late would risk an unknown outcome. kTimeToEnd is longer because a
-// command that leaves the first queue may have to wait again at the leader.
+// A waiting request is rejected once less than this much of its timeout is left (or less than half
+// of the timeout, if that is shorter). If it were sent so late, it might time out in flight, and
+// its outcome would be unknown. kTimeToCommit applies in the leader's queue (kLog). kTimeToEnd
+// applies in the other queues, and is longer because a command may have to wait again at the
+// leader.
 constexpr Duration kTimeToEnd = Duration::seconds(3);
 constexpr Duration kTimeToCommit = Duration::seconds(2);
 
@@ -86,8 +88,8 @@ uint64_t Pacer::work_of(const state::Command& command) {
       !costs->may_copy(command.body)) {
     return size;
   }
-  // Peek even if a command is paused: a replica that is busy with one heavy command must still
-  // recognise the next.
+  // Read the state even if a long command is paused: a replica that is busy with one heavy command
+  // must still recognise the next as heavy.
   const state::LocalRead here = host_.peek(command.group, command.service, false);
   return size + (here.machine ? costs->copied_by(command.body, *here.machine, here.now) : 0);
 }
@@ -97,8 +99,8 @@ uint64_t Pacer::work_of(const state::Query& query, state::Done& done) {
   if (!costs || query.service != costs->service || !costs->may_read_much(query.body)) {
     return 0;
   }
-  // Estimating the size of a page costs a part of the time of reading it. A single search does no
-  // harm, so the estimate is made only if another search is in flight.
+  // Estimating the result size of a range scan costs part of the time of the scan itself. A single
+  // scan does no harm, so the estimate is made only if another scan is in flight.
   const bool is_search = costs->is_search(query.body);
   if (is_search) {
     uint32_t& searches = searches_[query.group.value() % searches_.size()];
@@ -117,7 +119,8 @@ uint64_t Pacer::work_of(const state::Query& query, state::Done& done) {
   return here.machine ? costs->read_by(query.body, *here.machine, here.now) : 0;
 }
 
-// The cache rules know which keys a command touches. Without rules, no command overtakes another.
+// The cache rules say which keys a command touches. If there are no rules, every command counts as
+// touching all keys, so no command overtakes another of its group.
 TouchedKeys Pacer::touched_by(const state::Command& command) const {
   return context_.options.cache.touched_by(command.service, command.body);
 }
@@ -126,7 +129,8 @@ bool Pacer::holds(Queue queue, const state::Command& command) const {
   return !queues_[queue].is_idle() && queues_[queue].holds(command.group, touched_by(command));
 }
 
-// Only the size counts here, because that is what the logs of all replicas have to write.
+// Returns true if the command must wait in the leader's queue (kLog). Only its own size counts
+// here, not what it copies, because that is what all replicas must write to their logs.
 bool Pacer::must_enter(const state::Command& command) const {
   return (is_heavy(command.body.size()) && host_.leads(command.group)) || holds(kLog, command);
 }
@@ -183,7 +187,8 @@ void Pacer::release(Queue queue, std::unique_ptr<Forwarded> request, uint64_t nu
   }
 }
 
-// A timer that is set too early is not moved: it finds nothing to do, and sets the next one.
+// A timer that is set earlier than necessary is left alone. When it fires, it finds nothing to do
+// and sets the next one.
 void Pacer::arm() {
   const Instant now = context_.clock.now();
   Instant at = Instant::never();
@@ -223,7 +228,7 @@ void HeavyCommands::add(Command command) {
 
 bool HeavyCommands::may_go(uint64_t work, Instant now) const {
   if (work < kHeavyBytes) {
-    return true;  // it only waited behind a command on the same keys
+    return true;  // a small command is only queued to stay behind others on the same keys
   }
   uint64_t sum = work;
   for (const Sent& sent : under_way_) {
@@ -236,7 +241,8 @@ uint64_t HeavyCommands::send(uint64_t work, Instant now) {
   ++last_number_;
   if (work >= kHeavyBytes) {
     under_way_.push_back({last_number_, work, now});
-    // The state machine rejects a command above this limit without doing the work.
+    // The state machine rejects a command that exceeds kKvWorkBytesMax without doing the work, so
+    // the pause need not be longer than for that limit.
     free_at_ = now + time_for(std::min(work, limits::kKvWorkBytesMax));
   }
   return last_number_;

@@ -9,7 +9,8 @@
 //
 // kClients keeps the clients of one node from filling its links and its memory. kLog is needed as
 // well, because a leader may get a large command from every node at the same time. The two cannot
-// be one queue: two nodes that forward to each other would each wait for the other's outcome.
+// be one queue: two nodes that forward to each other would deadlock, because each would hold back
+// the other's command until its own had finished.
 //
 // A command that waits here is in no log. If its deadline passes, it fails with kTimeout and has no
 // effect.
@@ -46,8 +47,9 @@ namespace quorate::node {
 // The class is pure: the caller passes in the time.
 class HeavyCommands {
  public:
-  // A command with less work waits only behind commands on the same keys. The value is just above
-  // the size of the batch that a Redis connection builds from a pipeline (src/resp/pipeline.cc).
+  // A command counts as heavy if it makes a replica write or copy at least this many bytes. Other
+  // commands wait only behind commands on the same keys. The value is just above the size of the
+  // batch that a Redis connection builds from a pipeline (src/resp/pipeline.cc).
   static constexpr uint64_t kHeavyBytes = 1'250'000;
   // The rate limit for this node's heavy commands. A replica copies several GiB per second, so even
   // the commands of several nodes leave it most of its time.
@@ -58,13 +60,14 @@ class HeavyCommands {
   // The limit on the total size of waiting commands; further ones are rejected. It is one second of
   // work at kBytesPerSecond.
   static constexpr uint64_t kWaitingBytesMax = 256 * 1024 * 1024;
-  // The pause after a command of kUnderWayMax bytes equals the time that the command took. Smaller
-  // commands get a proportional part. This is the upper limit.
+  // After a heavy command has finished, the next one waits. For a command of kUnderWayMax bytes,
+  // the pause equals the time that the command took; for a smaller one it is proportionally
+  // shorter. This is the upper limit of the pause.
   static constexpr Duration kPauseMax = Duration::millis(250);
   // The pause is halved if the commands were already paced by the nodes that they come from.
   enum class Pause : uint8_t { kWhole = 1, kHalf = 2 };
-  // The longest time for which a command without an outcome delays others, for example when its
-  // group has no majority.
+  // A command that has been sent stops counting as in flight after this time, even without a
+  // result. Otherwise a group without a majority could block the heavy commands of all groups.
   static constexpr Duration kTimeout = Duration::seconds(1);
 
   struct Command {
@@ -114,8 +117,9 @@ class Pacer {
   class Host {
    public:
     [[nodiscard]] virtual bool leads(GroupId group) const = 0;
-    // The local replica, which may lag. The result has no machine if there is no replica, or if
-    // `must_rest` is set and a command is paused.
+    // Gives access to the local replica's state, which may be stale, for estimating costs. The
+    // result has no machine if there is no replica, or if `must_rest` is set and a long command is
+    // paused halfway.
     [[nodiscard]] virtual state::LocalRead peek(GroupId group, state::ServiceId service,
                                                 bool must_rest) = 0;
     // Continues a request that has finished waiting. The host must eventually call its `done`.
@@ -130,11 +134,12 @@ class Pacer {
   Pacer(const Pacer&) = delete;
   Pacer& operator=(const Pacer&) = delete;
 
-  // Both return false if the request need not wait; the caller then keeps it and `done`. Otherwise
-  // the Pacer takes the request and hands it to Host::pass() later, or possibly at once.
+  // These return false if the request need not wait; the caller then proceeds with it and keeps
+  // `done`. Otherwise the Pacer takes over the request and `done`, and calls Host::pass() when it
+  // may proceed, which can be before this call returns.
   [[nodiscard]] bool try_defer(const state::Command& command, state::Done& done);
   [[nodiscard]] bool try_defer(const state::Query& query, state::Done& done);
-  // The same for a command that another node has forwarded.
+  // Like the functions above, for a command that another node has forwarded.
   [[nodiscard]] bool try_defer(Forwarded& command);
 
  private:
@@ -155,7 +160,8 @@ class Pacer {
   Context& context_;
   Host& host_;
   std::array<HeavyCommands, kQueues> queues_;
-  std::array<uint32_t, 64> searches_ = {};  // searches in flight, by group id modulo 64
+  // the number of range scans in flight, by group id modulo 64
+  std::array<uint32_t, 64> searches_ = {};
   env::TimerId timer_ = env::TimerId::kNone;
   Instant timer_at_ = Instant::never();
   std::shared_ptr<bool> alive_ = std::make_shared<bool>(true);  // guards late callbacks

@@ -7,6 +7,8 @@
 namespace quorate::node {
 namespace {
 
+// kStrangersPause is the heartbeat interval for peers that this node rarely talks to. A peer gets
+// frequent heartbeats for kPartnerLasts after the last note_partner().
 constexpr Duration kStrangersPause = Duration::seconds(1);
 constexpr Duration kPartnerLasts = Duration::seconds(3);
 
@@ -47,7 +49,8 @@ void Peers::send_heartbeats(std::string_view stage, bool has_lived) {
     greet_all_at_ = context_.now + kStrangersPause;
   }
   for (const NodeId peer : peers_) {
-    // A former partner expects one more heartbeat, which announces the longer interval.
+    // A peer that has just stopped being a partner still expects a heartbeat soon. It gets one
+    // more, which announces the longer interval.
     if (greets_all || is_partner(peer, has_lived) || partners_.erase(peer) != 0) {
       rpc::Outbox& outbox = outboxes_.fastest_to(peer);
       add_heartbeat(outbox, peer, has_lived);
@@ -69,7 +72,8 @@ void Peers::add_heartbeat(rpc::Outbox& outbox, NodeId peer, bool has_lived) {
   });
   const bool is_frequent = is_partner(peer, has_lived);
   if (is_frequent) {
-    partners_.try_emplace(peer);  // it will expect the next one soon
+    // the peer is told to expect the next heartbeat soon, so remember that
+    partners_.try_emplace(peer);
   }
   const raft::Options& options = context_.options.raft;
   const rpc::Distances::Habits habits{is_frequent ? options.heartbeat_interval : kStrangersPause,
@@ -119,7 +123,7 @@ bool Peers::on_timing(NodeId from, std::string_view bytes) {
   if (change != rpc::Distances::Change::kChanged) {
     return false;
   }
-  // Tolerate one lost heartbeat, followed by a slow one.
+  // Set the peer's failure timeout so that it tolerates one lost heartbeat, followed by a slow one.
   liveness_.allow(from, distances_.habits(from)->pause * 2 + distances_.followed(from) * 3);
   return true;
 }
@@ -132,7 +136,9 @@ bool Peers::take_partner_search() {
   return true;
 }
 
-// Learners talk only to the leader. That matters in group 0, where every non-voter is a learner.
+// Marks the members with which this replica exchanges messages as needing frequent heartbeats.
+// Learners talk only to the leader. That matters in group 0, which has every node of the cluster as
+// a member, most of them as learners.
 void Peers::note_partners(const raft::Config& members, NodeId leader, bool leads) {
   note_partner(leader);
   for (const NodeId member : raft::members(members)) {
@@ -165,9 +171,10 @@ uint8_t Peers::level_of(const raft::Config& members) const {
   return level;
 }
 
-// A voter's loyalty is the time for which it denies its vote to others after it has heard from the
-// leader. A peer sends its timing before its first response, so no lease depends on a voter whose
-// loyalty is unknown. That makes it safe to lengthen the lease in a rolling restart.
+// A voter's "loyalty" is the time for which it refuses to vote after it has heard from the leader.
+// The leader's lease must not be longer than the loyalty of any voter. A peer reports its loyalty
+// before its first Raft response, so no lease depends on a voter whose value is unknown. That makes
+// it safe to lengthen the lease in a rolling restart.
 raft::Timing Peers::timing_of(const raft::Config& members, bool leads) const {
   raft::Timing timing;
   for (const NodeId member : raft::members(members)) {

@@ -2,9 +2,9 @@
 // Peers: the other nodes, and what their heartbeats tell: which peers are alive, their round-trip
 // times, and which release they run.
 //
-// In a large cluster most nodes never talk to each other. So only partners get a heartbeat in every
-// interval: members of a common group, and nodes that have recently sent a request. Each heartbeat
-// announces when the next one is due.
+// In a large cluster most nodes never talk to each other. So only "partners" get a heartbeat in
+// every interval: nodes that share a group with this node or have recently sent it a request. All
+// others get one per second. Each heartbeat announces when the next one is due.
 #pragma once
 
 #include <algorithm>
@@ -42,7 +42,8 @@ class PeerOutboxes {
     return net_.queued_bytes(peer) > limits::kFrameBytesTarget ? express_ : ordered_;
   }
 
-  // These queue a Raft message for this turn's frame to its receiver.
+  // The send() functions queue a Raft message. flush() sends all queued messages for one peer
+  // together.
   void send(GroupId group, const raft::Message& message) {
     ++counters_.messages_sent;
     const bool carries = message.as<raft::Append>() != nullptr ||
@@ -96,7 +97,7 @@ struct NodeReport {
 
 class Peers {
  public:
-  // With at most this many peers, all of them are partners.
+  // With at most this many peers, all of them get a heartbeat in every interval.
   static constexpr size_t kFew = 8;
 
   // `level` is the format level of this release (state/machine.h).
@@ -106,8 +107,8 @@ class Peers {
         level_(level),
         liveness_(context.options.raft.election_timeout_max, incarnation, level) {}
 
-  // Both return false if nothing has changed. A removed peer that still connects is told of its
-  // removal.
+  // These return false if nothing has changed. A removed peer is remembered, and is told of its
+  // removal if it connects again.
   [[nodiscard]] bool add(NodeId peer);
   [[nodiscard]] bool remove(NodeId peer);
   void set_link(NodeId peer, bool up);
@@ -115,22 +116,27 @@ class Peers {
   void on_removed() { is_removed_ = true; }
 
   // ---- heartbeats -------------------------------------------------------------------------------
-  // Until its cluster has lived, a node treats all peers as partners, because it waits for every
-  // founder. `stage` is Founding::stage(), which is sent with each heartbeat.
+  // Sends the node-level heartbeats that are due. While the cluster is being founded (`has_lived`
+  // is false), every peer gets one in each interval, because the founders wait for each other.
+  // `stage` is Founding::stage(), which is sent with each heartbeat.
   void send_heartbeats(std::string_view stage, bool has_lived);
   // This node's report for the next heartbeats.
   [[nodiscard]] NodeReport& own_report() { return own_report_; }
-  // Sends one heartbeat, in order with the messages that follow.
+  // Sends one heartbeat through the ordered outbox, so that it arrives before the messages that are
+  // queued after it.
   void greet(NodeId peer, bool has_lived) { add_heartbeat(outboxes_.ordered(), peer, has_lived); }
-  // True if the peer has come back or restarted.
+  // Handles a peer's heartbeat. Returns true if the peer was considered dead until now, or has
+  // restarted.
   [[nodiscard]] bool on_heartbeat(NodeId from, std::string_view bytes, bool has_lived);
-  // True if timing_of() may have changed.
+  // Handles a peer's timing message (rpc::Distances). Returns true if timing_of() may have changed.
   [[nodiscard]] bool on_timing(NodeId from, std::string_view bytes);
   // Returns the peers that have become silent since the last call.
   [[nodiscard]] std::vector<NodeId> take_lost() { return liveness_.take_lost(context_.now); }
 
   // ---- partners ---------------------------------------------------------------------------------
-  // Returns true about once a second. The caller must then call note_partners() for each group.
+  // Returns true, about once a second in a large cluster, if the set of peers that get frequent
+  // heartbeats ("partners") must be refreshed. The caller must then call note_partners() for each
+  // group.
   [[nodiscard]] bool take_partner_search();
   void search_partners_soon() { search_at_ = Instant(); }
   void note_partners(const raft::Config& members, NodeId leader, bool leads);
@@ -173,7 +179,7 @@ class Peers {
   NodeReport own_report_;
   std::map<NodeId, NodeReport> reports_;
   std::map<NodeId, Instant> partners_;  // peers that get frequent heartbeats, and until when
-  Instant greet_all_at_;                // next heartbeat to the non-partners
+  Instant greet_all_at_;  // when all peers next get a heartbeat, including those not in partners_
   Instant search_at_;
 };
 

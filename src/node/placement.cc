@@ -10,10 +10,12 @@
 namespace quorate::node {
 namespace {
 
-// A command that times out is sent again by a later pass, if it is still needed.
+// The timeout of a command to the meta group. If it expires, a later pass sends the command again
+// if it is still needed.
 constexpr Duration kSayTimeout = Duration::seconds(2);
 
-// The extra passes of hurry() use at most 1/kReconcileShare of the loop's time.
+// While hurry() makes passes more frequent, they use at most 1/kReconcileShare of the event loop's
+// time.
 constexpr int kReconcileShare = 10;
 
 // At most 1/kBalanceShare of all groups, but at least one, change their leader at a time for
@@ -141,7 +143,7 @@ void Placement::reconcile() {
   }
   needed_at_ = is_needed() ? now_ : needed_at_;
   if (node_.peers().is_removed()) {
-    // The local map may never show the removal, so do not wait for it.
+    // This node may no longer receive updates of the map, so it acts on the peer's report at once.
     node_.replicas().give_up_leadership();
   }
   const meta::Map* const map = this->map();
@@ -235,7 +237,7 @@ void Placement::destroy_due(const meta::Map& map) {
   if (leaving_.empty()) {
     return;
   }
-  keep_replicas(map);  // a replica's configuration can change without the map
+  keep_replicas(map);  // check again: a replica's configuration can change while the map does not
   for (auto at = leaving_.begin(); at != leaving_.end();) {
     if (now_ - at->second >= options_.destroy_after && !leads(at->first)) {
       node_.replicas().destroy(at->first);
@@ -254,7 +256,9 @@ void Placement::keep_self(const meta::Map& map) {
   if (self == nullptr || self->state == meta::NodeState::kRemoved) {
     return;
   }
-  if (self->site != options_.site) {  // first, because the site decides a new node's share
+  // The site is reported before the node is activated, because it decides which replicas the node
+  // gets.
+  if (self->site != options_.site) {
     say(meta::SetNodeSite{self->id, options_.site});
   } else if (self->state == meta::NodeState::kJoining) {
     say(meta::ActivateNode{self->id});
@@ -270,9 +274,9 @@ bool Placement::removed() const {
          (self != nullptr && self->state == meta::NodeState::kRemoved);
 }
 
-// After a forced removal, groups still count this node as a voter until they have changed their
-// configuration, and that change may need its vote. Once a group has dropped the node, its replica
-// knows no leader any more.
+// Returns false if this node was removed and may exit. After a forced removal, groups still count
+// the node as a voter until they have changed their configuration, and that change may need its
+// vote. Once a group has dropped the node, its replica here no longer knows a leader.
 bool Placement::is_needed() const {
   if (!removed()) {
     return true;
@@ -321,7 +325,8 @@ bool Placement::attend(const meta::Group& wanted, bool may_balance) {
   const bool was_seen = !led.last_seen.none();
   const meta::LeaderView view = view_of(wanted, group, led, may_balance && now_ >= led.balance_at);
   const meta::Step step = meta::next_step(wanted, view);
-  if (now_ - led.seen_at >= group.raft().round_trip() * 3 / 2) {  // peers had time to acknowledge
+  // Move the target for "caught up" only when the followers have had time to acknowledge it.
+  if (now_ - led.seen_at >= group.raft().round_trip() * 3 / 2) {
     led.last_seen = group.raft().last_index();
     led.seen_at = now_;
   }
@@ -337,8 +342,8 @@ bool Placement::attend(const meta::Group& wanted, bool may_balance) {
   return step.kind == meta::StepKind::kTransfer && step.reason == meta::Reason::kBalance;
 }
 
-// Resumes after the group that the last pass handled, so that a group that cannot be transferred
-// does not starve the others.
+// Transfers a few leaderships to the nodes that the map prefers. It continues after the group that
+// the last call handled, so that a group that cannot be transferred does not starve the others.
 void Placement::balance(const meta::Map& map) {
   if (unbalanced_.empty() || now_ < next_balance_) {
     return;
@@ -360,8 +365,10 @@ void Placement::balance(const meta::Map& map) {
     }
     ++at;
     balanced_last_ = id;
-    // A node would be a slow leader while it receives snapshots or replays its log, or if its disk
-    // is slow. The factor is below the one at which it would give the leadership back.
+    // Do not transfer to a node that would be a slow leader, because it is receiving snapshots,
+    // replaying its log, or has a slow disk. The factor is smaller than the one at which a node
+    // with a slow disk gives its leaderships away (replicas.cc), so they do not move back and
+    // forth.
     constexpr int64_t kSlowerFactor = 2;
     const NodeReport report = node_.peers().report_of(wanted->preferred);
     if (arriving_.contains(wanted->preferred) || report.is_behind ||
@@ -434,7 +441,7 @@ void Placement::note_report(const meta::Group& wanted, const Group& group) {
 
 void Placement::send_reports() {
   if (reports_.empty() || reporting_) {
-    reports_.clear();  // they are collected again until the map shows them
+    reports_.clear();  // nothing is lost: later passes collect them again until the map shows them
     return;
   }
   reporting_ = true;
@@ -478,9 +485,10 @@ void Placement::watch_nodes(const meta::Map& map) {
   evict(map);
 }
 
-// Evicts only when the map shows all currently silent nodes as dead. Otherwise a network partition
-// that has just begun would be overlooked. A new leader of group 0 measures the silence from the
-// start.
+// Evicts a node that has been silent for evict_after, so that its replicas are recreated elsewhere.
+// It waits until the map's dead flags match the heartbeats of all nodes; otherwise may_evict()
+// could overlook a network partition that has just begun. A new leader of group 0 counts the
+// silence from when it took over.
 void Placement::evict(const meta::Map& map) {
   const bool is_map_behind = std::ranges::any_of(map.nodes, [this](const meta::Node& node) {
     const bool is_watched =

@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 // Placement: moves replicas to where the meta group wants them.
 //
-// Every node runs a Placement. It reads the goal from the local replica of the meta state, so it
-// needs no leader and no messages for that, and does this node's part of the work:
+// Every node runs a Placement. It reads the wanted placement (the "map") from its local replica of
+// the meta group, so it needs no leader and no messages for that. It then does this node's share of
+// the work:
 //
 //   as any node             peers and routes from the map; create and destroy replicas; announce
 //                           itself (ActivateNode) after joining; report changed addresses and sites
@@ -10,10 +11,11 @@
 //                           settled configurations and the own term to the meta group
 //   as group 0's leader     found the cluster (Bootstrap); report and evict nodes that are silent
 //
-// A reconcile pass runs every `reconcile_interval`. It is cheap while nothing changes, because it
-// examines only the groups that are led here and differ from the goal (`restless_`). During a
-// sequence of steps, as when a new node receives one replica after another, passes run every
-// `hurry_interval`, but use at most a tenth of the loop's time.
+// A reconcile pass compares the actual placement with the wanted one every `reconcile_interval`. It
+// is cheap while nothing changes, because it examines only the groups that this node leads and that
+// differ from the map (`restless_`). During a sequence of steps, as when a new node receives one
+// replica after another, passes run every `hurry_interval`, but use at most a tenth of the event
+// loop's time.
 //
 // Invariants:
 //   1. A replica is destroyed only after the plan has continuously allowed it for destroy_after.
@@ -68,16 +70,18 @@ class Placement {
  public:
   using Done = UniqueFunction<void(meta::Answer)>;
 
-  // Sets the node's observer and routes. A node without group 0 creates an empty replica of it and
-  // waits until the cluster adds it as a member. `node` must outlive the Placement.
+  // Registers with the node, to learn of group changes and to tell it which nodes hold each group.
+  // A node without a replica of group 0 creates an empty one and waits until the cluster adds it as
+  // a member. `node` must outlive the Placement.
   Placement(Node& node, env::Clock& clock, env::Timer& timer, PlacementOptions options);
   ~Placement();
   Placement(const Placement&) = delete;
   Placement& operator=(const Placement&) = delete;
 
-  // The map in this node's copy of group 0; null while it has none. Valid until the next turn.
+  // Returns the cluster map from this node's replica of group 0, or null while there is none. The
+  // pointer is valid only until the event loop continues.
   [[nodiscard]] const meta::Map* map() const;
-  // The whole state, with users and objects.
+  // Like map(), but returns the whole state of the meta group, including users and the catalogue.
   [[nodiscard]] const meta::State* state() const;
   // Sends a command to the meta group, wherever its leader is.
   void propose(const meta::Command& command, Done done);
@@ -100,7 +104,7 @@ class Placement {
   struct Led {
     Term term;
     Instant since;
-    Index last_seen;  // end of the log at an earlier pass
+    Index last_seen;  // the leader's last index at an earlier pass; see view_of()
     Instant seen_at;
     Instant balance_at;
     meta::Reason reason = meta::Reason::kAsWanted;
@@ -117,8 +121,8 @@ class Placement {
   void adopt_peers(const meta::Map& map);
   void keep_replicas(const meta::Map& map);
   void destroy_due(const meta::Map& map);
-  // Takes the next step for a group led here. Returns true if that is a transfer to balance
-  // leaders.
+  // Takes the next step towards the wanted placement for a group that this node leads. Returns true
+  // if that step is a leadership transfer to balance the leaders.
   bool attend(const meta::Group& wanted, bool may_balance);
   void balance(const meta::Map& map);
   [[nodiscard]] meta::LeaderView view_of(const meta::Group& wanted, const Group& group,
@@ -148,9 +152,11 @@ class Placement {
   Instant hurry_until_;
   Duration reconcile_took_;
 
-  uint64_t generation_ = 0;                  // of the map that was adopted last
-  std::map<NodeId, std::string> addresses_;  // as given to the network
+  uint64_t generation_ = 0;  // the generation of the map that adopt() last processed
+  std::map<NodeId, std::string> addresses_;  // the peer addresses that were last passed to the node
+  // The groups that may move a replica now, sorted; see meta::turns().
   std::vector<GroupId> turns_;
+  // The groups that may differ from the map, and that the next pass must examine.
   std::set<GroupId> restless_;
   std::set<GroupId> unbalanced_;  // led here, but another node is preferred
   GroupId balanced_last_;         // the next pass continues after this group

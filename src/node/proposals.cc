@@ -19,7 +19,8 @@ const Status kProposedLate(Code::kUnknownOutcome, "no answer from the group in t
 const Status kLateUnstarted(Code::kTimeout, "the command could not be proposed in time");
 const Status kGone(Code::kUnknownOutcome, "the replica was shut down before the result was known");
 
-// Spare vectors save allocations. The limits keep one burst from pinning its memory.
+// Emptied vectors are kept for reuse, to save allocations. These limits on their number and
+// capacity keep a single burst of commands from occupying memory for ever.
 constexpr size_t kSpareVectors = 8;
 constexpr size_t kSpareCapacityMax = 65'536;
 
@@ -105,7 +106,8 @@ void Proposals::proposed(Index index, Term term) {
   ASSERT(!taken_.empty());
   Flight flight{index, term, std::exchange(taken_payload_, {}), std::move(taken_)};
   taken_.clear();
-  // Retrying commands of an earlier term after this entry would reorder them.
+  // If proposals of an earlier term are still open, they must not be retried any more: they would
+  // end up behind this entry, out of order.
   if (!flights_.empty() && flights_.front().term < term) {
     overtake();
   }
@@ -266,8 +268,8 @@ void Proposals::sweep(Instant now, bool is_speculating) {
   sweep_batches(now, is_speculating);
 }
 
-// Fails the timed-out commands that were never proposed. The rest of their batch stays, because a
-// batch may wait for seconds behind a speculation.
+// Fails the timed-out commands that were never proposed, and keeps the other commands of their
+// batches. A batch may wait for seconds behind a script, so its commands can time out one by one.
 void Proposals::sweep_batches(Instant now, bool is_speculating) {
   const auto is_late = [now](const Pending& pending) { return pending.deadline <= now; };
   if (std::any_of(open_.begin(), open_.end(), is_late)) {

@@ -13,8 +13,9 @@
 //      meanwhile, that would reorder them, so they fail with kUnavailable, which is safe to retry.
 //   3. A command times out first, or a snapshot skips the index: kUnknownOutcome.
 //
-// A command with kOwnSession is logged without a session, since the index already shows its
-// outcome. If it is displaced, it is given back with kOwnSession, even if it was overtaken.
+// A command with kOwnSession (state/slots.h) is logged without a session, because this replica
+// learns its outcome from the log index and needs no deduplication. Such commands are unordered, so
+// a displaced one is always given back for a retry, even if later commands have left this node.
 //
 // Losing the leadership completes no command, because the next leader may still commit the entry.
 #pragma once
@@ -49,14 +50,16 @@ class Proposals {
 
   // Closes the oldest batch if it is still open, and returns its payload. REQUIRES: has_batch().
   [[nodiscard]] const Buffer& next_batch();
-  // True if the oldest batch contains a speculative command.
+  // Returns true if the oldest batch contains a command, such as a script, that the leader must
+  // execute speculatively before it is logged.
   [[nodiscard]] bool next_is_speculative() const {
     return full_.empty() ? open_is_speculative_ : full_.front().is_speculative;
   }
   // Splits the oldest batch after its first `count` commands. REQUIRES: next_batch() was called.
   void cut_next(size_t count);
-  // Takes the oldest batch's payload. proposed() or refused() must follow. The entry may contain
-  // replacements for speculative commands; if it is displaced, the originals are given back.
+  // Removes the oldest batch and returns its payload. The caller must then call proposed() or
+  // refused(). It may log replacements instead of the speculative commands; if that entry is
+  // overwritten, the original commands are given back for a retry.
   [[nodiscard]] Buffer take_batch();
   // Increases whenever the oldest batch is taken or loses a command to a timeout. Callers use it to
   // detect that the next batch has changed.
@@ -67,30 +70,35 @@ class Proposals {
   // elsewhere. The views in a command are valid only during the call.
   using TakeBack = UniqueFunction<void(const state::BatchCommand&, state::Done, Instant deadline)>;
   void give_back(TakeBack take_back);
-  // The same for the oldest batch alone. REQUIRES: next_batch() was called.
+  // Like give_back(), but only for the oldest batch. REQUIRES: next_batch() was called.
   void give_back_next(TakeBack take_back);
 
   // ---- outcomes ---------------------------------------------------------------------------------
-  // Called before entry (index, term) is applied. Returns true if it was proposed here; the caller
-  // then calls answer() for each command in order, and finish(). In either case, the caller must
-  // give back the entries that were displaced.
+  // Must be called before the entry (index, term) is applied. Returns true if it was proposed here;
+  // the caller then calls answer() for each command in order, and finish(). In either case the
+  // entry may show that other proposals were overwritten ("displaced"), and the caller must then
+  // call give_back_displaced().
   [[nodiscard]] bool begin_apply(Index index, Term term);
   [[nodiscard]] bool has_displaced() const { return !displaced_.empty(); }
-  // Gives the commands back in reverse order, so that the receiver can push each to the front.
+  // Passes the commands of overwritten entries to `take_back` for a retry. They come in reverse
+  // order, so that the receiver can push each to the front of its queue.
   void give_back_displaced(TakeBack take_back);
-  // True if callers wait for commands in flight, which may still be given back.
+  // Returns true if a proposed command has no outcome yet, and would be given back for a retry if
+  // its entry were overwritten.
   [[nodiscard]] bool outcome_open() const;
-  // Called when a later command of the group leaves this node. From then on, the commands in flight
-  // are not given back, because that would reorder them.
+  // Called when a later command of the group is forwarded to another node. From then on, an
+  // overwritten command fails instead of being retried, because the retry would reorder the two.
   void overtake();
   void answer(size_t ordinal, const Status& status, std::string_view answer, const state::Origin&);
   void finish();
-  // True between begin_apply() and finish(), which may span several turns.
+  // Returns true between begin_apply() and finish(), which may be several iterations of the event
+  // loop apart.
   [[nodiscard]] bool is_applying() const { return !applying_.empty(); }
-  // Called when a snapshot has replaced the log through `index`.
+  // Called when a snapshot has replaced the log through `index`. The commands proposed at these
+  // indexes fail with kUnknownOutcome.
   void jumped_over(Index index);
-  // Fails commands whose deadline has passed. Must be called regularly. The oldest batch is skipped
-  // while a speculation runs on it.
+  // Fails the commands whose deadline has passed. Must be called regularly. If `is_speculating`,
+  // the oldest batch is left alone, because it is being executed speculatively.
   void sweep(Instant now, bool is_speculating = false);
   // Fails all commands, because the replica is being destroyed.
   void abandon();
@@ -108,6 +116,7 @@ class Proposals {
     bool is_speculative;
     bool is_own;  // it came with kOwnSession
   };
+  // A batch that was proposed as the entry (index, term) and has no outcome yet.
   struct Flight {
     Index index;
     Term term;
@@ -141,7 +150,7 @@ class Proposals {
   bool open_is_speculative_ = false;
   std::vector<Batch> full_;     // closed batches, oldest first
   std::vector<Pending> taken_;  // between take_batch() and proposed()
-  Buffer taken_payload_;        // likewise
+  Buffer taken_payload_;        // the payload of the commands in taken_
   uint64_t batches_taken_ = 0;
   std::vector<Flight> flights_;    // sorted by index
   std::vector<Flight> displaced_;  // sorted by index, until they are given back

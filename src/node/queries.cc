@@ -8,12 +8,13 @@
 namespace quorate::node {
 namespace {
 
-constexpr Duration kServeTime = Duration::millis(3);  // the time budget for reads per turn
-// A read round without a response is repeated after this time plus kReadRoundTrips round trips.
-// Raft never retries a round itself, so an old response can never serve a newer read.
+constexpr Duration kServeTime = Duration::millis(3);  // for reads, per iteration of the event loop
+// A read index request without a response is repeated after this time plus kReadRoundTrips round
+// trips. The repeat is a new request with a new context, so a late response to the old one cannot
+// serve a newer read.
 constexpr Duration kReadRoundTimeout = Duration::millis(200);
 constexpr int kReadRoundTrips = 4;
-// After this many unanswered rounds, a follower forwards the read to the leader.
+// A follower forwards a read to the leader once it has waited for this many such timeouts.
 constexpr int kReadRoundsMax = 3;
 
 }  // namespace
@@ -47,7 +48,8 @@ state::LocalRead Queries::read_here(state::ServiceId service, state::ReadMode mo
     return {};
   }
   ++context_.counters.reads_local;
-  // Start a round well before the bound is reached, so that steady readers never wait for one.
+  // Request a new read index in the background when half of the staleness bound is used up, so that
+  // a steady stream of bounded reads never has to wait for one.
   if (mode.consistency == state::Consistency::kBounded && *staleness > mode.bound / 2 &&
       reads_.renew_freshness(mode.bound, now)) {
     turn_.mark_dirty();
@@ -69,7 +71,8 @@ void Queries::add(WaitingRead read, state::ReadMode mode) {
               state_.origin());
     return;
   }
-  // This read needs no round. It only waits for the next turn, or for the end of a long command.
+  // This read needs no read index. It only waits because the time for reads in this iteration of
+  // the event loop is used up, or because a long command is paused halfway.
   if (is_here || (state_.is_occupied() && staleness_for(mode, context_.clock.now()).has_value())) {
     reads_.serve_later(std::move(read), state_.applied());
     turn_.mark_dirty();
@@ -85,8 +88,9 @@ void Queries::add_to_round(WaitingRead read) {
   ++context_.counters.reads_by_round;
 }
 
-// The lease is checked at the current time, not at `turn_began`: reads may have arrived since then,
-// and the process may have been suspended in between.
+// Requests one read index from Raft for all waiting reads. Raft is given the current time and not
+// `turn_began` for its lease check: reads may have arrived since then, and the process may have
+// been suspended in between.
 void Queries::ask_round(Instant turn_began) {
   if (!reads_.wants_round(turn_began)) {
     return;

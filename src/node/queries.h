@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Queries: decides whether a replica may serve a read now, and otherwise obtains a read index for
-// it from Raft (reads.h).
+// it from Raft (reads.h). One such ReadIndex request, shared by all waiting reads, is called a
+// "round".
 //
 //   linearizable   at once under the leader's lease, otherwise after a round
 //   follower       after the leader has sent its commit index
@@ -40,28 +41,32 @@ class Queries {
         state_(parts.state),
         gate_(parts.gate) {}
 
-  // See state::Proposer.
+  // See state::Proposer::read_here().
   [[nodiscard]] state::LocalRead read_here(state::ServiceId service, state::ReadMode mode);
-  // Serves the read now or in a later turn.
+  // Serves the read at once if `mode` allows that, and otherwise queues it.
   void add(WaitingRead read, state::ReadMode mode);
-  // Serves the read after the next round, even if the leader has a lease.
+  // Queues the read for the next read index that is requested from Raft, without first checking
+  // whether it could be served at once.
   void add_to_round(WaitingRead read);
 
   void ask_round(Instant turn_began);
   void on_round(const raft::ReadReady& ready);
-  // Serves the reads whose read index is applied. Returns true if some are left for the next turn.
+  // Serves the reads whose read index has been applied, for a limited time. Returns true if the
+  // time ran out before all were served.
   [[nodiscard]] bool serve_granted();
-  // Repeats lost rounds, and fails reads whose deadline has passed.
+  // Retries read index requests that got no response, and fails reads whose deadline has passed.
   void tick(Instant now);
   [[nodiscard]] std::vector<WaitingRead> take_all() { return reads_.take_all(); }
-  // Like take_all(), for reads that will go to Requests::hand_on(). Makes them uncacheable.
+  // Like take_all(), for reads that will be forwarded to another node by Requests::hand_on(). Their
+  // responses are marked as not cacheable.
   [[nodiscard]] std::vector<WaitingRead> take_all_to_forward();
 
   [[nodiscard]] size_t pending() const { return reads_.pending(); }
   [[nodiscard]] bool has_granted() const { return reads_.has_granted(); }
 
  private:
-  // The staleness of a local read, or nothing if the mode requires a read index first.
+  // Returns how stale a read from the local state would be, or nothing if `mode` does not allow
+  // that and a read index is needed first.
   [[nodiscard]] std::optional<Duration> staleness_for(state::ReadMode mode, Instant now) const;
   void serve(WaitingRead& read);
 

@@ -55,7 +55,8 @@ void Reads::round_failed(uint64_t context) {
   }
   std::vector<WaitingRead> reads = std::move(round->reads);
   const auto next = rounds_.erase(round);
-  // The next round also began after these reads, so it may serve them. Older reads stay in front.
+  // The next read index request also began after these reads, so its result is valid for them. They
+  // go in front of its own reads, because they are older.
   std::vector<WaitingRead>& later = next == rounds_.end() ? waiting_ : next->reads;
   move_all(later, reads);
   later = std::move(reads);

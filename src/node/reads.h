@@ -2,10 +2,11 @@
 // Reads: the queries of one group that wait for a read index (Raft's ReadIndex protocol).
 //
 // A linearizable read first needs a read index, which covers every write that completed before the
-// read began. It comes from the leader's lease, from a quorum round, or, on a follower, from the
-// leader. The read is served once that index is applied. One round serves all reads that were
-// waiting when it began. Later reads wait for the next round, because an index obtained before they
-// began may be too old. Slow rounds overlap.
+// read began. It comes from the leader's lease, from a quorum's confirmation, or, on a follower,
+// from the leader. The read is served once that index is applied. One request for a read index (a
+// "round") serves all reads that were waiting when it began. Later reads wait for the next round,
+// because an index obtained before they began may be too old. If a round is slow, the next one
+// starts before it has finished.
 #pragma once
 
 #include <cstdint>
@@ -24,10 +25,11 @@ struct WaitingRead {
   state::Done done;
   Instant begun;
   Instant deadline;
-  NodeId keeper = {};  // for a fetch: the node that may cache the response
+  NodeId keeper = {};  // the node that wants to cache the response; zero if there is none
 };
 
-// A bound on a replica's staleness: once `index` is applied, its state is at most now - asked old.
+// Proof of how fresh a replica is: `index` is a read index that was requested at the time `asked`.
+// Once it is applied, the state is at most (now - asked) stale.
 struct Freshness {
   Instant asked;
   Index index;
@@ -35,34 +37,38 @@ struct Freshness {
 
 class Reads {
  public:
-  // A new round may overlap one that has been running this long. Within a data centre rounds finish
-  // sooner, and the next one batches all reads that arrived meanwhile.
+  // A new read index is requested while an earlier request is still open only if that one has taken
+  // this long. Within a data centre the response arrives sooner, and the next request then serves
+  // all reads that arrived meanwhile.
   static constexpr Duration kOverlapAfter = Duration::millis(10);
 
   void add(WaitingRead read) { waiting_.push_back(std::move(read)); }
   [[nodiscard]] size_t pending() const;
 
-  // Called when the staleness approaches a reader's `bound`. Returns true if a round is wanted.
+  // Called when the replica's staleness approaches a reader's `bound`, to request a read index even
+  // though no read waits. Such requests are rate-limited. Returns true if one is now wanted.
   [[nodiscard]] bool renew_freshness(Duration bound, Instant now);
 
-  // If true, call begin_round() and pass its result to Raft as the read context.
+  // Returns true if a read index should be requested now. The caller then calls begin_round() and
+  // passes its result to Raft as the read context.
   [[nodiscard]] bool wants_round(Instant now) const {
     return (!waiting_.empty() || renews_) && (rounds_.empty() || now - begun_ >= kOverlapAfter);
   }
   [[nodiscard]] uint64_t begin_round(Instant now);
-  // The round could not be started or was rejected. Its reads wait for a later one.
+  // Called if Raft could not provide the read index for `context`. Its reads wait for a later one.
   void round_failed(uint64_t context);
   void round_granted(uint64_t context, Index index);
-  // Abandons rounds older than `timeout`, so that a lost message does not block reads forever.
+  // Abandons the read index requests that are older than `timeout`, so that a lost message does not
+  // block reads for ever.
   void expire_round(Instant now, Duration timeout);
 
   // True if reads have a read index and wait to be served.
   [[nodiscard]] bool has_granted() const { return !granted_.empty(); }
   // Removes and returns the reads whose read index is applied.
   [[nodiscard]] std::vector<WaitingRead> take_served(Index applied);
-  // Queues a read that needs no round for the next take_served().
+  // Queues a read that needs no read index, to be returned by the next take_served().
   void serve_later(WaitingRead read, Index applied);
-  // Returns reads from take_served() that were not served in this turn.
+  // Puts back reads that take_served() has returned but that the caller had no time to serve.
   void put_back(std::vector<WaitingRead> reads, Index applied);
   // Removes and returns the reads that began before `then` and have no read index yet.
   [[nodiscard]] std::vector<WaitingRead> take_pointless(Instant then);
@@ -89,7 +95,7 @@ class Reads {
   Instant begun_;  // start of the latest round
   bool renews_ = false;
   std::vector<Granted> granted_;
-  Freshness proven_;  // from the newest granted round
+  Freshness proven_;  // the newest read index that was obtained, and when it was requested
 };
 
 }  // namespace quorate::node

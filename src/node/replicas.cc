@@ -16,14 +16,15 @@
 namespace quorate::node {
 namespace {
 
-// The limit on the bytes in flight to one peer, divided among all groups, and the minimum share of
-// a group. The total is 0.1 s of a gigabit link, so large values cannot delay heartbeats long
-// enough to depose a leader.
+// kLinkBytesMax limits the unacknowledged bytes to one peer, and is divided among all groups. Each
+// group gets at least kGroupBytesMin. The total is 0.1 s of a gigabit link, so large values cannot
+// delay heartbeats long enough to depose a leader.
 constexpr size_t kLinkBytesMax = 12 * 1024 * 1024;
 constexpr size_t kGroupBytesMin = 256 * 1024;
 
-// The head start of a new group's intended leader, in steps of election priority. It may need a
-// second attempt until all nodes are up.
+// In a new group, the other replicas act as if the intended leader's election priority were this
+// much higher, so they wait longer before they campaign. That leaves it time for a second attempt,
+// which it may need if not all nodes are up yet.
 constexpr int kHeadStart = 4;
 
 constexpr Duration kMarksEvery = Duration::seconds(1);
@@ -33,10 +34,12 @@ constexpr Duration kMarksEvery = Duration::seconds(1);
 constexpr int64_t kSlowDiskFactor = 4;
 constexpr Duration kSlowDiskLasts = Duration::seconds(1);
 
-// If a group has no leader for this many election timeouts, its other replicas are halted or down.
+// If this node's replica is halted and no other replica has become the leader within this many
+// election timeouts, the others are assumed to be halted or down too.
 constexpr int kTakeOverTimeouts = 4;
 
-// Long enough that a client that polls the node's status notices that a replica lost data.
+// A replaced replica is listed in the node's status for at least this long, so that a client that
+// polls the status notices the loss of data.
 constexpr Duration kReplacedShown = Duration::seconds(10);
 
 }  // namespace
@@ -49,10 +52,10 @@ void Replicas::create(std::span<const GroupId> wanted) {
       missing.push_back(id);
     }
   }
-  // No replica is created while the cluster is being founded. Later, this node may have had a
-  // replica of the group before, whose votes and log are forgotten. So a new replica is suspect,
-  // and votes only after a leader has brought it up to date. If the mark cannot be stored, the
-  // caller retries.
+  // No replica is created while the cluster is being founded. Afterwards, this node may have had an
+  // earlier replica of the group, whose votes and log are forgotten. So a new replica is marked as
+  // suspect on disk, and votes only after a leader has brought it up to date. If the mark cannot be
+  // stored, nothing is created, and the caller retries.
   if (parts_.founding.is_pending() || !parts_.storage.set_suspects(missing, true).ok()) {
     return;
   }
@@ -81,8 +84,9 @@ void Replicas::destroy(GroupId id) {
   parts_.host.on_destroyed(id, std::move(reads));
   parts_.storage.wal().remove_group(id);
   parts_.storage.snapshots().remove_group(id);
-  // Until the removal is durable, a crash brings the replica back, and a suspect must come back as
-  // a suspect. So the mark is cleared last, by trust_recovered(). A superfluous mark does no harm.
+  // Until the removal is durable, a crash brings the replica back, and if it was suspect (barred
+  // from voting) it must still be suspect then. So its mark in the identity file is only cleared
+  // after this flush, by trust_recovered(). A mark that stays too long does no harm.
   parts_.storage.wal().flush([this, id, birth = slot.birth, alive = alive_](const Status& status) {
     if (*alive && status.ok()) {
       gone_.emplace_back(id, birth);
@@ -145,8 +149,8 @@ bool Replicas::join() {
 // configuration of index 1 in term 1, as if a leader of term 1 had sent and committed it. So all
 // agree without a message between them.
 void Replicas::found(bool is_late) {
-  // The meta machine's bootstrap command computes the same from the same input, so that the
-  // replicas are where the map wants them.
+  // The meta group's Bootstrap command computes the same placement from the same input, so the
+  // replicas start out where the cluster map wants them.
   meta::PlacementRules rules;
   rules.seed = parts_.storage.identity().cluster_id;
   rules.replication = context_.options.replication_factor;
@@ -202,12 +206,13 @@ void Replicas::found_group(GroupId id, const std::vector<NodeId>& voters, NodeId
 
 // ---- suspects and replacements ------------------------------------------------------------------
 
-// Durably clears the suspect mark of replicas that a leader has brought up to date, and of replicas
-// whose removal is durable.
+// Removes groups from the identity file's list of suspect replicas (which may not vote), if a
+// leader has brought the replica up to date or its removal is durable.
 void Replicas::trust_recovered() {
   std::vector<GroupId> clean;
   for (const auto& [id, birth] : gone_) {
-    // else a successor owns the mark
+    // If a new replica of the group was created meanwhile, the mark is now that replica's and
+    // stays.
     if (find(id) == nullptr && slots_[id.value()].birth == birth) {
       clean.push_back(id);
     }
@@ -230,8 +235,8 @@ void Replicas::trust_recovered() {
   for (const auto& [id, birth] : recovered) {
     parts_.storage.wal().trust(id);
   }
-  // Only after this flush would a restart trust these replicas, so only then may leaders rely on
-  // them.
+  // Until this flush is complete, a restart would find the replicas suspect again. Only afterwards
+  // do they report to their leaders that their votes can be relied on.
   parts_.storage.wal().flush(
       [this, recovered = std::move(recovered), alive = alive_](const Status& status) {
         for (const auto& [id, birth] : recovered) {
@@ -314,9 +319,10 @@ void Replicas::on_state_mark(NodeId from, GroupId id, std::string_view bytes) {
   }
 }
 
-// Marks use the ordered outbox, so they arrive after the entries that they refer to. A follower
-// whose state differs discards it, and does not vote until it has caught up. So only one follower
-// is checked at a time, and none if the group would lose its majority without it.
+// Each leader sends its state digest to one follower, which compares it with its own (StateCheck).
+// The ordered outbox makes it arrive after the entries that it covers. A follower whose state
+// differs may discard its replica, and then cannot vote until it has caught up. So only one
+// follower is checked at a time, and none if the group would lose its majority without it.
 void Replicas::send_state_marks() {
   if (context_.now < marks_at_) {
     return;
@@ -396,9 +402,9 @@ void Replicas::on_link(NodeId peer, bool up) {
   for_each([&](Group& group) { group.on_link(peer, up, context_.now); });
 }
 
-// Quiet groups rely on the heartbeats between nodes instead of their leader's. A peer that was
-// lost, has returned or has restarted may have missed entries or lost its leadership, so wake those
-// groups.
+// Called when a peer was lost, has returned or has restarted. It may have missed entries or lost
+// its leaderships. Idle (quiet) groups send no Raft heartbeats and would not notice, so those that
+// this node or that peer leads are woken up.
 void Replicas::on_peer_changed(NodeId peer) {
   for_each([&](Group& group) {
     group.repeat_state_mark();
@@ -434,7 +440,8 @@ void Replicas::give_up_leadership() {
   });
 }
 
-// The proposals of a leader wait for its own flushes, so its disk slows down every write of its
+// Transfers this node's leaderships away if its disk has been much slower than a peer's for a
+// while. A leader's proposals wait for its own flushes, so its disk slows down every write of its
 // groups. The comparison is relative: if all disks are slow, no leader moves.
 void Replicas::leave_slow_disk() {
   const NodeReport own = parts_.peers.report_of(context_.options.id);
@@ -460,7 +467,8 @@ void Replicas::leave_slow_disk() {
   });
 }
 
-// A replica may never reach the end of its recovered log, because a leader may truncate it.
+// A replica has also caught up if it knows a leader and has applied everything committed. It may
+// never reach the end of its recovered log, because the leader may truncate that.
 bool Replicas::check_behind() {
   std::erase_if(replaying_, [this](const auto& replaying) {
     const Group& group = *find(replaying.first);
@@ -507,7 +515,7 @@ namespace {
 // that no other node has. The next start drops them and removes the file.
 constexpr const char* kLossAccepted = "accept-loss";
 
-// The term of an entry that is in the log, or that was the last one before its start.
+// Returns the term of the entry at `index`, which must be in the log or be its compaction point.
 Term term_at(const wal::RecoveredGroup& log, Index index) {
   Term term;
   for (const wal::TermRun& run : log.terms) {
@@ -557,8 +565,8 @@ bool is_only_member(const raft::Config& config, NodeId node) {
   return config.voters == std::vector<NodeId>{node} && !config.joint() && config.learners.empty();
 }
 
-// False if the cluster may have another node. The caller passes group 0, which is loaded first and
-// has a replica on every node of a small cluster.
+// Returns true if this node appears to be the only one in the cluster. The caller passes group 0,
+// which is loaded first and has a replica on every node.
 bool is_only_member(const Group* group, NodeId node) {
   return group != nullptr && is_only_member(group->raft().config(), node);
 }
@@ -570,7 +578,8 @@ bool is_only_voter(const raft::Config& config, const Options& options) {
              : config.voters == std::vector<NodeId>{options.id} && !config.joint();
 }
 
-// The same for a group that is not loaded yet, by the newest configuration on the disk.
+// Like is_only_voter() above, for a group that is not loaded yet. It uses the newest configuration
+// in the snapshot or the log.
 bool is_only_voter(const wal::RecoveredGroup& log, const wal::SnapshotStore& snapshots,
                    const Options& options) {
   raft::Configs configs(Index(), {});
@@ -589,8 +598,9 @@ bool is_only_voter(const wal::RecoveredGroup& log, const wal::SnapshotStore& sna
   return is_only_voter(configs.newest(), options);
 }
 
-// Replaces each lost entry with an empty one, in the groups where this node is the only voter.
-// Returns these groups.
+// Gives up the damaged entries of the groups in which this node is the only voter, by replacing
+// each with an empty entry. The operator requests this with the file kLossAccepted. Returns these
+// groups.
 std::vector<GroupId> accept_losses(std::span<wal::RecoveredGroup> groups, Storage& storage,
                                    const Options& options) {
   wal::Wal& wal = storage.wal();
@@ -628,8 +638,8 @@ raft::HardState hard_state_of(const wal::State& state) {
   return {state.term, state.vote, state.commit};
 }
 
-// Snapshot files have checksums. So if the machine rejects an intact file, another version wrote
-// it, and the message says so.
+// Adds advice for the operator to an error from loading a snapshot. The file's checksums were
+// correct, so if the state machine rejects it, another version of the program must have written it.
 Status explained(const Status& refused, GroupId id, env::Disk& disk, const std::string& program) {
   if (refused.ok() || refused.code() == Code::kPreconditionFailed) {
     return refused;
@@ -681,7 +691,8 @@ Status Loader::load_groups(std::vector<wal::RecoveredGroup> recovered) {
     snapshots[group] = std::move(info);
   }
   for (const wal::RecoveredGroup& log : recovered) {
-    if (log.state.term > Term(1)) {  // the founders all begin in term 1
+    // All groups are founded in term 1, so a higher term shows that the cluster has run.
+    if (log.state.term > Term(1)) {
       founding_.note_life();
     }
     const auto found = snapshots.find(log.group);
@@ -690,8 +701,8 @@ Status Loader::load_groups(std::vector<wal::RecoveredGroup> recovered) {
       snapshots.erase(found);
     }
   }
-  // If a segment of the log was lost with the records of a group, its snapshot still holds
-  // acknowledged state.
+  // These groups have a snapshot but no log, because a log segment with their records was lost. The
+  // snapshot still holds acknowledged state, so load it, but mark the replica as suspect.
   for (const auto& [group, info] : snapshots) {
     wal::RecoveredGroup log;
     log.group = group;
@@ -699,7 +710,8 @@ Status Loader::load_groups(std::vector<wal::RecoveredGroup> recovered) {
     storage_.note("group " + std::to_string(group.value()) + " has a snapshot but no log");
     RETURN_IF_ERROR(load_group(log, &info));
   }
-  // Raft may itself find that a replica lacks entries. Store that mark for the next start.
+  // Raft may have found that a replica lacks entries (see raft::mended()). Record such suspect
+  // replicas in the identity file, so that they stay suspect after a restart.
   std::vector<GroupId> suspects;
   std::string stuck;
   for (const GroupId id : replicas_.ids()) {
@@ -741,7 +753,8 @@ Status Loader::load_group(const wal::RecoveredGroup& log, const wal::SnapshotInf
     RETURN_IF_ERROR(meta);
     restored.snapshot = *meta;
     restored.terms = runs_from(log, meta->index, meta->term);
-    // If the log's entry there has another term, the snapshot has replaced the log from there on.
+    // If the log ends before the snapshot or has another term at its index, the snapshot came from
+    // a leader and replaces the whole log.
     if (meta->index >= log.last || term_at(log, meta->index) != meta->term) {
       restored.last = meta->index;
       restored.terms = {{meta->index, meta->term}};
@@ -847,7 +860,8 @@ Status recover(const World& world, const RecoveryParts& parts) {
     const bool is_alone =
         replica != nullptr && is_only_voter(replica->raft().config(), parts.context.options);
     if (is_alone) {
-      parts.ticks.activate(*replica);  // a snapshot may have to replace the entry
+      // its tick may have to take a snapshot that replaces the entry
+      parts.ticks.activate(*replica);
     }
     return is_alone;
   };
@@ -864,15 +878,17 @@ Status recover(const World& world, const RecoveryParts& parts) {
   if (world.disk.open(kLossAccepted, env::OpenMode::kRead).ok()) {
     const std::vector<GroupId> settled =
         accept_losses(opened->groups, storage, parts.context.options);
-    RETURN_IF_ERROR(storage.set_suspects(settled, false));  // earlier starts have marked them
+    // earlier starts have listed these groups as suspect
+    RETURN_IF_ERROR(storage.set_suspects(settled, false));
     RETURN_IF_ERROR(world.disk.remove(kLossAccepted));
   }
   RETURN_IF_ERROR(Loader(world.disk, parts).load_groups(std::move(opened->groups)));
   if (!storage.identity().established) {
     return parts.founding.begin(opened->groups_unknown, parts.context.clock.now());
   }
-  // A mark without a replica means a crash between removing the replica and clearing its mark. But
-  // if the log has lost unknown groups, the mark may be their only trace, and must stay.
+  // A group that is listed as suspect but has no replica means that the process crashed after it
+  // removed the replica and before it updated the list. The listing can then be cleared. But if log
+  // damage may have erased whole groups, it may be their only trace, and must stay.
   for (const GroupId id : storage.identity().suspects) {
     if (parts.replicas.find(id) == nullptr && !opened->groups_unknown) {
       parts.replicas.note_gone(id);

@@ -3,8 +3,8 @@
 // the node's events to them. recover() creates them from the data directory at startup.
 //
 // A replica may be destroyed, and another one of the same group created, while a flush is in
-// progress. So each replica has a `birth` number, unique in the process, by which callbacks find
-// it.
+// progress. So each replica has a `birth` number that is unique in the process. A callback checks
+// it to make sure that it still addresses the same replica.
 #pragma once
 
 #include <algorithm>
@@ -37,7 +37,8 @@ class Replicas final : public Founding::Site, public Group::Owner {
     virtual void on_role_changed(GroupId id) = 0;
     // The replica was destroyed. Its pending `reads` should be forwarded to other replicas.
     virtual void on_destroyed(GroupId id, std::vector<WaitingRead> reads) = 0;
-    // The group was founded after the node had begun to serve.
+    // This node has created its initial replica of the group after startup, because it first had to
+    // wait for the other founders.
     virtual void on_founded_late(GroupId id) = 0;
 
    protected:
@@ -70,13 +71,14 @@ class Replicas final : public Founding::Site, public Group::Owner {
   void give_up_leadership();
 
   // ---- for recovery -----------------------------------------------------------------------------
-  // The cluster has the groups from 0 to `last`.
+  // Makes find() and add() accept the group ids from 0 to `last`.
   void make_room(size_t last) { slots_.resize(std::max(slots_.size(), last + 1)); }
   Group& add(GroupId id, ReplicaState state);
   [[nodiscard]] std::unique_ptr<state::GroupMachine> new_machine(GroupId id) const {
     return std::make_unique<state::GroupMachine>(parts_.registry, id);
   }
-  // Records that the replica's removal is durable, so that its suspect mark can be cleared.
+  // Records that the removal of this group's replica is durable, so that trust_recovered() can take
+  // the group off the list of suspect replicas in the identity file.
   void note_gone(GroupId id) { gone_.emplace_back(id, slots_[id.value()].birth); }
 
   // ---- events of the node -----------------------------------------------------------------------
@@ -86,9 +88,10 @@ class Replicas final : public Founding::Site, public Group::Owner {
   void on_peer_changed(NodeId peer);
   // Adapts the timeouts of the group to the distance of its members.
   void retime(Group& group);
-  // Called at the start of a turn, when no group is running.
+  // Replaces the replicas that have diverged from their leader with empty ones. It is called at the
+  // start of an iteration of the event loop, when no group's code is on the stack.
   void replace_diverged();
-  // These are called once per heartbeat interval.
+  // The following five functions are called once per heartbeat interval.
   void retry_halted();
   void leave_slow_disk();
   // True until every replica has applied the log that it had at startup, and while one is halted.
@@ -100,7 +103,8 @@ class Replicas final : public Founding::Site, public Group::Owner {
   [[nodiscard]] Group* find(GroupId id) const {
     return id.value() < slots_.size() ? slots_[id.value()].group.get() : nullptr;
   }
-  // Null if the replica with this birth has been destroyed.
+  // Returns null if the replica with this birth number has been destroyed, even if the group has a
+  // newer replica here.
   [[nodiscard]] Group* find(GroupId id, uint64_t birth) const {
     const Slot& slot = slots_[id.value()];
     return slot.birth == birth ? slot.group.get() : nullptr;
@@ -154,7 +158,7 @@ class Replicas final : public Founding::Site, public Group::Owner {
   [[nodiscard]] bool join() override;
 
   void found_group(GroupId id, const std::vector<NodeId>& voters, NodeId leader);
-  // The voter with the longest log among those that `is_suitable` accepts, or none.
+  // Returns the active voter with the longest log among those that `is_suitable` accepts, or zero.
   template <class IsSuitable>
   [[nodiscard]] NodeId successor_in(const Group& group, const IsSuitable& is_suitable) const;
   [[nodiscard]] raft::Options raft_options(GroupId id) const;
@@ -163,14 +167,17 @@ class Replicas final : public Founding::Site, public Group::Owner {
   const Parts parts_;
   std::vector<Slot> slots_;  // by group number
   uint64_t births_ = 0;
-  // The (group, birth) of replicas whose removal is durable, but whose suspect mark may remain.
+  // The (group, birth) of replicas whose removal is durable, but which may still be listed as
+  // suspect in the identity file.
   std::vector<std::pair<GroupId, uint64_t>> gone_;
-  std::vector<GroupId> diverged_;  // replaced at the start of the next turn
+  std::vector<GroupId> diverged_;  // waiting for replace_diverged()
   std::map<GroupId, Instant> leaderless_;
   std::map<GroupId, Instant> replaced_;  // the time of the last replacement
   std::map<GroupId, std::string> halted_;
-  Instant marks_at_;                    // when the state marks are due again
-  std::map<GroupId, Index> replaying_;  // the end of the log with which each replica was created
+  Instant marks_at_;  // when the leaders next send their state digests
+  // For each replica that is still replaying its log after a start: the last index that the log had
+  // then.
+  std::map<GroupId, Index> replaying_;
   Instant slow_disk_transfer_at_ = Instant::never();  // never() unless the disk is too slow
   std::shared_ptr<bool> alive_ = std::make_shared<bool>(true);
 };

@@ -50,7 +50,8 @@ void Requests::query(const state::Query& query, state::Done done) {
   }
 }
 
-// The leader may have changed while the request waited.
+// Called when the Pacer releases a request. The request is routed only now, because the leader may
+// have changed while it waited.
 void Requests::pass(std::unique_ptr<Forwarded> request) {
   if (request->kind != ForwardKind::kCommand) {
     return forwarder_.start(std::move(request));
@@ -62,8 +63,9 @@ void Requests::pass(std::unique_ptr<Forwarded> request) {
   forward(std::move(request));
 }
 
-// A command must not overtake those that wait in the forwarder. Commands with kOwnSession are
-// unordered, so they may.
+// A command is not proposed directly while earlier commands of its group wait in the forwarder for
+// a retry, because it would overtake them. Commands with kOwnSession are unordered, so they need
+// not wait.
 Group* Requests::taker_of(const state::Command& command) const {
   Group* const here = replicas_.find(command.group);
   const bool takes = here != nullptr && here->leads() && failure_.ok() &&
@@ -131,8 +133,9 @@ state::LocalRead Requests::peek(GroupId id, state::ServiceId service, bool must_
   return here == nullptr ? state::LocalRead{} : here->state().peek(service, must_rest);
 }
 
-// Reads are not downgraded on a replica that has had no leader since the process started, because
-// it may not have replayed its log.
+// Downgrades a read to eventual consistency if Options::minority_reads allows it and the group has
+// had no leader for a few seconds. It does not do so if the replica has had no leader since the
+// process started, because it may not have replayed its log.
 state::ReadMode Requests::mode_of(GroupId id, state::ServiceId service,
                                   state::ReadMode asked) const {
   constexpr Duration kElectionsTake = Duration::seconds(2);
@@ -232,7 +235,8 @@ std::vector<NodeId> Requests::holders_of(GroupId id) {
   return holders.empty() && !founding_.is_pending() ? peers_.all() : holders;
 }
 
-// The first holder is the presumed leader. Another one must be less than half as far away.
+// The first node of holders_of() is taken to be the leader. Another replica is only chosen if its
+// round trip time is less than half of that node's.
 NodeId Requests::nearer_holder_of(GroupId id) {
   const std::vector<NodeId> holders =
       round_trip() > Duration() ? holders_of(id) : std::vector<NodeId>();
@@ -309,7 +313,7 @@ void Requests::on_call(NodeId from, std::string_view bytes, rpc::Calls::Answer a
   peers_.note_partner(from);
   Forwarded& request = *decoded;
   request.asked_by = from;
-  // Shared by the two paths that can respond. Exactly one of them does.
+  // Either request.done or the kNotLeader response below uses `reply`, never both.
   auto reply = std::make_shared<rpc::Calls::Answer>(std::move(answer));
   const GroupId id = request.group;
   request.done = [reply](const Status& status, std::string_view bytes_out,

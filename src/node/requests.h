@@ -36,8 +36,9 @@ namespace quorate::node {
 //   expect(group)           ------- query ------->  promise(group, sender)
 //   on_notification(group)  <--- notification ----  on_applied(group)
 //
-// The promise is recorded before the query is served, so no entry is missed in between. It is kept
-// only in memory and lost with its node, so a broken link counts as a notification for all groups.
+// The serving node records the request (promise()) before it serves the query, so no entry is
+// missed in between. The record is only in memory and is lost if that node crashes. So when a link
+// breaks, the sender acts as if all groups had notified it.
 class Notifications final : private state::AppliedListener {
  public:
   using Send = UniqueFunction<void(NodeId peer, GroupId group)>;
@@ -76,7 +77,8 @@ class Notifications final : private state::AppliedListener {
   Listeners& listeners_;
   Send send_;
   std::map<GroupId, std::set<NodeId>> promised_;
-  // Groups are never removed, because several queries and notifications may be in flight.
+  // The groups for which notifications are accepted. A group is never removed, because several
+  // queries and notifications for it may be in flight.
   std::set<GroupId> expected_;
   bool is_listening_ = false;
 };
@@ -105,7 +107,8 @@ class Requests final : private ForwardRoutes, private Pacer::Host {
   // ---- from the clients of this node; see state::Proposer -------------------------------------
   void propose(const state::Command& command, state::Done&& done);
   void query(const state::Query& query, state::Done done);
-  // A read that is not paced.
+  // Like query(), for any kind of request other than a command, and without throttling by the
+  // Pacer.
   void read(ForwardKind kind, const state::Query& query, state::Done done);
   [[nodiscard]] state::LocalRead read_here(GroupId id, state::ServiceId service,
                                            state::ReadMode mode);
@@ -113,8 +116,9 @@ class Requests final : private ForwardRoutes, private Pacer::Host {
   // ---- from its groups --------------------------------------------------------------------------
   // The term in which this node leads the group, or zero if it does not.
   [[nodiscard]] Term term_led(GroupId id) const;
-  // Forwards a command that this node accepted as the leader, and that is in no log or can never be
-  // committed. With `first`, it goes ahead of the commands that were taken back earlier.
+  // take_back() forwards a command that this node accepted as the leader, but that it never logged
+  // or whose entry was overwritten. With `first`, the command goes to the head of the group's retry
+  // queue.
   struct TakenBack {
     Instant deadline;
     bool first = false;
@@ -127,9 +131,9 @@ class Requests final : private ForwardRoutes, private Pacer::Host {
   void outcome_known(GroupId id) { forwarder_.go_on(id); }
 
   // ---- questions about a node -------------------------------------------------------------------
-  // Sends a question to another node itself rather than to a group. The caller defines the meaning
-  // of the bytes. `done` is called once and asynchronously, with kUnavailable if the peer has no
-  // handler.
+  // Sends a request to another node itself and not to one of its groups. The peer passes the bytes
+  // to the handler from set_answerer(). `done` is called once and asynchronously, with kUnavailable
+  // if the peer has no handler.
   using Told = UniqueFunction<void(const Status&, std::string_view answer)>;
   void ask(NodeId peer, std::string_view question, Duration timeout, Told done);
   void set_answerer(UniqueFunction<std::string(std::string_view question)> answerer) {
@@ -137,7 +141,8 @@ class Requests final : private ForwardRoutes, private Pacer::Host {
   }
 
   // ---- for the node -----------------------------------------------------------------------------
-  // `routes` returns the nodes that hold a group. Placement knows them from group 0.
+  // Sets the function that returns the nodes with a replica of a group. Placement provides it, from
+  // the cluster map.
   void set_routes(UniqueFunction<std::vector<NodeId>(GroupId)> routes) {
     routes_ = std::move(routes);
   }

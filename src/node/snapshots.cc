@@ -15,11 +15,13 @@ namespace {
 constexpr size_t kStampBytes = 8;
 constexpr int kRestoreAttempts = 3;
 
-// Peers that have a lost entry send it within a few round trips.
+// How long a replica waits for its peers to resend an unreadable entry before it takes a snapshot
+// instead. A peer that has the entry sends it within a few round trips.
 constexpr Duration kRepairTimeout = Duration::seconds(1);
 
-// A snapshot is taken when replaying the log at a restart would take kReplayTime longer than
-// restoring a snapshot at kRestoredPerMilli bytes per millisecond.
+// A snapshot is also taken to keep restarts short: when replaying the log would take kReplayTime
+// longer than restoring a snapshot. Restoring is estimated at kRestoredPerMilli bytes per
+// millisecond.
 constexpr Duration kReplayTime = Duration::millis(500);
 constexpr uint64_t kRestoredPerMilli = 200'000;
 
@@ -62,7 +64,7 @@ void SnapshotTaker::tick(Instant now) {
   }
   const uint64_t bytes = storage_.wal().bytes_of(log_.id());
   if (bytes < context_.options.snapshot_log_bytes && state_.replay_time() < kReplayTime) {
-    return;  // the common case; avoids a CPU cache miss on the machine
+    return;  // the common case; returning here avoids touching the state machine's memory
   }
   const uint64_t machine_bytes = state_bytes();
   const bool is_long = bytes >= context_.options.snapshot_log_bytes &&
@@ -75,8 +77,9 @@ void SnapshotTaker::tick(Instant now) {
   }
 }
 
-// An entry that is applied but cannot be read any more is still part of the machine, so a snapshot
-// can replace the log up to it. Copies from the peers are cheaper, so they are tried first.
+// Returns true if an applied entry has been unreadable on disk (a hole) for kRepairTimeout. Its
+// effects are still in the state machine, so a snapshot can replace the log up to it. Fetching the
+// entry from a peer is cheaper, so that gets some time first.
 bool SnapshotTaker::hole_stays(Instant now) {
   const Index hole = log_.raft().first_hole();
   if (hole.none() || hole > state_.applied()) {
@@ -87,7 +90,8 @@ bool SnapshotTaker::hole_stays(Instant now) {
   return now - hole_seen_ >= kRepairTimeout;
 }
 
-// A machine may have spilled most of its data to files, but its last snapshot contains all of it.
+// The memory size alone may be far too low, because a machine may have spilled most of its data to
+// files. Its last snapshot contains all of the data.
 uint64_t SnapshotTaker::state_bytes() const {
   const uint64_t in_memory = state_.machine().memory_bytes();
   for (const wal::SnapshotInfo& info : storage_.snapshots().list()) {
@@ -99,7 +103,8 @@ uint64_t SnapshotTaker::state_bytes() const {
 }
 
 void SnapshotTaker::start() {
-  // In the middle of an entry, the machine is ahead of the index that the snapshot would have.
+  // No snapshot starts while an entry is partly applied, because the state would then match no log
+  // index.
   if (busy() || !state_.is_between_entries() || state_.applied().none() ||
       !storage_.begin_snapshot()) {
     return;
@@ -200,11 +205,12 @@ void SnapshotTaker::release_log() {
   releasable_.reset();
 }
 
-// A lagging follower should get entries rather than a snapshot, and a follower that receives a
-// snapshot needs the log after it. That log may be as large as the state when the transfer begins.
-// If the link is faster than the writers, it grows by less than that during the transfer, and again
-// while the follower catches up: three times the state in all. A slower follower must not pin the
-// log forever.
+// Returns true if the leader should not yet compact its log up to the new snapshot. A lagging
+// follower should get entries rather than a snapshot, and a follower that is receiving a snapshot
+// needs the log after it. But a slow follower must not keep the log for ever, so the limit is three
+// times the size of the state: the log may be as large as the state when a transfer begins, and if
+// the link is faster than the writers, it grows by less than that during the transfer, and again
+// while the follower catches up.
 bool SnapshotTaker::is_log_needed() const {
   constexpr uint64_t kStatesKept = 3;
   const bool is_behind = std::ranges::any_of(log_.raft().peers(), [this](const auto& peer) {

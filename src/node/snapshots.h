@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// The three snapshot jobs of a group. Each works in small steps between turns of the loop, so other
-// groups never wait for more than one step.
+// The three snapshot jobs of a group. Each works in small steps and returns to the event loop in
+// between, so other groups never wait for more than one step.
 //
 //   SnapshotTaker      freezes the machine, writes the image, then compacts the log
 //   SnapshotSender     reads pieces of the newest snapshot for followers that need one
@@ -27,7 +27,7 @@ namespace quorate::node {
 class SnapshotSender;
 class Storage;
 
-// The parts of its group that each of the three jobs works on.
+// The base class of the three snapshot jobs. It holds their references to the node and the group.
 class SnapshotJob {
  public:
   SnapshotJob(Context& context, Storage& storage, GroupTurn turn, GroupLog& log, GroupState& state)
@@ -81,6 +81,7 @@ class SnapshotTaker : private SnapshotJob {
   std::unique_ptr<wal::SnapshotWriter> writer_;
   std::string chunk_;
   uint64_t run_ = 0;  // identifies the attempt, so that stale callbacks are ignored
+  // The newest snapshot, until the log has been compacted up to it.
   std::optional<raft::SnapshotMeta> releasable_;
   uint64_t state_bytes_ = 0;  // the size of the state at the last snapshot
   std::shared_ptr<bool> alive_ = std::make_shared<bool>(true);
@@ -104,7 +105,8 @@ class SnapshotInstaller : private SnapshotJob {
  public:
   class Owner {
    public:
-    // The machine is about to be replaced.
+    // Called before the snapshot replaces the state machine. The owner must abort any paused
+    // command.
     virtual void stop_work() = 0;
     // `restored` says whether the machine could load the snapshot.
     virtual void on_restored(const raft::SnapshotMeta& meta, Stamp stamp,
@@ -120,8 +122,9 @@ class SnapshotInstaller : private SnapshotJob {
   void store(raft::SnapshotWrite&& write);
 
  private:
-  // Mirrored in GroupState::is_rebuilding(). It stays true after a read error, which fails the
-  // node.
+  // Returns true while the last piece is stored or the state machine is being restored.
+  // GroupState::is_rebuilding() mirrors this value. It stays true after a read error, which stops
+  // the node.
   [[nodiscard]] bool busy() const { return finishing_ || reader_ != nullptr; }
   void set_finishing(bool finishing);
   [[nodiscard]] bool goes_on(const raft::SnapshotWrite& first);

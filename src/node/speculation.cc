@@ -31,7 +31,8 @@ void Speculation::run(state::Yielder* yielder) {
     } else if (goes_on = add(command); goes_on) {
       (void)speculate(command);
     }
-    // Short commands never yield, and a batch may have thousands of them, so yield here.
+    // Ordinary commands never yield by themselves, and a batch may have thousands of them, so let
+    // the event loop run between them.
     goes_on = goes_on && (ordinal + 1 == speculative.commands || maybe_yield());
   }
   machine_.end_speculation(pauses_);

@@ -6,9 +6,9 @@
 //   the batch   spec spec      | plain spec plain | spec ...
 //               take_answers() | entry()          | the next batch
 //
-// Leading speculative commands that change nothing are answered as reads. The following commands
-// form the entry, with each speculative one replaced by its effects. The entry ends early if it is
-// full, or if the speculation has run for kLongEnough.
+// Speculative commands at the start of the batch that change nothing are answered like reads, and
+// are not logged. The following commands form the log entry, with each speculative one replaced by
+// its effects. The entry ends early if it is full, or if the speculation has run for kLongEnough.
 //
 //   1. The machine has applied the leader's whole log, and is unchanged afterwards.
 //   2. The entry is valid only in term(), at the index and timestamp of apply_context().
@@ -32,7 +32,8 @@ namespace quorate::node {
 
 class Speculation final : public state::LongWork, private state::Yielder {
  public:
-  // After this time, no further speculative command is started.
+  // Once the speculation has run for this long, it starts no further speculative command. The
+  // remaining commands go into the next batch.
   static constexpr Duration kLongEnough = Duration::millis(100);
 
   struct Subject {
@@ -61,20 +62,24 @@ class Speculation final : public state::LongWork, private state::Yielder {
   // The command that is running, or that ran last.
   [[nodiscard]] const state::BatchCommand& command() const { return command_; }
 
-  // The results, valid once is_over(). The entry may be empty.
+  // The results, valid once is_over(). take_answers() returns the answers of the first commands of
+  // the batch, which changed nothing and are not logged. entry() is the payload to log for the next
+  // entry_commands() commands; it may be empty.
   [[nodiscard]] std::vector<std::string> take_answers() { return std::move(answers_); }
   [[nodiscard]] const Buffer& entry() const { return entry_; }
   [[nodiscard]] size_t entry_commands() const { return entry_commands_; }
 
  private:
-  // The part of the batch that is run.
+  // Describes which commands of the batch must be executed: only those that can affect a
+  // speculative command.
   struct Extent {
     size_t commands = 0;    // up to and including the last speculative command
     uint32_t services = 0;  // a bit for each service with a speculative command
   };
 
   [[nodiscard]] Extent extent() const;
-  // Both return false if the entry ends with this command or before it.
+  // These return false if the entry is complete, with or without this command, so that no further
+  // command may be added.
   [[nodiscard]] bool run_speculative(state::BatchCommand command);
   [[nodiscard]] bool add(const state::BatchCommand& command);
   [[nodiscard]] state::SpeculationResult speculate(const state::BatchCommand& command);

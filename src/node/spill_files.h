@@ -3,8 +3,8 @@
 //
 //   spill/<area>-<file>    one range of an area's address space, as a sparse file
 //
-// An area belongs to one state machine, and its number is never reused within the process. Files
-// left by an earlier process are removed at startup.
+// An area is the address space of one state machine's Spill. Its number is never reused within the
+// process. Files left by an earlier process are removed at startup.
 #pragma once
 
 #include <map>

@@ -18,7 +18,8 @@ struct Copy {
   const char* name_new;
 };
 
-// In the order in which they are written, so the first readable copy is the newest.
+// The two copies of the identity file, in the order in which they are written. So the first
+// readable copy is the newest.
 constexpr Copy kCopies[] = {{"identity", "identity.new"}, {"identity.copy", "identity.copy.new"}};
 constexpr uint32_t kMagic = 0x51524944;  // "DIRQ"
 constexpr uint8_t kIdentityVersion = 11;
@@ -135,7 +136,8 @@ Result<std::optional<Identity>> load_identity(env::Disk& disk) {
     }
     const Result<Identity> decoded = decode_identity(**bytes);
     if (!decoded.ok()) {
-      // An unreadable copy may be good at the next start, so its error is the one to report.
+      // If the other copy had a read error, report that error and not this one: that copy may be
+      // readable at the next start.
       damage = damage.ok() ? decoded.status() : damage;
       stale = true;
     } else if (good.empty()) {

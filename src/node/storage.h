@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 // Storage: the data directory of a node: its identity, the log and the snapshots of all groups.
 //
-// Invariant: after fail() the node acknowledges and applies nothing more. A failed sync may have
-// dropped pages that a later one would report as written.
+// Invariant: after fail() the node acknowledges and applies nothing more. After a failed sync the
+// kernel may have dropped the unwritten pages, and a later sync would still report success.
 #pragma once
 
 #include <cstdint>
@@ -27,9 +27,9 @@ namespace quorate::node {
 // checksums, because a node cannot start without it and must survive a flipped bit. Loading repairs
 // a damaged copy.
 //
-// A directory becomes established when the first log entries of its groups are durable. Until then
-// the node has never voted, so an interrupted start may begin again. An established node never
-// takes its groups from the options, because replicas may have moved.
+// A directory becomes "established" when the first log entries of its groups are durable. Until
+// then the node has never voted, so an interrupted first start may begin again from scratch. An
+// established node never creates groups from its options, because replicas may have moved since.
 
 struct Identity {
   uint64_t cluster_id = 0;
@@ -37,8 +37,9 @@ struct Identity {
   uint32_t groups = 0;
   uint32_t partitions = 0;  // the default keyspace lives in groups 1 to `partitions`
   bool established = false;
-  // The sorted list of local replicas that may lack entries that they, or a predecessor,
-  // acknowledged. They vote only after a leader has brought them up to date, even across restarts.
+  // The sorted list of groups whose local replica may lack entries that it, or an earlier replica
+  // on this node, acknowledged. Such a replica votes only after a leader has brought it up to date,
+  // even across restarts.
   std::vector<GroupId> suspects;
   bool operator==(const Identity&) const = default;
 };
@@ -49,11 +50,11 @@ struct Identity {
 // Returns nothing if the directory is new. Fails if no copy is usable: with kCorrupted if all are
 // damaged, otherwise with the disk's error.
 [[nodiscard]] Result<std::optional<Identity>> load_identity(env::Disk& disk);
-// Durable when it returns.
+// Writes and syncs both copies of the identity file. Blocks.
 [[nodiscard]] Status store_identity(env::Disk& disk, const Identity& identity);
 
-// The version of the program that last used the directory, or empty if unknown. It is used only in
-// error messages, so write errors are ignored.
+// These read and write the version of the program that last used the directory; it is empty if
+// unknown. It is used only in error messages, so write errors are ignored.
 [[nodiscard]] std::string load_program(env::Disk& disk);
 void store_program(env::Disk& disk, const std::string& program);
 
@@ -83,20 +84,22 @@ class Storage {
   Storage(env::Disk& disk, Context& context)
       : disk_(disk), context_(context), clock_file_(disk, context.options.boot) {}
 
-  // Reads the identity, or writes one into a new directory. The clock continues with the time of
-  // the last process.
+  // Reads the identity file, or creates it in a new directory. Also restores the cluster time that
+  // the previous process has saved.
   [[nodiscard]] Status open_identity();
   // Opens the snapshots and then the log, and returns what it found in the log.
   [[nodiscard]] Result<wal::Wal::Opened> open_log(env::Clock& clock, const wal::Options& options);
 
-  // Both write the identity if it changes, and update it in memory only once it is durable.
+  // These write the identity file if the value changes, and update identity() only once that is
+  // durable.
   [[nodiscard]] Status set_size(uint32_t groups, uint32_t partitions);
   [[nodiscard]] Status set_suspects(std::span<const GroupId> ids, bool suspect);
   // Durably records that the first entries of the groups are on disk.
   [[nodiscard]] Status establish();
-  // The same in memory; the next change of the identity writes it.
+  // Like establish(), but only in memory. The next change of the identity writes it to disk.
   void establish_later() { identity_.established = true; }
-  // Saves the time of the node for the next process.
+  // Saves the offset of the cluster time, so that the next process can continue with it
+  // (ClockFile).
   void save_time();
 
   // Only one snapshot is written at a time on a node. These acquire and release the right to do so.

@@ -12,7 +12,8 @@ void Ticks::activate(Ticked& group) {
   }
   group.place_ = static_cast<uint32_t>(active_.size());
   active_.push_back({&group, Instant()});
-  // The timer of an idle node is set for the next beat, which is too late now.
+  // If the node was idle, the timer is set for the next heartbeat between nodes. That is too late
+  // for this group, so set it again.
   if (timer_ != env::TimerId::kNone && tick_at_ > context_.now + context_.options.tick) {
     context_.timer.cancel(timer_);
     ticked_at_ = context_.now;
@@ -40,7 +41,8 @@ void Ticks::arm(bool is_idle) {
   tick_at_ = context_.clock.now() + context_.options.tick;
   if (active_.empty() && is_idle) {
     tick_at_ = std::max(tick_at_, beat_at_);
-    ticked_at_ = tick_at_ - context_.options.tick;  // the long pause is not a stall
+    // so that begin() does not mistake the long sleep for a stall
+    ticked_at_ = tick_at_ - context_.options.tick;
   }
   timer_ = context_.timer.start(tick_at_, [this] {
     timer_ = env::TimerId::kNone;

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 // Ticks: the one timer of a node, and the list of groups that need it.
 //
-// A quiet group is not in the list, and an active one says when it needs its next tick. So
-// thousands of idle groups cost nothing. If all groups are quiet, the timer fires only for the
-// heartbeats between nodes (the "beat").
+// A group that is idle and sends no heartbeats (quiet) is not in the list, and an active group says
+// when it needs its next tick. So thousands of idle groups cost nothing. If all groups are quiet,
+// the timer fires only for the heartbeats between nodes (the "beat").
 #pragma once
 
 #include <cstdint>
@@ -27,8 +27,8 @@ class Ticked {
 
   [[nodiscard]] bool gets_ticks() const { return place_ != kNoPlace; }
 
-  bool dirty = false;     // it has work in the coming turn; Turns sets it
-  bool tick_due = false;  // Turns must tick it after that work
+  bool dirty = false;     // set by Turns while the group is scheduled for work()
+  bool tick_due = false;  // a tick was postponed; Turns delivers it after work()
 
  private:
   friend class Ticks;
@@ -41,7 +41,7 @@ class Ticks {
   // A tick that comes this late shows that the process was suspended or starved.
   static constexpr Duration kStall = Duration::millis(50);
 
-  // `fired` must call arm() before it returns.
+  // `fired` is called when the timer expires. It must call arm() before it returns.
   Ticks(Context& context, UniqueFunction<void()> fired)
       : context_(context), fired_(std::move(fired)) {}
   ~Ticks() { context_.timer.cancel(timer_); }
@@ -54,13 +54,13 @@ class Ticks {
   // Schedules the group's next tick, after it has finished its work.
   void await(Ticked& group);
 
-  // Starts the timer. `is_idle` is true if nothing but the groups needs a tick before the next
-  // beat.
+  // Starts the timer. `is_idle` says that nothing other than groups needs a tick. If no group does
+  // either, the timer is set for the next heartbeat between nodes.
   void arm(bool is_idle);
   // Begins a tick. Returns false if the tick must be skipped because the process has stalled.
   [[nodiscard]] bool begin();
   void tick_groups();
-  // True once in each heartbeat interval.
+  // Returns true once per heartbeat interval, when the heartbeats between nodes are due.
   [[nodiscard]] bool take_beat();
 
  private:

@@ -8,7 +8,8 @@
 namespace quorate::node {
 namespace {
 
-// A follower spreads the applying of committed entries over this many turns.
+// In one iteration of the event loop, only one in this many of the follower replicas with committed
+// entries applies them, so that the loop returns to its I/O sooner.
 constexpr size_t kTurnsToFollow = 16;
 
 // Thousands of groups do not fit into the CPU caches, so the next groups are prefetched while this
@@ -73,7 +74,8 @@ void Turns::forget(Group& group) {
 }
 
 // If the dirty groups are too many for the CPU caches, they are processed in blocks, and each block
-// is taken as far as possible. Otherwise the work that peers wait for comes first.
+// goes through all stages while it is cached. Otherwise all groups first do the work that peers
+// wait for, and only then apply entries.
 void Turns::advance(bool crowded) {
   crowded_ = crowded;
   turning_.swap(dirty_);
@@ -120,8 +122,9 @@ void Turns::work(size_t begin, size_t end) {
 void Turns::apply_committed() {
   // Send and flush first: peers wait for that, while only this node's callers wait for applying.
   const bool awaited = !crowded_ && parts_.owner.send_and_flush();
-  // No client waits for a follower to apply. So followers apply only a few groups per turn, and the
-  // loop polls the sockets and the disk in between.
+  // No client waits for a follower to apply. So only a few follower replicas apply in one iteration
+  // of the event loop, and the loop polls the sockets and the disk in between. `followed` is the
+  // number that may still do so.
   size_t followed = crowded_ ? settling_.size() : 1 + settling_.size() / kTurnsToFollow;
   for (size_t i = 0; i < settling_.size() && parts_.failure.ok(); ++i) {
     Group* const group = settling_[i];
@@ -188,7 +191,7 @@ void Turns::release_held() {
   }
   const Instant now = context_.clock.now();
   if (parts_.flushes.is_worth_waiting_for(now)) {
-    return;  // called again after the flush, or with the next beat
+    return;  // this function is called again after the flush, or with the next heartbeat
   }
   if (!rounds_.will_hold(now)) {
     for (Group* const group : held_) {
@@ -197,7 +200,8 @@ void Turns::release_held() {
     }
     held_.clear();
   } else if (hold_timer_ == env::TimerId::kNone) {
-    // A group without a quorum never ends its round.
+    // A round that includes a group without a quorum never ends, so a timer must release the
+    // others.
     hold_timer_ = context_.timer.start(now + Rounds::kWorthWaiting, [this] {
       hold_timer_ = env::TimerId::kNone;
       release_held();

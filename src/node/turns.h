@@ -1,12 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
-// Turns: decides which groups work and apply in a turn of the loop, and in which order.
+// Turns: decides which groups do their work and apply their entries in one iteration of the event
+// loop (a "turn"), and in which order.
 //
 //   mark_dirty() --> dirty --> work() --> frames and flush --> apply_committed() --> next tick
 //                      ^          \--> hold(): its proposals wait for a flush or a round to end
 //                      +------------------/
 //
-// If hundreds of groups have something to do at once, they are handled in blocks: each block goes
-// through all of this before the next one begins (docs/decisions/many-groups.md).
+// If hundreds of groups have something to do at once, they are handled in blocks that fit into the
+// CPU caches: each block goes through all these stages before the next one begins
+// (docs/decisions/many-groups.md).
 //
 // There is no batching window. A batch is whatever arrived while the last sync ran and, if rounds
 // of replication are short, while the last round ran (Rounds).
@@ -54,9 +56,9 @@ class Flushes {
 
   struct Waiting {
     GroupId group;
-    uint64_t birth = 0;  // identifies the replica, in case it is replaced
+    uint64_t birth = 0;  // identifies the replica, in case it is replaced during the flush
     raft::PersistPoint point = {};
-    NodeId leader = {};  // the receiver of `answer`; zero if there is none
+    NodeId leader = {};  // the node that gets `answer` after the flush; zero if there is none
     raft::Acknowledgement answer = {};
     size_t messages = 0;  // the number of its messages in Flush::messages
   };
@@ -65,9 +67,10 @@ class Flushes {
     std::vector<raft::Message> messages;
   };
 
-  // The group waits for everything that has been appended to the log until now.
+  // Registers a group that waits until everything appended to the WAL so far is durable.
   void add(const Waiting& waiting) { next_.groups.push_back(waiting); }
-  // The same, with messages that may only be sent after the flush. Moves them out of `after`.
+  // Like add() above, and also takes over the messages in `after`, which may only be sent once the
+  // flush is complete.
   void add(Waiting waiting, std::vector<raft::Message>& after) {
     waiting.messages = after.size();
     add(waiting);
@@ -80,7 +83,7 @@ class Flushes {
     std::swap(covered_, next_);
   }
   void end() { began_.reset(); }
-  // Forgets what the last flush has covered, and keeps the memory.
+  // Empties covered(), and keeps its memory for reuse.
   void clear() {
     covered_.groups.clear();
     covered_.messages.clear();
@@ -121,7 +124,8 @@ class FlushTimes {
     samples_[next_] = {took, now};
     next_ = (next_ + 1) % kSamples;
   }
-  // The median, so that a few stalls do not count. Zero if there were too few recent flushes.
+  // Returns the median duration of the last kSamples flushes, so that a few stalls do not count.
+  // Returns zero if there were fewer flushes than that within kWindow.
   [[nodiscard]] Duration typical(Instant now) const {
     if (samples_[next_].at == Instant::never() || now - samples_[next_].at > kWindow) {
       return {};
@@ -144,15 +148,16 @@ class FlushTimes {
 // Listeners: the parts of the program that are notified when a group has applied entries, when its
 // role changes, and when the node learns the size of its cluster.
 //
-// The first two kinds of event are collected during a turn and reported at its end. So a listener
-// never runs in the middle of a group's work, and its commands go into the next turn.
+// The first two kinds of event are collected during an iteration of the event loop and reported at
+// its end. So a listener never runs in the middle of a group's work, and the commands that it
+// submits are proposed in the next iteration.
 
 class Listeners {
  public:
   void add(state::AppliedListener& listener) { listeners_.push_back(&listener); }
   void remove(state::AppliedListener& listener) { std::erase(listeners_, &listener); }
-  // The observer is called after each turn in which the role, leader or configuration of a group
-  // changed. Changes are queued until an observer is set.
+  // Sets the function that is called, at the end of an iteration of the event loop, for each group
+  // whose role, leader or configuration has changed. Changes are queued until an observer is set.
   void set_observer(UniqueFunction<void(GroupId)> observer) { observer_ = std::move(observer); }
   // Registers a function that is called when the node learns its cluster's numbers of groups and
   // partitions, in the order of registration. `owner` is the key for forget_size().
@@ -170,7 +175,8 @@ class Listeners {
   }
   void note_changed(GroupId id) { changed_.push_back(id); }
 
-  // Reports the collected events. An occupied group cannot be read now, so it is reported later.
+  // Reports the collected events. If `is_occupied(id)` is true, a long command is paused in that
+  // group and its state cannot be read, so the group is reported in a later call.
   template <class IsOccupied>
   void notify(const IsOccupied& is_occupied) {
     reported_.clear();
@@ -180,7 +186,7 @@ class Listeners {
         applied_.push_back(id);
         continue;
       }
-      // A listener may add or remove listeners.
+      // Iterate by index, because a listener may add or remove listeners.
       for (size_t at = 0; at < listeners_.size(); ++at) {
         listeners_[at]->on_applied(id);
       }
@@ -219,33 +225,37 @@ class Listeners {
 //   turn n + k  1, 2, 5 have applied        the round ends
 //   turn next   2, 7 propose                the next one
 //
-// A group without a quorum never ends its round: after kWorthWaiting the others continue without
-// it.
+// A group without a quorum never applies its entry, and so would never end the round. After
+// kWorthWaiting the other groups continue without it.
 //
 // The class is pure: the caller passes in the time.
 class Rounds {
  public:
-  // A few times the duration of a round with the network and disks of one data center.
+  // Proposals wait for the current replication round only if rounds usually take less than this,
+  // and for no longer than this. It is a few times the duration of a round within one data center.
   static constexpr Duration kWorthWaiting = Duration::millis(1);
 
-  // Called at the start of each turn. No further group can join the round of the previous turn.
+  // Called at the start of each iteration of the event loop. From then on, no further group can
+  // join a round that began in the previous iteration.
   void begin_turn(Instant now) {
     now_ = now;
     gathering_ = false;
     just_ended_ = false;
   }
-  // True if proposals should wait in this turn. After the end of a round they wait for the next
-  // turn, in which all groups can take part.
+  // Returns true if groups should hold back their proposals in this iteration of the event loop,
+  // because a round is in progress. If a round has just ended, they wait for the next iteration, so
+  // that all groups can start the next round together.
   [[nodiscard]] bool holds() const {
     return usual_ < kWorthWaiting && (just_ended_ || (!gathering_ && under_way(now_)));
   }
-  // The same for the next turn, to be called between two turns.
+  // Returns what holds() will return in the next iteration of the event loop.
   [[nodiscard]] bool will_hold(Instant now) const {
     return usual_ < kWorthWaiting && under_way(now);
   }
 
-  // A group proposes in this turn. Returns the number of the round that it joins, or zero if an
-  // earlier round is still being measured.
+  // Called when a group proposes an entry. Returns the number of the round that the group joins,
+  // which it must later pass to leave(). Returns zero, and does not count the group, if a round
+  // from an earlier iteration of the event loop is still in progress.
   [[nodiscard]] uint64_t join() {
     if (!gathering_ && under_way(now_)) {
       return 0;
@@ -280,9 +290,10 @@ class Rounds {
   }
 
   uint64_t number_ = 0;
-  size_t members_ = 0;       // groups that have not left the round
-  bool gathering_ = false;   // the round began in this turn
-  bool just_ended_ = false;  // a round ended in this turn
+  size_t members_ = 0;  // groups that have not left the round
+  // the round began in this iteration of the event loop; groups may still join
+  bool gathering_ = false;
+  bool just_ended_ = false;  // a round ended in this iteration
   Instant now_;
   Instant began_;
   Duration usual_;  // moving average of the duration of rounds
@@ -294,7 +305,8 @@ class Turns {
  public:
   class Owner {
    public:
-    // Called by the loop after schedule(), when it has read the available input.
+    // Runs one iteration of the node's work. The event loop calls it after schedule(), once it has
+    // read the available input.
     virtual void turn() = 0;
     // Sends the frames and starts a flush. Returns true if there was anything to send or to write.
     virtual bool send_and_flush() = 0;
@@ -315,21 +327,24 @@ class Turns {
   Turns(const Turns&) = delete;
   Turns& operator=(const Turns&) = delete;
 
-  // Asks the loop for a turn, unless one is already scheduled.
+  // Asks the event loop to call Owner::turn(), unless that is already scheduled.
   void schedule();
-  // Schedules the group's work(): in this turn or, if that has already run, in the next.
+  // Schedules a call of the group's work() in the next advance().
   void mark_dirty(Group& group);
   // Like mark_dirty(), for a group that was restored from a snapshot. Also notifies the listeners.
   void note_restored(Group& group);
   // Removes the group from all lists.
   void forget(Group& group);
-  // Handles all dirty groups.
+  // Calls work() and apply_committed() of all dirty groups. If `crowded`, it does so block by
+  // block; see is_crowded().
   void advance(bool crowded);
 
-  // True if the group's proposals should wait, to make a larger batch. The group then gets its
-  // work() as soon as they need not wait any more.
+  // Returns true if the group should hold back its proposals until the current WAL flush or
+  // replication round ends, to collect a larger batch. The group is then marked dirty again when
+  // the wait is over.
   [[nodiscard]] bool hold(Group& group);
-  // Releases the held groups if possible. Called after each turn, flush and heartbeat interval.
+  // Marks the groups that hold() has delayed as dirty, if their wait is over. It is called after
+  // each iteration of the event loop, each flush and each heartbeat interval.
   void release_held();
   [[nodiscard]] Rounds& rounds() { return rounds_; }
 
@@ -345,11 +360,13 @@ class Turns {
 
   Context& context_;
   const Parts parts_;
-  std::vector<Group*> dirty_;     // get their work() in the next turn
-  std::vector<Group*> turning_;   // groups of the current turn; null if destroyed
-  std::vector<Group*> settling_;  // likewise, those that need apply_committed()
-  std::vector<Group*> again_;     // likewise, those that go_on() is processing
-  std::vector<Group*> held_;      // their proposals wait for a flush or a round to end
+  std::vector<Group*> dirty_;  // the groups whose work() the next advance() calls
+  // The groups that advance(), apply_committed() and go_on() are iterating over. An element becomes
+  // null if its group is destroyed meanwhile.
+  std::vector<Group*> turning_;
+  std::vector<Group*> settling_;
+  std::vector<Group*> again_;
+  std::vector<Group*> held_;  // their proposals wait for a flush or a round to end
   Rounds rounds_;
   bool is_scheduled_ = false;
   bool crowded_ = false;  // advance() is working in blocks

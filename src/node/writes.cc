@@ -35,8 +35,8 @@ void Writes::propose_batches(const Expiry& expiry, Instant now) {
   if (speculation_ != nullptr) {
     advance_speculation();
     if (speculation_ == nullptr) {
-      // Let reads run before the next speculation, and fail the commands that timed out during this
-      // one.
+      // The speculative execution has ended without an entry. Return, so that reads can run before
+      // the next one begins, and fail the commands that timed out meanwhile.
       return sweep(now);
     }
   }
@@ -53,7 +53,8 @@ void Writes::propose_batches(const Expiry& expiry, Instant now) {
   if (log_.raft().transferring()) {
     return;  // the group is marked dirty when the transfer succeeds or fails
   }
-  // A small batch waits for the current flush or round, to collect more commands.
+  // A small batch waits until the current WAL flush or replication round ends, to collect more
+  // commands.
   if (proposals_.batch_bytes() < limits::kBatchBytesTarget && turn_.hold()) {
     return;
   }
@@ -110,8 +111,9 @@ void Writes::propose_due(Expiry& expiry, Instant now) {
   if (!expiry.may_check(now) || !log_.leads() || state_.applied() < log_.commit()) {
     return;
   }
-  // A speculation's entry must directly follow the state on which it ran, so no expiry command may
-  // come between. If both have work, they alternate.
+  // The entry that a speculative execution produces must be applied to exactly the state on which
+  // it ran, so no expiry command may come between. If both scripts and expiries are waiting, they
+  // alternate, so that neither starves.
   if (speculation_ != nullptr ||
       (proposals_.next_is_speculative() && due_went_first_ && expiry.command().empty())) {
     return;
@@ -137,9 +139,9 @@ void Writes::propose_due(Expiry& expiry, Instant now) {
   }
 }
 
-// A batch that loses a command must pass the gate again, or repeat its speculation. The number of
-// pending commands would not show this, because a rejected client may send its next command at
-// once.
+// If a command of the oldest batch times out, the batch changes, so its cache invalidations and its
+// speculative execution must be redone. batches_taken() detects that. The number of pending
+// commands would not, because the callback of the failed command may add a new one at once.
 void Writes::sweep(Instant now) {
   const uint64_t taken = proposals_.batches_taken();
   proposals_.sweep(now, speculation_ != nullptr && !speculation_->is_over());
@@ -184,7 +186,8 @@ void Writes::leave_round() {
 
 // ---- speculation --------------------------------------------------------------------------------
 
-// Later batches wait behind this one, so the whole log is applied after one replication round.
+// A speculative execution needs the leader's whole log to be applied. Later batches wait behind
+// this one, so that is the case after at most one replication round.
 bool Writes::may_begin_speculation(const Expiry& expiry) const {
   return proposals_.next_is_speculative() && speculation_ == nullptr && log_.leads() &&
          !log_.raft().transferring() && state_.is_whole() && expiry.command().empty() &&
@@ -192,7 +195,8 @@ bool Writes::may_begin_speculation(const Expiry& expiry) const {
 }
 
 void Writes::advance_speculation() {
-  // A membership change may have taken the index that was intended for the entry.
+  // The result is only valid as the next entry in the same term. Cancel if the leadership has
+  // changed, or if a membership change has taken that log index.
   if (!log_.leads() || log_.raft().term() != speculation_->term() ||
       log_.raft().last_index().next() != speculation_->apply_context().index) {
     speculation_->cancel();
@@ -211,8 +215,8 @@ void Writes::advance_speculation() {
   }
 }
 
-// Responds to the read-only commands at the front, and leaves exactly the commands of the
-// speculation's entry as the next batch.
+// Responds to the commands at the front of the batch that changed nothing and so need no log entry.
+// Afterwards the next batch consists of exactly the commands that the speculation's entry covers.
 void Writes::answer_speculative() {
   std::vector<std::string> answers = speculation_->take_answers();
   proposals_.cut_next(answers.size() + speculation_->entry_commands());
@@ -232,9 +236,10 @@ void Writes::answer_speculative() {
       });
 }
 
-// Without a lease, the result is valid only if a quorum confirms that this replica still leads. An
-// empty query waits for that. The query may be forwarded to another leader, so its callback may
-// outlive this replica. If the term has changed, the command runs again.
+// Delivers the result of a read-only script when the leader has no lease. The result is valid only
+// if a quorum confirms that this replica still leads, so an empty linearizable query waits for
+// that. The query may be forwarded to another leader, so its callback may outlive this replica. If
+// the term has changed, the command is executed again.
 void Writes::answer_after_round(const state::BatchCommand& command, std::string answer,
                                 state::Done done, Instant deadline) {
   WaitingRead read{

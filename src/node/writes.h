@@ -57,11 +57,13 @@ class Writes final : private state::AnswerSink {
   void sweep(Instant now);
 
   // ---- applying ---------------------------------------------------------------------------------
-  // Called before each part of an entry is applied. Returns the sink for the results if the entry
-  // was proposed here; end_entry() must then follow its last part.
+  // Must be called before each call of GroupState::apply(); a long entry takes several. If the
+  // entry was proposed here, returns the sink that passes its results to the waiting callers;
+  // end_entry() must then be called once it is completely applied. Otherwise returns null.
   [[nodiscard]] state::AnswerSink* begin_entry(const raft::Entry& entry);
   void end_entry();
-  // The group leaves the node's round (turns.h) when its entry is applied, or never will be.
+  // Returns true if the entry with which this group joined the node's replication round (Rounds in
+  // turns.h) is applied. The caller must then call leave_round(), as it must when the role changes.
   [[nodiscard]] bool is_round_over() const { return round_ != 0 && state_.applied() >= round_end_; }
   void leave_round();
   [[nodiscard]] Proposals& proposals() { return proposals_; }
@@ -71,16 +73,19 @@ class Writes final : private state::AnswerSink {
 
   // ---- speculation ------------------------------------------------------------------------------
   [[nodiscard]] bool may_begin_speculation(const Expiry& expiry) const;
-  // The speculation on the next batch, until its entry is proposed. Otherwise null.
+  // Returns the speculative execution of the next batch (speculation.h), from its start until its
+  // entry is proposed. Otherwise returns null.
   [[nodiscard]] Speculation* speculation() const { return speculation_.get(); }
-  // REQUIRES: GroupState::stop() has been called.
+  // Discards the speculative execution. REQUIRES: GroupState::stop() has aborted it if it was
+  // paused.
   void forget_speculation() { speculation_.reset(); }
 
  private:
   void on_answer(size_t ordinal, const Status& status, std::string_view answer) override;
-  // False if the next batch has to wait.
+  // Proposes the oldest batch. Returns false if it has to wait or was refused.
   [[nodiscard]] bool propose_next(const Expiry& expiry, Instant now);
-  // Runs the speculation for one slice, and drops it if it leaves nothing to propose.
+  // Runs the speculative execution for one time slice. Discards it if it was cancelled, or has
+  // finished with nothing to log.
   void advance_speculation();
   void answer_speculative();
   void answer_after_round(const state::BatchCommand& command, std::string answer, state::Done done,
@@ -98,8 +103,8 @@ class Writes final : private state::AnswerSink {
   Proposals proposals_;
   std::unique_ptr<Speculation> speculation_;
   bool due_went_first_ = false;  // an expiry command was proposed since the last speculation
-  uint64_t round_ = 0;           // the round that this group has joined, or zero
-  Index round_end_;              // the group leaves the round when this index is applied
+  uint64_t round_ = 0;  // the replication round that this group has joined (see Rounds), or zero
+  Index round_end_;     // the group leaves the round when this index is applied
 };
 
 }  // namespace quorate::node
