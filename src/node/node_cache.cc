@@ -240,8 +240,7 @@ void GroupGate::tick(Instant now) {
   if (const NodeId heir = handover_.tick(store, group_.id(), now); !heir.none()) {
     (void)group_.transfer_at_once(heir);
   }
-  // The store refuses writes during a handover. Let it accept them again if the transfer has
-  // failed.
+  // During a handover the store holds back new unsaved writes. End that if the transfer has failed.
   store.hand_over(group_.id(), handover_.is_saving() || group_.raft().transferring());
 }
 
