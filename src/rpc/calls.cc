@@ -80,7 +80,8 @@ void Calls::call(NodeId peer, std::string_view request, Duration timeout, Done d
     end(key, Status(Code::kUnknownOutcome, "no answer in time"), {});
   });
   pending_.emplace(key, Pending{frame, timer, std::move(done)});
-  // The request filled its frame, which was sent inside add() and dropped.
+  // If the request filled its frame, add() has already tried to send that frame. If it was dropped,
+  // on_drop() ran before this call was in pending_, so the call must be failed here.
   if (dropped_peer_ == peer && dropped_frame_ == frame) {
     end_unsent(peer, frame);
   }
@@ -113,8 +114,9 @@ void Calls::on_request(NodeId from, std::string_view bytes) {
   handler_(from, in.rest(), Answer(this, from, id));
 }
 
-// A node never has links to this many peers at once, so most entries of a full map are stale.
-// Clearing the live ones too is only harmful if the network duplicates a frame at that instant.
+// Returns the peer's deduplication state, and clears the whole map first if it is full. A node
+// never has links to that many peers at once, so most entries of a full map are stale. Clearing the
+// live ones too is only harmful if the network duplicates a frame at that instant.
 Served& Calls::served_of(NodeId peer) {
   if (served_.size() >= limits::kPeersMax && !served_.contains(peer)) {
     served_.clear();
@@ -160,7 +162,8 @@ void Calls::on_link_down(NodeId peer) {
   std::vector<Key> lost;
   for (auto next = pending_.lower_bound(Key{peer, 0});
        next != pending_.end() && next->first.peer == peer; ++next) {
-    // A request in the open frame was not sent yet; the flush decides its outcome.
+    // A request in the frame that is still being filled has not been sent, so it is not lost. The
+    // next flush either sends it or fails it.
     if (next->second.frame < open) {
       lost.push_back(next->first);
     }

@@ -46,7 +46,7 @@ class Served {
   // How far a duplicate may lag behind the newest request.
   static constexpr uint64_t kWindow = 65'536;
 
-  // The next number comes over a new link.
+  // Called when the peer has reconnected. It may have restarted, so its next id may be anything.
   void begin_link() { begins_ = true; }
 
   // Marks the id as served. Returns false if it is a duplicate or too old.
@@ -124,7 +124,8 @@ class Calls {
     uint64_t malformed = 0;
   };
 
-  // Sends through `outbox`, whose owner flushes it, and takes its drop handler.
+  // Sends through `outbox`, which the caller must flush. Installs its own drop handler there, to
+  // fail the calls whose frame could not be sent.
   Calls(const env::Clock& clock, env::Timer& timer, Outbox& outbox);
   ~Calls();
   Calls(const Calls&) = delete;
@@ -134,7 +135,8 @@ class Calls {
   // `done` never runs inside call().
   void call(NodeId peer, std::string_view request, Duration timeout, Done done);
 
-  // The owner passes in the received items and the link events.
+  // The owner must call these for each received kRequest or kAnswer item, and when a link comes up
+  // or goes down.
   void on_request(NodeId from, std::string_view bytes);
   void on_answer(NodeId from, std::string_view bytes);
   void on_link_up(NodeId peer);
@@ -148,7 +150,8 @@ class Calls {
   [[nodiscard]] const Counters& counters() const { return counters_; }
 
  private:
-  // In the order of the peers, and for one peer in the order of sending.
+  // Identifies a pending call. Keys sort by peer, and the calls to one peer in the order of
+  // sending.
   struct Key {
     NodeId peer;
     uint64_t id;
@@ -175,7 +178,7 @@ class Calls {
   Handler handler_;
   uint64_t next_id_;
   std::map<Key, Pending> pending_;
-  NodeId dropped_peer_;  // the last frame that the outbox could not send
+  NodeId dropped_peer_;  // the peer and number of the last frame that the outbox could not send
   uint64_t dropped_frame_ = 0;
   std::map<NodeId, size_t> serving_;                  // unanswered requests per peer
   std::map<NodeId, std::unique_ptr<Served>> served_;  // at most limits::kPeersMax

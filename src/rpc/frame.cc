@@ -31,7 +31,8 @@ size_t begin_item(std::string& frame, ItemKind kind, GroupId group) {
   Writer out(frame);
   out.u8(static_cast<uint8_t>(kind));
   out.id(group);
-  // The size comes last and has a fixed width: the writer of the bytes does not know it before.
+  // The size is not known until the caller has appended the bytes. So it has a fixed width, and
+  // end_item() fills it in.
   out.u32(0);
   return frame.size();
 }
@@ -85,8 +86,9 @@ bool FrameReader::next(Item& item) {
 
 namespace {
 
-// Bounds the reservation for a new frame. Growing from empty in each turn would copy the bytes
-// several times, but reserving the largest size ever seen would waste memory in each queued frame.
+// A new frame reserves about the size of recent frames, but at most this much. Growing from empty
+// each time would copy the bytes several times, and reserving the largest size ever seen would
+// waste memory in each queued frame.
 constexpr size_t kReserveBytesMax = limits::kFrameBytesTarget + 4 * 1024;
 
 }  // namespace

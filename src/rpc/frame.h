@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Frames: the messages of all groups from one node to another, batched per loop turn.
+// Frames: the messages of all groups from one node to another are batched into one frame per
+// iteration of the event loop.
 //
 //   frame = version u8 (1), item*
 //   item  = kind u8, group varint, size u32, bytes[size]
@@ -26,15 +27,15 @@
 
 namespace quorate::rpc {
 
-// The numbers are on the wire; append only.
+// These values are sent over the network. Add new ones at the end, and never change existing ones.
 enum class ItemKind : uint8_t {
   kRaft = 1,       // raft::Message of the group
   kRequest = 2,    // an RPC request (calls.h); group 0
   kAnswer = 3,     // an RPC response; group 0
   kHeartbeat = 4,  // the sender is alive (heartbeat.h); group 0
-  kFounding = 5,   // whether the sender has seen the cluster run: boolean u8; group 0
+  kFounding = 5,   // the sender's stage in founding the cluster (node/founding.h); group 0
   kRemoved = 6,    // the receiver was permanently removed; empty; group 0
-  kState = 7,      // describes the leader's state machine to followers (node/group.h)
+  kState = 7,      // the leader's state digest, for a follower to compare (node/group.h)
   kCache = 8,      // leases and invalidations of cached answers (coherence/messages.h); group 0
   kTiming = 9,     // measures the round trip, and follows a heartbeat (heartbeat.h); group 0
 };
@@ -55,7 +56,7 @@ void begin_frame(std::string& frame);
 [[nodiscard]] size_t begin_item(std::string& frame, ItemKind kind, GroupId group);
 void end_item(std::string& frame, size_t place);
 
-// The same for existing bytes, in two parts.
+// Appends a complete item, whose bytes are `head` followed by `body`.
 void append_item(std::string& frame, ItemKind kind, GroupId group, std::string_view head,
                  std::string_view body);
 
@@ -74,8 +75,8 @@ class FrameReader {
   bool damaged_ = false;
 };
 
-// Outbox: collects the messages of all groups of a node to each peer, and sends one frame per peer
-// and turn.
+// Outbox: collects the messages of all groups of a node, and sends one frame to each peer per
+// iteration of the event loop.
 //
 //   group 3 --add--+
 //   group 7 --add--+--> frame for node 2 --flush--> env::Net
@@ -84,8 +85,8 @@ class FrameReader {
 // A frame is sent early when it reaches limits::kFrameBytesTarget. Frames are best effort: one that
 // the network refuses is dropped and counted, and the drop handler gets its number.
 //
-// Invariant: no frame exceeds limits::kFrameBytesMax. An item that would make it so moves to a
-// frame of its own; an item that is too large by itself (over kItemBytesMax) is dropped.
+// Invariant: no frame exceeds limits::kFrameBytesMax. An item that would make its frame too large
+// moves to a frame of its own. An item that is too large by itself is dropped.
 
 // An item of this size always fits into one frame.
 inline constexpr size_t kItemBytesMax = limits::kFrameBytesMax - 64;
@@ -99,7 +100,8 @@ class Outbox {
     uint64_t frames_dropped = 0;   // refused by the network
     uint64_t items_oversized = 0;  // larger than any frame may be
   };
-  // Runs inside add() or flush(): it must not use the outbox.
+  // Called with the number of a frame that the network refused. It runs inside add() or flush(), so
+  // it must not use the outbox.
   using DropHandler = UniqueFunction<void(NodeId peer, uint64_t frame)>;
 
   // Frames with kFirst overtake others that wait to be sent.
@@ -109,9 +111,9 @@ class Outbox {
   Outbox(const Outbox&) = delete;
   Outbox& operator=(const Outbox&) = delete;
 
-  // `write` must append the item's bytes to the given std::string&, and nothing else. Returns the
-  // number of the frame that contains the item, from 1 and rising per peer; 0 if the item is too
-  // large for any.
+  // Queues an item for `peer`. `write` must append the item's bytes to the std::string& that it is
+  // given, and change nothing else. Returns the number of the frame that contains the item, counted
+  // from 1 for each peer, or 0 if the item is too large for any frame.
   template <class Write>
   uint64_t add(NodeId peer, GroupId group, ItemKind kind, Write&& write) {
     Open& open = open_of(peer);
@@ -122,7 +124,7 @@ class Outbox {
     ++open.items;
     return added(open, start);
   }
-  // The same for existing bytes, in two parts.
+  // Like add() above, for an item whose bytes are `head` followed by `body`.
   uint64_t add(NodeId peer, GroupId group, ItemKind kind, std::string_view head,
                std::string_view body) {
     Open& open = open_of(peer);
@@ -153,10 +155,11 @@ class Outbox {
     size_t usual_bytes = 0;  // size of recent frames, used to reserve memory
   };
 
-  // Returns an open frame that has been begun. The reference is valid until the next call for
-  // another peer.
+  // Returns the frame that is being filled for `peer`, with its header already written. The
+  // reference is valid until the next call for another peer.
   [[nodiscard]] Open& open_of(NodeId peer);
-  // Keeps the frame within its bounds after an item was appended at `start`.
+  // Called after an item was appended at offset `start`. Sends the frame if it is full, and returns
+  // the number of the frame that contains the item, or 0 if the item was too large.
   uint64_t added(Open& open, size_t start);
   void send(Open& open);
 

@@ -71,6 +71,8 @@ std::vector<NodeId> Liveness::take_lost(Instant now) {
 
 namespace {
 
+// The round trip is the minimum over the current and the previous period of length kPeriod. A value
+// below kNoise counts as zero.
 constexpr Duration kPeriod = Duration::seconds(3);
 constexpr Duration kNoise = Duration::millis(5);
 constexpr auto kSpanNanosMax = static_cast<uint64_t>(Duration::seconds(86'400).nanos());
@@ -109,8 +111,9 @@ Distances::Change Distances::on_item(NodeId from, std::string_view bytes, Instan
   peer.sent = sent;
   peer.heard = now;
   peer.habits = habits;
-  // Ignore implausible samples. After a reboot, an echo may refer to this machine's former clock.
-  // An echo that was held for long measures clock drift rather than distance.
+  // Ignore implausible samples. After this machine has rebooted, the echoed timestamp may come from
+  // its earlier monotonic clock. And if the peer held the timestamp for long, the sample reflects
+  // clock drift more than distance.
   const uint64_t since = static_cast<uint64_t>(now.nanos()) - echoed;
   if (echoed != 0 && since < kSpanNanosMax && held < kPeriod &&
       add_sample(peer, Duration::nanos(static_cast<int64_t>(since)) - held, now)) {

@@ -1,15 +1,15 @@
 // SPDX-License-Identifier: Apache-2.0
 // Node-level heartbeats and round-trip measurement. Each pair of nodes exchanges one heartbeat per
-// interval, however many groups they share. Quiet groups send no heartbeats of their own and rely
-// on these: a follower of a quiet group starts an election when the leader's node is lost or
-// restarts.
+// interval, however many groups they share. Idle ("quiet") groups send no Raft heartbeats and rely
+// on these instead: a follower of a quiet group restarts its election timer when the leader's node
+// falls silent or restarts.
 //
 //   kHeartbeat item = incarnation u64, level u8, then what the node adds (docs/formats/rpc.md)
 //
 // The incarnation changes with every process start. So a restart is detected even if no heartbeat
 // was missed. The level is the format level of the peer's release (state/machine.h).
 //
-// Pure: time enters as data.
+// The class does no I/O and reads no clock: the caller passes the time.
 #pragma once
 
 #include <cstdint>
@@ -27,7 +27,7 @@ namespace quorate::rpc {
 enum class Heard : uint8_t {
   kSame,       // alive as before
   kReturned,   // the first heartbeat, or the first after the peer was lost
-  kRestarted,  // another incarnation
+  kRestarted,  // the peer has restarted since its last heartbeat
   kMalformed,  // ignored
 };
 
@@ -41,12 +41,14 @@ class Liveness {
 
   void write_beat(std::string& out) const;
   [[nodiscard]] Heard on_beat(NodeId from, std::string_view bytes, Instant now);
-  // Extends the timeout for a peer that is far away or sends its heartbeats rarely.
+  // Sets the peer's timeout to `silence`, if that is longer than the default. It is used for a peer
+  // that is far away or sends its heartbeats rarely.
   void allow(NodeId peer, Duration silence);
   void forget(NodeId peer) { peers_.erase(peer); }
 
   [[nodiscard]] bool alive(NodeId peer, Instant now) const;
-  // The level that the peer reported last, even if it is lost since; 0 if it never did.
+  // Returns the format level that the peer last reported, even if it is now considered lost, or 0
+  // if it has reported none.
   [[nodiscard]] uint8_t level_of(NodeId peer) const;
   // Returns the peers that have been lost since the last call. Each loss is reported once.
   [[nodiscard]] std::vector<NodeId> take_lost(Instant now);
@@ -70,11 +72,12 @@ class Liveness {
 //
 //   kTiming item = sent u64, echoed u64, held varint, pause varint, loyalty varint
 //
-// Each item echoes the newest `sent` timestamp of its receiver, and states how long that timestamp
-// was held here. So measuring a round trip needs no extra message and no synchronized clocks. The
-// minimum of the last few seconds is used, so that a busy or suspended peer does not look distant.
+// Each item echoes the newest `sent` timestamp that came from its receiver, and states in `held`
+// how long ago that timestamp arrived. The receiver computes the round trip as now - echoed - held,
+// which needs no extra message and no synchronized clocks. The minimum of the last few seconds is
+// used, so that a busy or suspended peer does not look distant.
 //
-// Pure: time enters as data.
+// The class does no I/O and reads no clock: the caller passes the time.
 
 class Distances {
  public:
@@ -84,7 +87,7 @@ class Distances {
   // Settings that a node reports to its peers.
   struct Habits {
     Duration pause;    // its heartbeat interval for this peer
-    Duration loyalty;  // raft's election_timeout_min
+    Duration loyalty;  // how long it refuses votes after hearing from a leader
   };
   enum class Change : uint8_t { kNone, kChanged, kMalformed };
 
@@ -95,7 +98,8 @@ class Distances {
 
   // Returns nothing until the first echo has arrived.
   [[nodiscard]] std::optional<Duration> measured(NodeId peer) const;
-  // The value for time-outs. It ignores small changes, and is zero within a data center.
+  // Returns the round trip to which timeouts should be adapted. Unlike measured(), it ignores small
+  // changes, is capped at kFollowedMax, and is zero below 5 ms, as within a data center.
   [[nodiscard]] Duration followed(NodeId peer) const;
   [[nodiscard]] Duration farthest() const { return farthest_; }
   [[nodiscard]] std::optional<Habits> habits(NodeId peer) const;
@@ -107,7 +111,7 @@ class Distances {
     uint64_t sent = 0;  // the peer's newest timestamp, on its own clock
     Instant heard;
     Habits habits;
-    Duration least = kNoSample;  // since `period_began`
+    Duration least = kNoSample;  // the smallest sample since `period_began`
     Duration least_before = kNoSample;
     Instant period_began;
     Duration followed;

@@ -44,7 +44,8 @@ bool PackingNet::send(NodeId peer, std::string frame) {
 }
 
 void PackingNet::on_frame(NodeId from, std::string_view frame) {
-  // zstd's error values are larger than any valid frame size.
+  // If the frame is not compressed, `size` is one of zstd's error values. These exceed every valid
+  // size, so the frame is passed on as it is.
   const uint64_t size = frame.starts_with(kZstdMagic)
                             ? ZSTD_getFrameContentSize(frame.data(), frame.size())
                             : ZSTD_CONTENTSIZE_ERROR;

@@ -20,7 +20,8 @@ class PackingNet final : public env::Net, private env::NetHandler {
   // Smaller frames gain too little, and are usually on a client's critical path.
   static constexpr size_t kPackedBytesMin = 4096;
 
-  // `net` must outlive this. `packs` is asked for each frame that is large enough.
+  // `net` must outlive this object. `packs` is called for each large frame, and returns true if
+  // frames to that peer should be compressed.
   PackingNet(env::Net& net, UniqueFunction<bool(NodeId peer)> packs);
   ~PackingNet() override;
 
