@@ -3,7 +3,8 @@
 //
 // A payload is read from a socket once, and is then shared by the Raft log, the appends to several
 // followers, the write-ahead log's batch and the state machine. The reference count is not atomic,
-// so a Buffer must stay on the shard that created it. To cross shards, move a std::string.
+// so a Buffer must stay on the thread that created it. To pass bytes to another thread, move a
+// std::string.
 #pragma once
 
 #include <cstddef>

@@ -7,7 +7,8 @@ namespace quorate {
 namespace {
 
 bool covers(const Caller::Grant& grant, Caller::Place place) {
-  // The last keyspaces are Redis's databases 1 to 15, which are parts of the default keyspace.
+  // Redis's databases 1 to 15 are stored under the highest keyspace ids. For permissions they count
+  // as the default keyspace.
   constexpr uint8_t kKvService = 1;
   constexpr uint64_t kDatabases = 15;
   const bool is_database =

@@ -20,8 +20,9 @@ inline constexpr uint8_t kRead = 1;
 inline constexpr uint8_t kWrite = 2;
 inline constexpr uint8_t kAdmin = 4;
 inline constexpr uint8_t kAll = kRead | kWrite | kAdmin;
-// A category of requests, like @dangerous in Redis: they read or delete a whole range of keys at
-// once. Such a request wants this bit besides its rights. Callers have it unless a grant denies it.
+// Marks a category of requests, like @dangerous in Redis: those that read or delete a whole range
+// of keys at once. Such a request asks for this bit in addition to the rights that it needs. Every
+// caller has the bit unless a grant denies it.
 inline constexpr uint8_t kDangerous = 8;
 inline constexpr uint8_t kCategories = kDangerous;
 }  // namespace rights
@@ -31,7 +32,8 @@ class Caller {
   // A service is identified by its number, and a scope (such as a keyspace) by its id.
   static constexpr uint8_t kEveryService = 0;
   static constexpr uint64_t kDefaultScope = 0;
-  // The name of the default scope for users. It is in no catalogue, because it always exists.
+  // The name by which users refer to the default scope. It is not stored in the catalogue, because
+  // that scope always exists.
   static constexpr std::string_view kDefaultScopeName = "default";
 
   struct Grant {
@@ -45,6 +47,7 @@ class Caller {
     uint8_t denied = 0;
     bool operator==(const Grant&) const = default;
   };
+  // The service and the scope, such as a keyspace, in which a permission is checked.
   struct Place {
     uint8_t service = kEveryService;
     uint64_t scope = kDefaultScope;
@@ -54,14 +57,16 @@ class Caller {
       : name_(std::move(name)), grants_(std::move(grants)) {}
 
   [[nodiscard]] const std::string& name() const { return name_; }
-  // True if the caller has all of the `wanted` rights, each by some grant.
+  // Returns true if the caller has all of the `wanted` rights on `name`. Different rights may come
+  // from different grants.
   [[nodiscard]] bool may(uint8_t wanted, Place place, std::string_view name) const;
-  // The same for every name n with begin <= n < end. An empty `end` means no upper bound.
+  // Like may(), for every name n with begin <= n < end. An empty `end` means no upper bound.
   [[nodiscard]] bool may_range(uint8_t wanted, Place place, std::string_view begin,
                                std::string_view end) const;
-  // The categories that are denied in a place.
+  // Returns the request categories, such as kDangerous, that the caller may not use in this service
+  // and scope.
   [[nodiscard]] uint8_t denied_in(Place place) const;
-  // The grants that apply to a place.
+  // Returns the grants that apply to this service and scope.
   [[nodiscard]] std::vector<const Grant*> grants_in(Place place) const;
   // True if the caller may manage the cluster itself: members, users, and everything else that
   // belongs to no single service.

@@ -189,7 +189,7 @@ class Reader {
       value |= static_cast<uint64_t>(byte & 0x7f) << (7 * at);
       if (byte < 0x80) {
         in_.remove_prefix(at + 1);
-        return at == 9 && byte > 1 ? fail() : value;  // the tenth byte has room for one bit
+        return at == 9 && byte > 1 ? fail() : value;  // the tenth byte may only hold bit 63
       }
     }
     return fail();

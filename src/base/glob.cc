@@ -24,7 +24,8 @@ struct ByteSet {
 
 uint8_t byte_at(std::string_view pattern, size_t at) { return static_cast<uint8_t>(pattern[at]); }
 
-// Moves `at` past the class. A class without a closing bracket ends with the pattern.
+// Parses a character class such as [a-z], and moves `at` past it. A class without a closing bracket
+// extends to the end of the pattern.
 ByteSet read_class(std::string_view pattern, size_t& at) {
   ++at;
   const bool is_negated = at < pattern.size() && pattern[at] == '^';
@@ -122,7 +123,8 @@ bool Glob::matches(std::string_view text) const {
   return (states[end_ / 64] >> (end_ % 64) & 1) != 0;
 }
 
-// Nearly all patterns are this short. Their states stay in a register.
+// The fast path for patterns shorter than 64 bytes, which is nearly all of them. The set of states
+// fits into one register.
 bool Glob::matches_with_one_word(std::string_view text) const {
   const uint64_t stars = stars_[0];
   uint64_t states = 1;

@@ -12,9 +12,9 @@
 
 namespace quorate {
 
-// A compiled pattern: a nondeterministic automaton with one bit for each state (shift-and).
-// Matching takes linear time, whereas backtracking needs seconds for *aaab and a long run of the
-// same letter.
+// A pattern compiled into a nondeterministic automaton, with one bit for each state (the shift-and
+// algorithm). Matching takes linear time. Backtracking could need seconds, for example for the
+// pattern *aaab and a text that is a long run of the letter a.
 class Glob {
  public:
   // Returns nothing if the pattern is longer than limits::kRedisPatternBytesMax.
@@ -25,19 +25,21 @@ class Glob {
   [[nodiscard]] size_t cost_per_byte() const { return words_; }
 
  private:
-  // Bit n is the state after the first n elements. A star is not an element, but a loop on a state.
+  // A set of states. Bit n means that the first n elements of the pattern have matched. An element
+  // matches one byte; a star is not an element, but lets a state stay active on any byte.
   using States = std::vector<uint64_t>;
 
   explicit Glob(std::string_view pattern);
   [[nodiscard]] bool matches_with_one_word(std::string_view text) const;
 
   size_t end_ = 0;    // the accepting state
-  size_t words_ = 0;  // for one bit per state
+  size_t words_ = 0;  // the number of 64-bit words in a set of states
   States stars_;
   States accepts_;  // for each byte: the states whose next element accepts it
 };
 
-// The common prefix of all texts that match.
+// Returns the literal text before the pattern's first wildcard, with which every match begins:
+// "user:" for "user:*".
 [[nodiscard]] std::string literal_prefix(std::string_view pattern);
 
 }  // namespace quorate

@@ -26,8 +26,8 @@ inline constexpr uint32_t kSlots = 16384;
 // key has one.
 [[nodiscard]] uint16_t slot_of(std::string_view key);
 
-// A fast, non-cryptographic 64-bit hash for tables and digests. It does not resist an attacker who
-// knows the seed, so tables with untrusted keys pass a random seed.
+// A fast, non-cryptographic 64-bit hash for tables and digests. Tables with untrusted keys pass a
+// random seed. That makes collisions harder to construct, but does not rule them out.
 [[nodiscard]] uint64_t hash64(std::string_view bytes, uint64_t seed = 0);
 
 }  // namespace quorate

@@ -38,11 +38,11 @@ class Histogram {
   }
   void merge(const Histogram& other);
   void clear() { *this = Histogram(); }
-  // Returns the values that were recorded after `earlier`, a copy of this same histogram. min() and
-  // max() are those of the buckets.
+  // Returns a histogram of the values that were recorded since `earlier`, an older copy of this
+  // histogram. Its min() and max() are only bucket boundaries, not exact values.
   [[nodiscard]] Histogram since(const Histogram& earlier) const;
-  // Visits each bucket that is not empty, by its smallest value, in ascending order. Recording
-  // these values in another process makes an equal histogram.
+  // Calls visit(smallest value of the bucket, count) for each non-empty bucket, in ascending order.
+  // Passing these pairs to record_many(), for example in another process, reproduces the buckets.
   template <class Visit>
   void each(const Visit& visit) const {
     for (size_t bucket = 0; bucket < kBuckets; ++bucket) {

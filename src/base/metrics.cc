@@ -34,7 +34,8 @@ void escape(std::string_view text, bool quote, std::string& out) {
   }
 }
 
-// `a="1",b="2"`: the key of a series, and its text between the braces.
+// Renders labels as `a="1",b="2"`. The result is both the key of a series and its text between the
+// braces in the output.
 std::string render(const Labels& labels) {
   std::string text;
   for (const auto& [name, value] : labels) {
@@ -137,8 +138,9 @@ void Metrics::merge(const Metrics& other) {
 
 void Metrics::write_histogram(std::string_view name, std::string_view labels, Unit unit,
                               const Histogram& histogram, std::string& out) {
-  // Powers of two are edges of our buckets, so that each line is exact; a factor of two between
-  // lines keeps a family at some thirty lines. Durations start at 8 us, sizes at 32.
+  // The exported bucket bounds are powers of two. These are also bounds of Histogram's buckets, so
+  // the counts are exact, and a histogram needs only about thirty lines. Durations start at 8 us,
+  // other values at 32.
   const int first = unit == Unit::kNanos ? 13 : Histogram::kSubBits;
   const int last = unit == Unit::kNanos ? 36 : 30;
   const std::string bucket = std::string(name) + "_bucket";

@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 // Metrics: the counters, gauges and histograms of a process, and their Prometheus text format.
 //
-// Each shard has its own Metrics, so updates need no atomics or locks. Code looks up its Counter
-// once, by name and labels, and keeps the reference, which is valid as long as the Metrics. Names
-// follow quorate_<service>_<thing>_<unit>, and a counter's name ends in _total. merge() adds up
-// several shards.
+// A Metrics object is used by one thread only, so updates need no atomics or locks. Code looks up
+// its Counter once, by name and labels, and keeps the reference, which is valid as long as the
+// Metrics. Names follow quorate_<service>_<thing>_<unit>, and a counter's name ends in _total.
+// merge() adds up the objects of several threads.
 //
 // Invariants: one name has one kind and one help text; a series exists once per set of labels.
 #pragma once
@@ -49,17 +49,19 @@ enum class Unit : uint8_t { kNanos, kPlain };
 
 class Metrics {
  public:
-  // REQUIRES: the name and label names are [a-zA-Z_][a-zA-Z0-9_]*, and the name was never used with
-  // another kind. The first help text stays.
+  // These return the series with this name and these labels, and create it if it is new. The help
+  // text of the first call is kept. REQUIRES: the name and the label names match
+  // [a-zA-Z_][a-zA-Z0-9_]*, and the name was never used for another kind of metric.
   Counter& counter(std::string_view name, std::string_view help, const Labels& labels = {});
   Gauge& gauge(std::string_view name, std::string_view help, const Labels& labels = {});
   Histogram& histogram(std::string_view name, std::string_view help, Unit unit,
                        const Labels& labels = {});
 
-  // Adds the values of another shard: counters, histograms and gauges are summed.
+  // Adds the values of another Metrics object. Counters, histograms and gauges are all summed.
   void merge(const Metrics& other);
 
-  // The text exposition format, version 0.0.4: families by name, series by labels.
+  // Appends all metrics in the Prometheus text format (version 0.0.4), sorted by name and then by
+  // labels.
   void write(std::string& out) const;
 
   // One series, visited in the order of write(). Exactly one of the three pointers is set.

@@ -112,7 +112,7 @@ std::string_view name_of(Retry retry) {
   return "no";
 }
 
-// Status(code, {}) comes here, with a null pointer.
+// Overload resolution selects this constructor for Status(code, {}), so `message` may be null.
 Status::Status(Code code, const char* message)
     : code_(code), message_(message == nullptr ? "" : message) {}
 

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Status and Result: the result of every function that may fail. No exception crosses a folder.
+// Status and Result: the return types of every function that may fail. Exceptions must not
+// propagate out of the source folder that throws them.
 //
 // There are three kinds of failure: a command error (deterministic and replicated), an environment
 // error (disk, network or time; the node retries or reports it), and a broken invariant (ASSERT).
@@ -20,7 +21,7 @@
 
 namespace quorate {
 
-// The numbers are on the wire; append only.
+// These values are sent over the network. Add new ones at the end, and never change existing ones.
 enum class Code : uint8_t {
   kOk = 0,
   kNotFound = 1,
@@ -42,9 +43,9 @@ enum class Code : uint8_t {
   kQuotaExceeded = 17,
 };
 
-// A specific cause that programs must distinguish within one code. Programs must not parse
-// messages: the text may change, and is not stored for retries. The numbers are on the wire; append
-// only.
+// A specific cause that programs must be able to distinguish within one Code. Programs must not
+// parse messages instead: the text may change, and is not stored for retries. These values are sent
+// over the network, so new ones must be added at the end.
 enum class Reason : uint8_t {
   kNone = 0,
   kNoSuchKey = 1,
@@ -108,7 +109,7 @@ class [[nodiscard]] Status {
   [[nodiscard]] Code code() const { return code_; }
   [[nodiscard]] Reason reason() const { return reason_; }
   [[nodiscard]] const std::string& message() const { return message_; }
-  // The same failure with another message.
+  // Returns a copy with the same code and reason, but a different message.
   [[nodiscard]] Status saying(std::string message) const;
   [[nodiscard]] std::string to_string() const;
   bool operator==(const Status&) const = default;

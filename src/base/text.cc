@@ -23,8 +23,9 @@ constexpr std::array<int8_t, 256> make_base64_values() {
 }
 constexpr std::array<int8_t, 256> kBase64Values = make_base64_values();
 
-// Skips the leading eight-byte words that need no special handling, and returns their size. Values
-// can be megabytes of mostly plain bytes, and checking word by word is ten times faster.
+// Returns the size of the leading eight-byte words for which `is_special` is false. Values can be
+// megabytes of mostly plain bytes, and checking a word at a time is ten times faster than a byte at
+// a time.
 template <class IsSpecial>
 size_t plain_run(std::string_view text, IsSpecial is_special) {
   size_t at = 0;

@@ -16,10 +16,10 @@ namespace quorate {
 // True if JSON should contain these bytes as text: UTF-8, and not much longer with its escapes.
 // Other bytes are encoded in base64.
 [[nodiscard]] bool is_plain_text(std::string_view bytes);
-// The number of bytes at the front that JSON does not escape.
+// Returns the length of the longest prefix that needs no escaping in a JSON string.
 [[nodiscard]] size_t unescaped_run(std::string_view bytes);
-// Appends `part` to a text that will continue. After a long part it reserves extra capacity, so
-// that the next append does not reallocate and copy everything.
+// Appends `part` to `out`, for a caller that will append more afterwards. For a long part it
+// reserves extra capacity, so that the next small append does not reallocate and copy everything.
 inline void append_part(std::string_view part, std::string& out) {
   constexpr size_t kLongBytes = 64 * 1024;
   constexpr size_t kRoomBytes = 1024;
@@ -59,10 +59,12 @@ template <std::integral Number>
 [[nodiscard]] std::string_view closest(std::string_view word,
                                        const std::vector<std::string_view>& known);
 
-// If a JSON object has two fields with one name, a parser keeps one of them silently. Its result
-// then has fewer fields than the text. REQUIRES: the text is valid JSON.
+// Counts the fields of all objects in a JSON text. It serves to detect duplicate names: a parser
+// silently keeps only one of them, so its result has fewer fields than this count. REQUIRES: the
+// text is valid JSON.
 [[nodiscard]] size_t count_json_fields(std::string_view text);
-// Returns the first repeated name with its quotes, for an error message.
+// Returns the first field name that occurs twice in one object, with its quotes, for an error
+// message.
 [[nodiscard]] std::string repeated_json_name(std::string_view text);
 
 }  // namespace quorate
