@@ -11,7 +11,8 @@ class Clock {
   virtual ~Clock() = default;
   // Monotonic; may stand still while the process is paused, never goes back.
   [[nodiscard]] virtual Instant now() const = 0;
-  // Wall time; may jump either way. Only a leader stamps with it, through env/steady_clock.h.
+  // Returns the wall time, which may jump in either direction. Log entries are not timestamped with
+  // it directly, but through env/steady_clock.h, which smooths the jumps.
   [[nodiscard]] virtual Stamp wall() const = 0;
 };
 

@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 // Disk: the files below one root directory. All durable storage goes through this interface.
 //
-// Writes are asynchronous. Callbacks run on the shard's loop, never inside the call, and in
+// Writes are asynchronous. Callbacks run on the event loop, never inside the call, and in
 // submission order per file. A crash may keep, lose or tear any write that no completed sync
 // covers, in any order. Synced data survives, except for bit rot. Creating, renaming or removing a
-// file is durable after sync_directory(). When a File or the Disk is destroyed, its pending
+// file is durable only after sync_directory(). When a File or the Disk is destroyed, its pending
 // callbacks never run.
 #pragma once
 
@@ -42,9 +42,9 @@ class File {
   // as they are until `done` has run.
   virtual void write(uint64_t offset, std::vector<std::string_view> pieces, Sync sync,
                      WriteDone done) = 0;
-  // Preallocates a part of the file by writing zeros, so that later writes need not allocate
+  // zero() preallocates a part of the file by writing zeros, so that later writes need not allocate
   // blocks. It has low priority and is not ordered with other writes. `offset` must be a multiple
-  // of kBlockBytes.
+  // of kBlockBytes, and `bytes` at most kZeroBytesMax.
   static constexpr size_t kBlockBytes = 4 * 1024;
   static constexpr size_t kZeroBytesMax = 256 * 1024;
   virtual void zero(uint64_t offset, size_t bytes, Sync sync, WriteDone done) {
@@ -66,7 +66,8 @@ class File {
   // Marks whole blocks as unused, so that their space may eventually be freed. They must not be
   // written again until the file has been closed.
   virtual void discard(uint64_t /*offset*/, uint64_t /*bytes*/) {}
-  // Blocking forms, for recovery, preparation of segments and other rare work.
+  // These functions block. They are meant for recovery, for preparing log segments and for other
+  // rare work.
   [[nodiscard]] virtual Status write_now(uint64_t offset, std::string_view bytes) = 0;
   [[nodiscard]] virtual Status sync_now() = 0;
   [[nodiscard]] virtual Status truncate(uint64_t size) = 0;

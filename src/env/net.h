@@ -18,7 +18,8 @@ class NetHandler {
   virtual ~NetHandler() = default;
   // `frame` is valid during the call only.
   virtual void on_frame(NodeId from, std::string_view frame) = 0;
-  // The link to a peer came up or went down; frames sent before may be lost either way.
+  // Called when the connection to a peer has come up or gone down. In both cases, frames that were
+  // sent earlier may have been lost.
   virtual void on_link(NodeId peer, bool up) = 0;
 };
 
@@ -35,7 +36,8 @@ class Net {
   // Returns false if the frame was dropped at once: there is no such peer or no link, or its queue
   // is full.
   virtual bool send(NodeId peer, std::string frame) = 0;
-  // The same, but before all frames that wait to be sent, if the transport supports that.
+  // Like send(), but the frame overtakes those that are still queued, if the transport supports
+  // that.
   virtual bool send_first(NodeId peer, std::string frame) { return send(peer, std::move(frame)); }
   [[nodiscard]] virtual size_t queued_bytes(NodeId peer) const = 0;
 };

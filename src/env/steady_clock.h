@@ -44,9 +44,11 @@ class SteadyClock final : public Clock {
     }
     return Stamp::from_micros(Duration::nanos((now + offset_).nanos()).micros());
   }
-  // Slews towards the system time plus `correction`, when the system clock is known to be wrong.
+  // Makes the clock gradually approach the system time plus `correction`. This is used when the
+  // system clock is known to be wrong.
   void follow(Duration correction) { correction_ = correction; }
-  // Jumps at once, in any direction. This is only allowed before the time is used.
+  // Moves the clock at once, in either direction. This is only allowed before anything depends on
+  // its time, because it breaks the guarantees of wall().
   void leap(Duration by) { offset_ = offset_ + by; }
   // wall() minus now().
   [[nodiscard]] Duration offset() const { return offset_; }

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Timer: schedules callbacks on a shard. There is one loop per shard; all callbacks run on it.
+// Timer: schedules callbacks on an event loop. All callbacks run on that loop's thread.
 #pragma once
 
 #include <cstdint>
@@ -20,14 +20,15 @@ class Timer {
   virtual TimerId start(Instant when, Callback callback) = 0;
   // Does nothing if the timer has fired or was cancelled.
   virtual void cancel(TimerId id) = 0;
-  // Runs the callback once, after all pending input (sockets, disk, posts, timers) has been handled
-  // and before the loop blocks. One such loop iteration is called a turn; a shard uses it to step
-  // its groups with everything that has arrived. A callback that defers again runs in the next
-  // turn, after new input has been read.
+  // Runs the callback once, after the available input (sockets, disk, posts, timers) has been
+  // handled and before the loop blocks. One such iteration of the loop is called a turn. A node
+  // uses this to process everything that has arrived for its groups in one batch. If the callback
+  // calls defer() again, the new callback runs in the next turn, after new input has been read.
   virtual void defer(Callback callback) = 0;
-  // Hints that the next work is not urgent, so the loop may yield the CPU after this turn.
+  // Hints that the pending work is not urgent, so the loop may yield the CPU to other threads after
+  // this iteration.
   virtual void give_way() {}
-  // Runs once on this loop; the only member that another thread may call.
+  // Runs the callback once on this loop. This is the only function that another thread may call.
   virtual void post(Callback callback) = 0;
 };
 
