@@ -16,18 +16,20 @@
 namespace quorate::os {
 namespace {
 
-// A smaller file is freed in a fifth of a millisecond.
+// A removed file of at least this size is freed gradually. Freeing a smaller one at once takes only
+// a fifth of a millisecond.
 constexpr uint64_t kLargeBytes = 512 * 1024;
-// With the mount option `discard`, freeing blocks stalls the device: for 30 ms if a snapshot of 150
-// MB is freed at once, and for 0.25 ms per piece of this size.
+// A large removed file is truncated in pieces of this size. With the mount option `discard`,
+// freeing blocks stalls the device: for 30 ms if a snapshot of 150 MB is freed at once, but only
+// for 0.25 ms per piece.
 constexpr uint64_t kLeavingPieceBytes = 512 * 1024;
-// The pause leaves the disk to other I/O most of the time, yet frees space faster than it is
-// written.
+// The pause between two such pieces. It leaves the disk to other I/O most of the time, yet frees
+// space faster than new data is written.
 constexpr Duration kLeavingPause = Duration::millis(2);
 
 constexpr char kLockName[] = "lock";
 
-// The path must never leave the root, wherever it comes from.
+// Rejects a path that could lead outside the root directory.
 Status check_path(const std::string& path) {
   if (path.empty() || path.front() == '/' || path.find('\0') != std::string::npos) {
     return Status(Code::kInvalidArgument, "path '" + path + "' does not lie below the root");
@@ -79,7 +81,7 @@ int flags_of(env::OpenMode mode) {
   ASSERT(false, "an open mode that is not in the enumeration");
 }
 
-// Opens a file that is so large that freeing it takes long. Returns -1 for all others.
+// Opens the file if it is so large that freeing it at once would take long. Otherwise returns -1.
 int open_large(int root, const std::string& path) {
   struct stat found {};
   if (::fstatat(root, path.c_str(), &found, AT_SYMLINK_NOFOLLOW) != 0 || !S_ISREG(found.st_mode) ||
@@ -89,8 +91,9 @@ int open_large(int root, const std::string& path) {
   return ::openat(root, path.c_str(), O_WRONLY | O_CLOEXEC | O_NOFOLLOW);
 }
 
-// Returns the size of an unlinked file that may be truncated, or 0. Truncating is only safe if no
-// other descriptor in any process refers to the file. The kernel grants a write lease only then.
+// Returns the size of an unlinked file if it may be truncated, and otherwise 0. Truncating is only
+// safe if no other descriptor in any process refers to the file. The kernel grants a write lease
+// (F_SETLEASE) only in that case, so the lease serves as the test.
 uint64_t size_to_cut(int descriptor) {
   struct stat info {};
   if (::fstat(descriptor, &info) != 0 || info.st_nlink != 0 ||
@@ -229,9 +232,9 @@ void Disk::rename_durably(const std::string& source, const std::string& target, 
 
 Status Disk::remove(const std::string& path) {
   RETURN_IF_ERROR(check_path(path));
-  // The last close of a file without a name waits while the kernel frees its pages and blocks: 45
-  // ms for a snapshot of 160 MB that was just written. So the file is kept open and truncated in
-  // pieces.
+  // Unlinking a file that nobody has open blocks while the kernel frees its pages and blocks: 45 ms
+  // for a snapshot of 160 MB that was just written. So a large file is opened first, and truncated
+  // piece by piece after the unlink.
   if (const int held = open_large(root_, path); held >= 0) {
     const bool removed = ::unlinkat(root_, path.c_str(), 0) == 0;
     const int error = errno;

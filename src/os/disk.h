@@ -1,10 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
 // Disk: the files below one directory of this machine.
 //
-// Every path is resolved below the root's descriptor; an absolute path or one with ".." is refused.
-// The root itself is "". It holds a file named "lock" while a process uses it, because two
-// processes on one data directory would destroy each other's log. The lock is the kernel's (flock),
-// so a killed process leaves none behind; list() does not show the file.
+// Every path is resolved relative to the root directory; an absolute path or one with ".." is
+// refused. The path of the root itself is "". While a process uses the directory, it locks a file
+// named "lock" in it, because two processes on one data directory would destroy each other's log.
+// The lock is taken with flock(), so the kernel releases it if the process is killed. list() does
+// not show the file.
 #pragma once
 
 #include <deque>
@@ -62,7 +63,7 @@ class Disk final : public env::Disk {
   };
 
   Disk(Loop& loop, int root, int lock);
-  // Frees the last piece of the first file in `leaving_`, and continues after a pause.
+  // Truncates the first file in `leaving_` by one piece, and schedules the next call after a pause.
   void give_back();
 
   Loop& loop_;

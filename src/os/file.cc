@@ -46,11 +46,11 @@ Code code_of(int error) {
 
 constexpr uint64_t kBlock = env::File::kBlockBytes;
 constexpr uint64_t kCapacityFirst = 64 * 1024;
-// The number of bytes that write_aside() passes to the device at once. A small write to another
-// file has to wait for them.
+// write_aside() passes this many bytes to the device at once. The size is small, because a write of
+// the log has to wait until the device is done with them.
 constexpr size_t kAsideBytes = 128 * 1024;
 
-// The source for preallocation. These pages are never written, so they use no physical memory.
+// The zeros that preallocation writes. This array is never modified, so it uses no physical memory.
 alignas(env::File::kBlockBytes) char zeros[env::File::kZeroBytesMax];
 
 Status sync_of(const FileState& file) {
@@ -71,14 +71,15 @@ Status write_past_cache(FileState& file, uint64_t offset, std::string_view block
     if (status.code() != Code::kInvalidArgument) {
       return status;
     }
-    ::close(file.direct);  // the device needs another block size
+    ::close(file.direct);  // the device rejected the alignment; use buffered writes
     file.direct = FileState::kNone;
   }
   RETURN_IF_ERROR(write_all(file.descriptor, offset, {blocks}));
   return sync_of(file);
 }
 
-// Writes from any memory, in pieces that are short enough not to block the disk for others.
+// Writes whole blocks from unaligned memory with direct I/O. They are copied into an aligned buffer
+// in pieces that are small enough not to occupy the disk for long.
 Status write_pieces(FileState& file, uint64_t offset, std::string_view blocks) {
   if (file.aligned == nullptr) {
     file.aligned.reset(static_cast<char*>(std::aligned_alloc(kBlock, kAsideBytes)));
@@ -96,7 +97,7 @@ Status write_pieces(FileState& file, uint64_t offset, std::string_view blocks) {
   return {};
 }
 
-// Drops the first `done` bytes.
+// Advances the vectors, starting at index `first`, past the `done` bytes that have been written.
 void advance(std::vector<iovec>& vectors, size_t& first, size_t done) {
   while (first < vectors.size() && done >= vectors[first].iov_len) {
     done -= vectors[first].iov_len;
@@ -239,7 +240,8 @@ bool FileState::lay_batch() {
   return true;
 }
 
-// The pieces may be gone if the File is gone, but the copy in `past` remains.
+// A repeated write uses the copy in `past` and not the caller's pieces, which may have been freed
+// if the File was destroyed meanwhile.
 Status FileState::finish_laid(int result) {
   laid = false;
   if (result == static_cast<int>(past.bytes().size())) {
@@ -407,7 +409,8 @@ void Side::run(Job job, Done done) {
   }
 }
 
-// The loop handles the signals, so the thread starts with all of them blocked.
+// Starts the thread with all signals blocked, so that they are delivered to the event loop's
+// thread.
 void Side::begin() {
   sigset_t all;
   sigset_t before;
@@ -446,8 +449,8 @@ void Side::work_at(Task& task) {
 // ---- a file ------------------------------------------------------------------------------------
 
 File::~File() {
-  // The kernel may still run a sync. It has its own reference to the file and uses none of our
-  // memory.
+  // A sync may still be in flight. It need not be awaited, because the kernel has its own reference
+  // to the file, and the engine keeps the FileState alive.
   state_->open = false;
   state_->queued.clear();
 }
@@ -520,7 +523,7 @@ void File::write_aside(uint64_t offset, std::string bytes, env::Sync sync, Write
       },
       [state = state_, sync, done = std::move(done)](Status status) mutable {
         if (sync == env::Sync::kData && state->broken.ok()) {
-          state->broken = status;  // a failure may have come from the sync
+          state->broken = status;  // the error may be that of a failed sync, which breaks the file
         }
         if (state->open) {
           done(std::move(status));
@@ -528,7 +531,8 @@ void File::write_aside(uint64_t offset, std::string bytes, env::Sync sync, Write
       });
 }
 
-// A file system that does not support this keeps the space until the file is removed.
+// Punches a hole into the file. If the file system does not support that, the space stays allocated
+// until the file is removed.
 void File::discard(uint64_t offset, uint64_t bytes) {
   ASSERT(offset % kBlockBytes == 0 && bytes % kBlockBytes == 0);
   if (const std::shared_ptr<Side> side = side_.lock()) {

@@ -2,10 +2,11 @@
 // The parts of os::Disk: an open file with its write queue, the engine that executes the queues,
 // and a background thread.
 //
-// write() only queues. In the disk phase of the turn the engine takes all queued writes of a file
-// as one batch: every piece is written, then one fdatasync covers the batch if any write of it asks
-// for a sync, then the callbacks run in order. While a batch is in progress (in io_uring), the file
-// collects the next one, so a batch is whatever arrived while the last sync ran.
+// write() only queues. Later in the same iteration of the event loop, the engine takes all queued
+// writes of a file as one batch: every piece is written, one fdatasync covers the batch if any of
+// its writes asks for a sync, and then the callbacks run in order. While a batch is in progress (in
+// io_uring), the file collects the next one, so a batch is whatever arrived while the last sync
+// ran.
 //
 // Invariants:
 //   1. One batch of a file is under way at a time; its callbacks run before the next one starts.
@@ -38,7 +39,7 @@ namespace quorate::os {
 // Converts errno to a Status that names the action; a full disk or quota is kResourceExhausted.
 [[nodiscard]] Status failure_of(std::string_view action, int error);
 
-// Continues after short writes and interruptions.
+// Writes all pieces at `offset`, and retries after short writes and EINTR. Blocks.
 [[nodiscard]] Status write_all(int descriptor, uint64_t offset,
                                const std::vector<std::string_view>& pieces);
 
@@ -64,23 +65,24 @@ class Direct {
   Direct(const Direct&) = delete;
   Direct& operator=(const Direct&) = delete;
 
-  // Longer writes gain nothing.
+  // The maximum size of a direct write. For longer writes, direct I/O brings no gain.
   static constexpr uint64_t kBytesMax = 1024 * 1024;
 
-  // Copies the bytes. Returns false if they cannot be written in this way. `file` is the file's
-  // usual descriptor.
+  // Prepares a direct write, by copying the bytes into the aligned buffer. Returns false if they
+  // cannot be written with direct I/O. `file` is the file's ordinary descriptor.
   [[nodiscard]] bool lay(int file, uint64_t offset, const std::vector<std::string_view>& pieces);
-  // These describe the write that was laid out. They are valid until the next call that is not
-  // const.
+  // The descriptor, bytes and file offset for the write that lay() has prepared. They are valid
+  // until the next call of a non-const function.
   [[nodiscard]] int descriptor() const { return descriptor_; }
   [[nodiscard]] std::string_view bytes() const { return {buffer_.get(), size_}; }
   [[nodiscard]] uint64_t offset() const { return offset_; }
-  // Copies the laid out bytes over those that were read from the file at `offset`. Returns how many
-  // bytes are valid then.
+  // Lets a read see a direct write that is still in flight. `out` holds `filled` bytes that were
+  // read from the file at `offset`; the overlapping bytes of the write are copied over them.
+  // Returns the new number of valid bytes in `out`.
   [[nodiscard]] size_t show(uint64_t offset, std::span<char> out, size_t filled) const;
   // Invalidates the cached last block, because the file was written in another way.
   void forget() { knows_end_ = false; }
-  // Frees its memory and descriptor; it may be used again.
+  // Frees the buffer and closes the descriptor. The next lay() acquires them again.
   void release();
   // Disables direct I/O for good, because the file system or the device rejects it.
   void forbid();
@@ -122,13 +124,15 @@ struct FileState {
 
   // Starts the batch: moves `queued` to `running` and writes its pieces. True if it needs a sync.
   [[nodiscard]] bool write_batch();
-  // The alternative to write_batch(): moves `queued` to `running` and lays it out in `past`.
-  // Returns false if that is not possible.
+  // Starts the batch as a direct write instead: moves `queued` to `running`, and copies its bytes
+  // into the aligned buffer of `past`. Returns false, and starts nothing, if direct I/O is not
+  // possible.
   [[nodiscard]] bool lay_batch();
-  // Takes the kernel's result for that write: the number of bytes, or an error below zero. An
-  // incomplete write is repeated through the page cache and synced. Returns the status of the sync.
+  // Completes a direct write, given the kernel's result: the number of bytes written, or a negative
+  // errno. An incomplete or rejected write is repeated through the page cache and synced. Returns
+  // success if the data is durable.
   [[nodiscard]] Status finish_laid(int result);
-  // Takes the result of the sync that the batch needed.
+  // Records the result of the batch's sync. A failure makes the file permanently broken.
   void finish_sync(const Status& status);
   // Runs the callbacks of the batch in order; they may write to the file and close it. Returns the
   // number of writes that failed.
@@ -136,22 +140,23 @@ struct FileState {
 
   const int descriptor;
   const std::string path;
-  // The O_DIRECT descriptor and aligned buffer for zero() and write_aside(). Only the side thread
-  // uses them.
+  // The O_DIRECT descriptor and the aligned buffer for zero() and write_aside(). Only the
+  // background thread (Side) uses them.
   int direct = kNotAsked;
   std::unique_ptr<char, void (*)(void*)> aligned{nullptr, std::free};
   static constexpr int kNotAsked = -1;
-  static constexpr int kNone = -2;  // not on this file system
+  static constexpr int kNone = -2;  // direct I/O is not available for this file
   std::vector<Write> queued;
   std::vector<Write> running;
+  // The buffer for direct writes, which bypass the page cache.
   Direct past;
   bool laid = false;     // `running` is a direct write, held in `past` until it ends
   bool unsynced = true;  // earlier writes, even of another process, may be unsynced
   Status broken;
   bool open = true;        // the File exists
-  bool scheduled = false;  // in the engine's list for the coming disk phase
+  bool scheduled = false;  // the engine will start the queued writes in this iteration of the loop
   bool syncing = false;    // a sync of `running` is in flight
-  bool small = false;      // that batch is small, so SyncPace measures it
+  bool small = false;      // the running batch is small, so its sync time is reported to SyncPace
   Instant sync_began;
 };
 
@@ -168,7 +173,7 @@ class Engine {
   };
 
   virtual ~Engine() = default;
-  // The file has queued writes. Calling this twice does no harm.
+  // Tells the engine that the file has queued writes. Calling this twice does no harm.
   virtual void schedule(const std::shared_ptr<FileState>& file) = 0;
   // The Disk is being destroyed: no callback runs from here on, even if Files remain.
   virtual void close() = 0;
@@ -176,13 +181,14 @@ class Engine {
   [[nodiscard]] const Counters& counters() const { return counters_; }
 
  protected:
-  // Counts the writes of the next batch of the file; returns its bytes.
+  // Adds the file's queued writes to the counters, and returns their total size.
   size_t count(const FileState& file);
 
   Counters counters_;
 };
 
-// Uses pwritev and fdatasync in the disk phase; the sync blocks the loop.
+// Creates an engine that uses pwritev and fdatasync at the end of each iteration of the event loop.
+// Every sync blocks the loop.
 [[nodiscard]] std::shared_ptr<Engine> make_plain_engine(Loop& loop);
 // Submits direct writes through io_uring if possible, and otherwise uses pwritev with an fdatasync
 // through io_uring. The loop continues meanwhile. With `in_loop`, a sync that SyncPace expects to
@@ -236,7 +242,7 @@ class File final : public env::File {
   [[nodiscard]] Result<size_t> read(uint64_t offset, std::span<char> out) override;
   void write(uint64_t offset, std::vector<std::string_view> pieces, env::Sync sync,
              WriteDone done) override;
-  // These run on the side thread, with direct I/O if the file system supports it.
+  // These run on the background thread (Side), with direct I/O if the file system supports it.
   void zero(uint64_t offset, size_t bytes, env::Sync sync, WriteDone done) override;
   void write_aside(uint64_t offset, std::string bytes, env::Sync sync, WriteDone done) override;
   void discard(uint64_t offset, uint64_t bytes) override;

@@ -28,15 +28,17 @@ namespace {
 namespace asio = boost::asio;
 using boost::system::error_code;
 
-// Each frame needs two iovecs, and the kernel accepts up to 1024.
+// The maximum number of iovecs in one sendmsg(). Each frame needs two, and the kernel accepts up to
+// 1024.
 constexpr size_t kVectorsPerWrite = 128;
-// The bytes that the kernel accepts beyond those in flight: 10 ms of 100 Mbit/s.
+// The limit on the unsent bytes in the kernel's socket buffer (TCP_NOTSENT_LOWAT): 10 ms at 100
+// Mbit/s.
 constexpr int kUnsentBytesMax = 128 * 1024;
-// Longer frames are sent in parts of this size: 20 ms of 100 Mbit/s. An urgent frame may go between
-// them.
+// A longer frame is sent in parts of this size, which take 20 ms at 100 Mbit/s, so that an urgent
+// frame can be sent between two parts.
 constexpr size_t kPartBytes = 256 * 1024;
-// The bytes that one asynchronous write of TLS takes from the queue, unless a single part is
-// larger.
+// One asynchronous TLS write takes at most this many bytes from the queue, but at least one frame
+// or part.
 constexpr size_t kTlsWriteBytes = 256 * 1024;
 
 }  // namespace
@@ -110,7 +112,8 @@ void Link::connected() {
   }
   error_code ignored;
   socket_.set_option(asio::ip::tcp::no_delay(true), ignored);
-  // With this limit, frames wait in our queue, where an urgent one can be put before them.
+  // Limit the unsent data in the kernel. Frames then wait in our own queue, where an urgent one can
+  // still overtake them.
   ::setsockopt(socket_.native_handle(), IPPROTO_TCP, TCP_NOTSENT_LOWAT, &kUnsentBytesMax,
                sizeof(kUnsentBytesMax));
   if (setup_.tls == nullptr) {
@@ -124,7 +127,9 @@ void Link::connected() {
                             self->begin();
                             return;
                           }
-                          // If the other side hangs up, that says nothing about certificates.
+                          // Only an error from the TLS library counts as a TLS failure. If the
+                          // other side merely closed the connection, nothing is known about its
+                          // certificate.
                           const bool refused = error.category() == asio::error::get_ssl_category();
                           self->end(refused ? LinkEnd::kTls : LinkEnd::kBroken);
                         });
@@ -135,7 +140,8 @@ void Link::begin() {
     return;
   }
   state_ = State::kGreeting;
-  if (dialled_) {  // the accepting side replies after it has checked this hello
+  // The dialling side sends its hello first. The accepting side replies once it has checked it.
+  if (dialled_) {
     greet();
   }
   read();
@@ -201,7 +207,7 @@ bool Link::take_hello() {
     return false;  // a callback in on_hello() closed this link
   }
   if (!dialled_ && refusal != LinkEnd::kTwin) {
-    greet();  // the dialling side detects other mismatches from this hello
+    greet();  // reply even when refusing, so that the dialling side sees the mismatch too
   }
   if (refusal.has_value()) {
     end(*refusal);
@@ -231,7 +237,8 @@ void Link::give_out_frames() {
       case FrameBuffer::Step::kOversized: end(LinkEnd::kOversized); return;
       case FrameBuffer::Step::kCorrupt: end(LinkEnd::kCorrupt); return;
     }
-    // Yield when the input phase has used up its time, and continue in the next turn.
+    // If the event loop has used up its time for input, handle the remaining frames in its next
+    // iteration.
     if (received_.holds_more() && setup_.loop.took_enough()) {
       asio::post(setup_.loop.context(), [self = shared_from_this()] { self->take_frames(); });
       return;
@@ -316,7 +323,8 @@ void Link::flush_plain() {
         self->flush();
       });
     } else if (errno != EINTR) {
-      // The pending read sees the end, after all data that has arrived before it.
+      // The connection is broken. It is not closed here, because flush() must not call the owner.
+      // The pending read reports the end, after it has delivered the data that has already arrived.
       error_code ignored;
       socket_.shutdown(Socket::shutdown_both, ignored);
       return;
@@ -421,7 +429,7 @@ bool names_node(X509* certificate, NodeId node) {
                              X509_CHECK_FLAG_ALWAYS_CHECK_SUBJECT | X509_CHECK_FLAG_NO_WILDCARDS,
                              nullptr) == 1;
   };
-  // All processes of one machine share the certificate of the first.
+  // The processes of one machine (nodes 7, 1007, 2007, ...) all use the certificate of the first.
   return names(node.value()) ||
          (node.value() / limits::kProcessNumberStep < limits::kProcessesMax &&
           names(node.value() % limits::kProcessNumberStep));

@@ -4,7 +4,8 @@
 //   dial ---> connecting --+
 //   accept ----------------+--> (TLS) --> greeting --hello--> up --> closed
 //
-// The owner is notified of the hello (and may reject it), of frames, and of the close. on_closed is
+// Each side first sends a "hello", which identifies its cluster, node and process (wire.h). The
+// owner is notified of the hello (and may reject it), of frames, and of the close. on_closed is
 // called exactly once for every link that the owner did not close itself, in any state.
 //
 // Reads go through Asio, which tries the socket only after the kernel has reported it. Writes of
@@ -82,11 +83,12 @@ class Link final : public std::enable_shared_from_this<Link> {
   // Ends the link as if it had failed by itself: on_closed follows.
   void end(LinkEnd reason);
 
-  // Sends the hello, which precedes all frames. A non-empty `other` makes it a rejection: it is the
-  // address of the process that already uses the peer's node number.
+  // Sends the hello, the identifying message that precedes all frames. If `other` is not empty, the
+  // hello rejects the peer: `other` is then the address of a process that already uses the peer's
+  // node number.
   void greet(const std::string& other = {});
-  // kFirst puts the frame before all waiting ones, except earlier ones that were also pushed with
-  // kFirst.
+  // With kFirst, a frame is queued ahead of all waiting frames, except earlier ones that were also
+  // pushed with kFirst.
   enum class Order : uint8_t { kInTurn, kFirst };
   void push(std::string frame, Order order = Order::kInTurn);
   // Writes the queued frames. Never calls the owner.
@@ -102,9 +104,9 @@ class Link final : public std::enable_shared_from_this<Link> {
   // "host:port" of the other end.
   [[nodiscard]] std::string address() const;
   [[nodiscard]] size_t queued_bytes() const { return queued_bytes_; }
-  // The link is up, and the other side has sent data since.
+  // Returns true once tick() has seen that data arrived on this link.
   [[nodiscard]] bool proven() const { return proven_; }
-  // True if TLS is off, or its certificate names the node.
+  // Returns true if TLS is off, or if the peer's certificate was issued for `node`.
   [[nodiscard]] bool is_certified_as(NodeId node);
 
  private:

@@ -22,24 +22,26 @@ namespace {
 
 namespace asio = boost::asio;
 
-// These bound the input phase. Busy sockets must not delay stepping the groups: followers start an
-// election if a leader's turn takes 150 ms. But with thousands of groups, few commands per turn
-// make each command more expensive. So peer frames, which carry whole turns, may use all of
-// kTakeInMax, and clients get as much time as the rest of the last turn took.
+// These constants bound the time that one iteration of the loop spends reading input. Busy sockets
+// must not delay the groups' work, because followers start an election if their leader is silent
+// for 150 ms. But with thousands of groups, small batches make each command more expensive. So
+// frames from peers may use all of kTakeInMax, and clients get as much time as the other phases of
+// the last iteration took, but at least kClientsMin.
 constexpr int kHandlersPerTurn = 512;
 constexpr Duration kClientsMin = Duration::millis(5);
 constexpr Duration kTakeInMax = Duration::millis(60);
-// The initial and maximum spin score. A spin that finds work adds one, and others subtract one.
+// The loop keeps a score of how useful busy-polling is, which starts at this maximum. Polling that
+// finds work adds one, and polling that finds none subtracts one.
 constexpr int kSpinLuckMax = 8;
-// With a score of zero, the loop spins only once in this many waits.
+// With a score of zero, the loop tries busy-polling only once in this many waits.
 constexpr uint32_t kSpinRetryWaits = 64;
 
-// A thread that we yield to usually works for microseconds: a kernel thread that ends a sync, or
-// another node on a small machine. A thread that works for longer than this would block us for as
-// long each time.
+// A sched_yield() normally returns within microseconds: the other thread is a kernel thread that
+// completes a sync, or another node on a small machine. If it takes longer than this, a CPU-bound
+// thread shares the processor, and every further yield would cost as much.
 constexpr Duration kShortYield = Duration::millis(1);
-// After a long yield, the loop neither yields nor spins for this many turns and waits. Next to a
-// CPU-bound thread, each yield costs a whole time slice.
+// After such a long yield, the loop skips this many opportunities to yield or busy-poll, because
+// next to a CPU-bound thread each yield costs a whole time slice.
 constexpr uint32_t kYieldsToSkip = 1024;
 
 // A spinning thread uses a processor that others may need, so only one spins at a time per process.
@@ -128,7 +130,8 @@ void Loop::fire_timers() {
     return;
   }
   const Instant now = clock_.now();
-  // The count bounds the pass: a callback that starts a timer in the past runs in the next turn.
+  // Fire at most as many timers as exist now. Otherwise a callback that keeps starting timers that
+  // are already due would keep this loop running for ever.
   for (size_t left = timers_.size(); left > 0; --left) {
     Callback callback = timers_.take_due(now);
     if (!callback) {
@@ -178,8 +181,9 @@ void Loop::yield_if_asked() {
   (void)yield();
 }
 
-// Yields the processor to other threads. Returns false if they kept it for long: then it is better
-// to sleep, because the kernel prefers a thread that wakes up, or to continue.
+// Yields the processor to other threads. Returns false if they kept it for long. The loop should
+// then stop yielding: if it has no work, sleeping is better, because the kernel gives preference to
+// a thread that wakes up.
 bool Loop::yield() {
   const Instant begin = clock_.now();
   ::sched_yield();
@@ -247,7 +251,8 @@ bool Loop::spin() {
   } while (!found && yield() && clock_.now() < end);
   spin_permit().clear(std::memory_order_release);
   spin_luck_ = found ? std::min(spin_luck_ + 1, kSpinLuckMax) : std::max(spin_luck_ - 1, 0);
-  return found || timers_.next() <= end;  // a due timer ends the wait but does not raise the score
+  // a due timer ends the wait too, but does not count as success
+  return found || timers_.next() <= end;
 }
 
 bool Loop::anything_posted() {
@@ -276,9 +281,9 @@ void Loop::post(Callback callback) {
   }
 }
 
-// The kernel's timer is moved only when it would wake us too late. A wake-up that finds nothing due
-// (the timer was cancelled) arms it again. So a hundred timers that are started and cancelled cost
-// no system call.
+// Sets the kernel's timer, but only if it would otherwise fire too late. If it fires too early,
+// because a timer was cancelled, it is simply set again. So starting and cancelling timers usually
+// costs no system call.
 void Loop::arm_alarm() {
   const Instant next = timers_.next();
   if (next >= alarm_) {

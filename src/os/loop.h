@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Loop: the event loop of one shard. It implements env::Timer and shares its Asio context with the
-// protocol frontends, so that a shard's sockets, disk, timers and posts are handled by one thread.
+// Loop: the event loop of a node. It implements env::Timer and shares its Asio context with the
+// protocol frontends, so that one thread handles all sockets, disk completions, timers and posts.
 //
 // The phases of one iteration, called a turn:
 //
@@ -183,10 +183,10 @@ class Loop final : public env::Timer {
   enum class Phase : uint8_t { kStep, kSubmit, kSend, kDisk };
 
   struct Options {
-    // How long to poll before sleeping in the kernel: a wake-up from sleep costs tens of
-    // microseconds on a virtual machine. While it polls, a loop yields to threads that wait for its
-    // processor. At most one loop of a process spins at a time, and a loop whose spins find nothing
-    // spins rarely.
+    // How long to busy-poll before sleeping in the kernel, because a wake-up from sleep costs tens
+    // of microseconds on a virtual machine. While it polls, a loop yields to threads that wait for
+    // its processor. At most one loop of a process polls at a time, and a loop whose polling keeps
+    // finding nothing rarely tries it.
     Duration spin;
   };
 
@@ -198,7 +198,8 @@ class Loop final : public env::Timer {
     uint64_t handlers = 0;  // of sockets and descriptors
     uint64_t timers = 0;
     uint64_t wakes = 0;  // system calls by posts to wake a sleeping loop
-    // Time spent in turns, excluding the disk phase, whose duration does not grow with the load.
+    // The time spent working, excluding the phase of blocking disk writes, whose duration does not
+    // grow with the load.
     Duration busy;
   };
 
@@ -208,11 +209,12 @@ class Loop final : public env::Timer {
   Loop(const Loop&) = delete;
   Loop& operator=(const Loop&) = delete;
 
-  // Runs turns until stop(). May be called again afterwards.
+  // Runs the loop until stop(). May be called again afterwards.
   void run();
-  // Runs one turn that never waits; for tests and for programs with a loop of their own.
+  // Runs one iteration without waiting for input. For tests, and for programs with a loop of their
+  // own.
   void turn();
-  // Ends run() after the turn in progress.
+  // Makes run() return after the current iteration.
   void stop();
 
   env::TimerId start(Instant when, Callback callback) override;
@@ -220,7 +222,7 @@ class Loop final : public env::Timer {
   void defer(Callback callback) override { defer(Phase::kStep, std::move(callback)); }
   void give_way() override { gives_way_ = true; }
   void post(Callback callback) override;
-  // The same as defer(), for a later phase of the same turn.
+  // Like defer() above, but runs the callback in the given phase of the iteration.
   void defer(Phase phase, Callback callback) {
     deferred_[static_cast<size_t>(phase)].push_back(std::move(callback));
   }
@@ -229,10 +231,11 @@ class Loop final : public env::Timer {
     return !deferred_[static_cast<size_t>(phase)].empty();
   }
 
-  // True if the input phase has used up its time, or if no turn has begun. A handler with much work
-  // checks this between pieces, and posts the rest to the context.
+  // Returns true if this iteration has used up its time for input, or if the loop has not started.
+  // A handler with much work checks this between pieces, and posts the rest to context().
   [[nodiscard]] bool took_enough() const { return clock_.now() >= take_in_end_; }
-  // Clients have a smaller time budget. This excludes time spent on peers from that budget.
+  // Reports time that was spent on frames from other nodes, so that it does not count against the
+  // smaller input time budget for clients.
   void took_for_peers(Duration time) { clients_until_ = clients_until_ + time; }
 
   [[nodiscard]] boost::asio::io_context& context();
@@ -263,11 +266,12 @@ class Loop final : public env::Timer {
   const Clock clock_;
   std::unique_ptr<Reactor> reactor_;
   TimerQueue timers_;
-  // The time at which the kernel will wake us; it may be earlier than needed, never later.
+  // The time for which the kernel's timer is set. It may be earlier than the first timer in
+  // timers_, but is never later while the loop sleeps.
   Instant alarm_ = Instant::never();
   Instant clients_until_;
   Instant take_in_end_;
-  Duration others_took_;  // duration of the last turn without its input phase
+  Duration others_took_;  // the duration of the last iteration, without its input phase
   std::array<std::vector<Callback>, 4> deferred_;
   std::vector<Callback> running_;  // the callbacks being run; reused for its capacity
   Counters counters_;

@@ -24,9 +24,11 @@ using boost::system::error_code;
 // The node with the higher number delays dialling, so that both nodes of a pair rarely connect at
 // the same time.
 constexpr Duration kHigherNumberWaits = Duration::millis(30);
-// The pause after the process ran out of descriptors.
+// After accept() has failed, usually because the process is out of file descriptors, it is retried
+// after this time.
 constexpr Duration kAcceptRetry = Duration::millis(100);
-// A rejection is remembered for this long, which covers at least two redials.
+// If a peer rejects this process because another process has the same node number, that is
+// remembered for this long. It covers at least two redials.
 constexpr Duration kRefusalStands = Duration::millis(2'000);
 
 struct Address {
@@ -34,7 +36,7 @@ struct Address {
   uint16_t port;
 };
 
-// "host:port", "[::1]:port", ":port".
+// Parses "host:port", "[::1]:port" or ":port".
 Result<Address> parse_address(const std::string& text) {
   const size_t colon = text.rfind(':');
   uint16_t port = 0;
@@ -88,16 +90,17 @@ class Net::Core final : public LinkOwner {
   struct Peer {
     std::string address;         // empty if the peer is only known from its own connection
     std::string other_address;   // an alternative address; either one may be stale
-    std::shared_ptr<Link> link;  // up
+    std::shared_ptr<Link> link;  // the established connection, or null
     std::shared_ptr<Link> dialing;
     Duration redial;  // the next backoff delay, before jitter
     env::TimerId redial_timer = env::TimerId::kNone;
-    // A peer refused us because it is linked to another process with our number: that process's
-    // address, and when the peer said so.
+    // Set if this peer has rejected us because it is connected to another process with our node
+    // number: that process's address, and the time of the rejection.
     std::string other = {};
     Instant other_at = {};
   };
-  // The first peer that currently refuses us for this reason, or nullptr.
+  // Returns a peer that has recently rejected us because another process has our node number, or
+  // null.
   [[nodiscard]] const Peer* refuser() const;
 
   Loop& loop_;
@@ -128,10 +131,12 @@ class Net::Core final : public LinkOwner {
   void flush();
   void tick();
 
-  std::vector<std::shared_ptr<Link>> greeting_;  // accepted, before their hello
+  // accepted connections whose peer has not yet identified itself
+  std::vector<std::shared_ptr<Link>> greeting_;
   bool accepting_ = false;
-  // True once this process has had a link while no peer refused it. From then on, other processes
-  // with the same number have to withdraw.
+  // True once this process has had a working link and no peer has rejected it for a while. It then
+  // counts as the rightful user of its node number, and a rejection no longer makes it close its
+  // other links.
   bool settled_ = false;
   std::shared_ptr<asio::ssl::context> tls_;
   std::vector<std::shared_ptr<Link>> unflushed_;
@@ -348,9 +353,12 @@ std::optional<LinkEnd> Net::Core::on_hello(Link& link, const Hello& hello) {
     return LinkEnd::kTwin;
   }
   if (!settled_ && refuser() != nullptr) {
-    return LinkEnd::kTwin;  // this peer has not met the other process yet
+    // Another peer has rejected us as a duplicate, so do not connect to this one either.
+    return LinkEnd::kTwin;
   }
   std::shared_ptr<Link> older = peer.link;
+  // A second process claims this peer's node number. Keep the existing link, and tell the newcomer
+  // the address of the other process.
   if (older != nullptr && older->process() != hello.process) {
     if (!link.dialled()) {
       link.greet(older->address());
@@ -464,7 +472,8 @@ bool Net::Core::send(NodeId id, std::string frame, Link::Order order) {
     return false;
   }
   link->push(std::move(frame), order);
-  // A turn that queues this much has more to do, and the receiver can begin meanwhile.
+  // With this much queued, send now and not at the end of the loop's iteration. The iteration
+  // probably has much more to do, and the receiver can begin meanwhile.
   if (link->queued_bytes() >= limits::kFrameBytesTarget) {
     link->flush();
     return true;
@@ -489,8 +498,8 @@ void Net::Core::flush() {
   unflushed_.clear();
 }
 
-// Closes all links. If two processes with one number each kept some peers, both would act as the
-// node.
+// Closes all links, because another process has this node's number. If the two processes each kept
+// some peers, both would act as that node.
 void Net::Core::withdraw() {
   std::vector<std::shared_ptr<Link>> links;
   for (const auto& [id, peer] : peers_) {
@@ -507,9 +516,10 @@ void Net::Core::withdraw() {
   }
 }
 
-// In a large cluster most links are idle, and keepalives would dominate the traffic, so they are
-// sent less often. The timeout grows at a smaller cluster size than the interval does, because two
-// nodes may briefly disagree about the size.
+// Sends keepalives and closes silent links. In a large cluster most links are idle, and keepalives
+// would dominate the traffic, so they are sent less often. The timeout is raised at a smaller
+// cluster size than the interval is, so that two nodes that briefly disagree about the size do not
+// time each other out.
 void Net::Core::tick() {
   const Duration pause = options_.keepalive * (peers_.size() > 16 ? 4 : 1);
   const Duration timeout = options_.dead_after * (peers_.size() > 12 ? 4 : 1);

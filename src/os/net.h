@@ -4,10 +4,10 @@
 // One connection per pair of nodes carries both directions, so that TCP's ACKs travel with data.
 // Either side may dial. If both have, the connection dialled by the lower node number is kept; a
 // new connection from the same side replaces the old one. While a link to a peer exists, a second
-// process with that peer's number is rejected and told why. It keeps retrying, and uses no other
-// peer until it succeeds (docs/decisions/links.md).
+// process with that peer's node number is rejected and told why. That process keeps retrying, and
+// drops its links to all other peers until it succeeds (docs/decisions/links.md).
 //
-// The frames of one turn are sent together in the loop's send phase, with one system call per peer.
+// The frames of one iteration of the event loop are sent together, with one system call per peer.
 // An idle link sends a keepalive every Options::keepalive, and a link that is silent for
 // Options::dead_after is closed. A lost link is redialled with exponential backoff and jitter. If a
 // peer has two addresses, they are tried alternately: a restarted node knows one from its
@@ -31,7 +31,7 @@
 
 namespace quorate::os {
 
-// PEM files.
+// The paths of the PEM files for TLS between nodes.
 struct TlsFiles {
   std::string authority;
   std::string certificate;  // names this node: "node-<number>"; may be a chain
@@ -88,7 +88,7 @@ class Net final : public env::Net {
   // The port on which it listens; 0 if it does not.
   [[nodiscard]] uint16_t port() const;
   [[nodiscard]] const Counters& counters() const;
-  // For a node that has learnt the id of its cluster.
+  // Sets Options::cluster, once a joining node has learned the id of its cluster.
   void set_cluster(uint64_t cluster);
   // Reloads the TLS files for new links. On failure, the old ones stay in use.
   [[nodiscard]] Status reload_tls();

@@ -61,7 +61,7 @@ const char* name_of(Disk::EngineKind engine) {
   return "";
 }
 
-// A file that has been written once, as a log's segments are.
+// A file that has already been written once, like the preallocated segments of the log.
 struct Store {
   Store(Loop& loop, const std::string& directory, Disk::EngineKind engine)
       : disk(std::move(Disk::open(loop, directory, Disk::Options{engine})).value()),
@@ -71,7 +71,7 @@ struct Store {
     ASSERT(disk->sync_directory("").ok());
   }
 
-  // Overwrites the next place with `bytes` and syncs.
+  // Writes `bytes` after the previous write, wrapping around at the end of the file, and syncs.
   void append(std::shared_ptr<const std::string> bytes, UniqueFunction<void()> done) {
     const uint64_t size = (bytes->size() + 511) / 512 * 512;
     if (at + size > kFileBytes) {
@@ -121,7 +121,8 @@ void bench_engine(const std::string& directory, Disk::EngineKind engine, size_t 
   print(name + ", CPU per sync", micros(own_cpu() - cpu) / static_cast<double>(times.size()), "us");
 }
 
-// Writes and syncs with two linked io_uring entries. The result shows why the engine does not.
+// Measures a write and a sync that are submitted as two linked io_uring entries. The disk engine
+// does not work this way, and this measurement is there for comparison.
 void bench_linked(const std::string& directory) {
   const std::string path = directory + "/linked";
   const int file = ::open(path.c_str(), O_RDWR | O_CREAT | O_CLOEXEC, 0644);

@@ -73,7 +73,8 @@ void keep_freed_memory() {
   (void)::mallopt(M_MMAP_THRESHOLD, kMappedBytesMin);
 }
 
-// The sweep has made the heap a little longer, so the allocator may shorten it now.
+// The sweep's last allocations have grown the heap a little. Trimming is enabled while they are
+// freed, so that malloc shrinks the heap again.
 HeapSweep::~HeapSweep() {
   ::mallopt(M_TRIM_THRESHOLD, 0);
   blocks_.clear();
@@ -82,14 +83,17 @@ HeapSweep::~HeapSweep() {
 
 bool HeapSweep::step() {
   constexpr size_t kStepBytes = 8 * 1024 * 1024;
-  constexpr size_t kSmallBlockBytes = 60 * 1024;  // fits into a freed slab chunk
+  // small enough to fit into a freed 64 KiB chunk of a Slab
+  constexpr size_t kSmallBlockBytes = 60 * 1024;
   const auto page = static_cast<uintptr_t>(::sysconf(_SC_PAGESIZE));
   for (size_t bytes = 0; bytes < kStepBytes; bytes += block_bytes_) {
     const auto heap_end = reinterpret_cast<uintptr_t>(::sbrk(0));
     const auto begin = reinterpret_cast<uintptr_t>(
         blocks_.emplace_back(std::make_unique_for_overwrite<char[]>(block_bytes_)).get());
     const uintptr_t end = begin + block_bytes_;
-    if (end > heap_end) {  // the heap grew, so no free block of this size is left
+    // The heap grew, so no free block of this size is left. Continue with the small size, or stop
+    // if that is already in use.
+    if (end > heap_end) {
       return std::exchange(block_bytes_, kSmallBlockBytes) != kSmallBlockBytes;
     }
     const uintptr_t first = (begin + page - 1) / page * page;

@@ -25,12 +25,12 @@ namespace quorate::os {
 // This affects the whole process. Call it before the loops start, and never from a library.
 void keep_freed_memory();
 
-// One pass over the free parts of the heap, which returns their pages to the system. It works in
-// steps, because malloc_trim() blocks for 80 ms after 10 million rows were deleted. Each step
+// HeapSweep: returns the free pages of the heap to the system, like malloc_trim(). It works in
+// steps, because malloc_trim() blocks for 80 ms after 10 million records were deleted. Each step
 // allocates free blocks and releases their pages with madvise(). The blocks stay allocated until
-// the end, so that malloc does not return them again.
+// the sweep ends, so that malloc does not hand out the same ones again.
 //
-// For the main thread; the heaps of other threads stay as they are.
+// It must be used on the main thread. The heaps of other threads are not affected.
 class HeapSweep {
  public:
   HeapSweep() = default;
@@ -38,7 +38,7 @@ class HeapSweep {
   HeapSweep& operator=(const HeapSweep&) = delete;
   ~HeapSweep();
 
-  // Takes a few milliseconds. Returns false at the end.
+  // Releases up to 8 MiB, which takes a few milliseconds. Returns false when the sweep is complete.
   [[nodiscard]] bool step();
 
  private:

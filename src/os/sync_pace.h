@@ -8,7 +8,7 @@
 // as on a shared disk, lowers it a little. A stall resets it, so a disk that begins to hang blocks
 // the loop only once.
 //
-// This is a pure machine: durations enter as data.
+// The class does no I/O and reads no clock: the caller passes the measured durations.
 #pragma once
 
 #include <algorithm>
@@ -20,13 +20,16 @@ namespace quorate::os {
 
 class SyncPace {
  public:
-  // A batch of this size is written in the time of an empty one.
+  // Up to this size, a batch takes about as long to write as an empty one.
   static constexpr size_t kSmallBytesMax = 32 * 1024;
-  // About the time that handling a few hundred requests takes.
+  // A sync counts as fast up to this duration, which is about the time that handling a few hundred
+  // requests takes.
   static constexpr Duration kFastMax = Duration::micros(400);
-  // A sync this long is a stall, and not just queueing behind other syncs.
+  // A sync that takes this long counts as a stall of the disk, and resets the score. Ordinary
+  // queueing behind other syncs takes less.
   static constexpr Duration kStallMin = Duration::millis(2);
-  // Fast syncs before the disk is trusted, at first and after a stall.
+  // The score from which a sync may block the loop. Each fast sync adds one, so this many are
+  // needed at first and after a stall.
   static constexpr int kProofs = 32;
   // The upper limit of the score.
   static constexpr int kProofsMax = 64;

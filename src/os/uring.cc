@@ -26,11 +26,12 @@ namespace {
 
 namespace asio = boost::asio;
 
-// Syncs in flight at once: one per open file that is written, which are a handful.
+// The size of the ring. Each file that is being written has at most one sync in flight, and there
+// are only a handful of such files.
 constexpr unsigned kRingEntries = 64;
 
-// Blocks until the writes of write_batch() or lay_batch() are durable. Returns the same result as
-// the ring.
+// Makes the file's running batch durable with a blocking system call instead of through io_uring.
+// Returns what the ring would: a negative errno on failure.
 int sync_here(const FileState& file) {
   if (!file.laid) {
     return ::fdatasync(file.descriptor) == 0 ? 0 : -errno;
@@ -69,7 +70,8 @@ class UringEngine final : public Engine, public std::enable_shared_from_this<Uri
 
   void defer_run();
   void run();
-  // `alone`: no other file waits for the disk.
+  // Starts the file's next batch of writes. `alone` is true if no other file waits for the disk;
+  // only then may the sync block the loop.
   void start(const std::shared_ptr<FileState>& file, bool alone);
   void sync_in_loop(const std::shared_ptr<FileState>& file);
   void sync_by_ring(const std::shared_ptr<FileState>& file);
@@ -167,7 +169,8 @@ void UringEngine::start(const std::shared_ptr<FileState>& file, bool alone) {
   ++counters_.syncs;
   file->sync_began = loop_.clock().now();
   file->small = SyncPace::small(bytes);
-  // If frames wait to be sent, their receivers must not wait for this sync.
+  // Do not block the loop while frames wait to be sent: that would delay their receivers by the
+  // time of this sync.
   if (in_loop_ && alone && pace_.may_block(bytes) && !loop_.awaits(Loop::Phase::kSend)) {
     sync_in_loop(file);
   } else {
@@ -175,7 +178,8 @@ void UringEngine::start(const std::shared_ptr<FileState>& file, bool alone) {
   }
 }
 
-// When the log moves on to another file, the previous file's direct I/O buffer is freed.
+// Records that `file` has started a direct write. If the previous direct write was to another file,
+// the log has moved on, so that file's buffer is freed.
 void UringEngine::note_laid(const std::shared_ptr<FileState>& file) {
   ++counters_.past_cache;
   const std::shared_ptr<FileState> before = last_laid_.lock();
@@ -200,8 +204,8 @@ void UringEngine::sync_by_ring(const std::shared_ptr<FileState>& file) {
     entry = ::io_uring_get_sqe(&ring_);
   }
   if (entry == nullptr) {
-    // There are more files than the ring has entries, and the kernel takes none. This is rare
-    // enough to block.
+    // The ring is full, and the kernel accepts no submissions right now. This is so rare that a
+    // blocking sync is acceptable.
     sync_in_loop(file);
     return;
   }
@@ -266,7 +270,8 @@ void UringEngine::complete(FileState& file, int result) {
 }
 
 void UringEngine::answer() {
-  // A callback may destroy the Disk, and with it the last reference except this one.
+  // A callback may destroy the Disk, which owns this engine. This reference keeps the engine alive
+  // until the function returns.
   const std::shared_ptr<UringEngine> self = shared_from_this();
   Files files;
   files.swap(finished_);
@@ -281,8 +286,9 @@ void UringEngine::answer() {
   }
 }
 
-// The kernel reads a direct write from our buffer until it completes. Reusing the memory earlier
-// would write garbage into a block that also holds older data.
+// Waits for the direct writes in flight. The kernel reads from our buffer until such a write
+// completes. If the memory were freed earlier, garbage could be written into a disk block that also
+// holds older, durable data.
 void UringEngine::wait_for_writes() {
   const auto laid = [](const std::shared_ptr<FileState>& file) { return file->laid; };
   const size_t unsubmitted = ::io_uring_sq_ready(&ring_);

@@ -13,17 +13,20 @@
 namespace quorate::os {
 namespace {
 
-// Large enough to read a turn's messages of many groups at once.
+// The initial size of the buffer. It is large enough to receive one batch of messages of many
+// groups in a single read.
 constexpr size_t kUsualBytes = 256 * 1024;
-// A larger buffer is freed after the frame that needed it.
+// A buffer that has grown beyond this size is replaced by one of the initial size once it is empty.
 constexpr size_t kKeptBytesMax = 2 * 1024 * 1024;
-// Below this, waiting bytes are moved to the front rather than read in small pieces.
+// If less than this is free at the end of the buffer, the unread bytes are moved to the front or
+// the buffer is enlarged, so that reads do not become tiny.
 constexpr size_t kRoomBytesMin = 16 * 1024;
 // Once a multi-part frame exceeds this size, the maximum frame size is reserved, to avoid repeated
 // reallocation.
 constexpr size_t kGrownBytesMax = 1024 * 1024;
 
-// Two bits of the size field are flags.
+// The two highest bits of the size field hold a Piece. kNoPiece is the one combination that is
+// invalid.
 constexpr uint32_t kSizeMask = (1u << 30) - 1;
 constexpr uint32_t kNoPiece = 1u << 30;
 

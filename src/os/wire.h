@@ -13,7 +13,7 @@
 // of a frame covers the size and the bytes. A frame of size 0 is a keepalive. All numbers are
 // little-endian.
 //
-// This is a pure machine: bytes in, frames out.
+// This code does no I/O: it only converts between bytes and frames.
 #pragma once
 
 #include <array>
@@ -32,17 +32,17 @@ namespace quorate::os {
 inline constexpr uint32_t kHelloMagic = 0x45545251;  // "QRTE"
 inline constexpr uint16_t kWireVersion = 4;
 inline constexpr size_t kHelloBytes = 36;          // without `other`
-inline constexpr size_t kHelloOtherBytesMax = 80;  // an address of IPv6 with its zone and port
+inline constexpr size_t kHelloOtherBytesMax = 80;  // fits an IPv6 address with its zone and port
 inline constexpr size_t kFrameHeaderBytes = 8;
 
 struct Hello {
   uint16_t version = kWireVersion;
   uint64_t cluster = 0;  // 0: the sender is new and does not know it yet
-  uint64_t process = 0;  // differs between two processes of one node
+  uint64_t process = 0;  // random for each start; tells two processes with one node number apart
   NodeId from;
   NodeId to;
-  // If not empty, this hello is a refusal: the sender is linked to another process with the
-  // receiver's number, at this address.
+  // If not empty, this hello rejects the receiver: the sender is already connected to another
+  // process with the receiver's node number, and this is that process's address.
   std::string other = {};
   bool operator==(const Hello&) const = default;
 };
@@ -60,8 +60,9 @@ enum class Piece : uint32_t { kWhole = 0, kPart = 1u << 31, kLastPart = 3u << 30
 // REQUIRES: at most limits::kFrameBytesMax.
 [[nodiscard]] FrameHeader frame_header(std::string_view bytes, Piece piece = Piece::kWhole);
 
-// Receives a stream of bytes in place and cuts it into frames. Only frames that come in parts are
-// copied. Memory grows with the data that has arrived, not with the value of a size field.
+// A receive buffer that splits a byte stream into frames. Frames are returned in place; only those
+// that arrive in parts are copied. Memory grows with the data that has arrived and not with the
+// value of a size field, so a false size cannot cause a large allocation.
 class FrameBuffer {
  public:
   enum class Step : uint8_t { kFrame, kMore, kOversized, kCorrupt };
@@ -71,12 +72,14 @@ class FrameBuffer {
   // Returns the buffer for the next read, which is never empty. Invalidates earlier frames.
   [[nodiscard]] std::span<char> space();
   void filled(size_t size);
-  // The unread bytes, for the data before the first frame; consume() drops some of them.
+  // waiting() returns the unread bytes, and consume() drops the first `size` of them. They are used
+  // to read the hello, which precedes the frames.
   [[nodiscard]] std::string_view waiting() const { return {bytes_.get() + begin_, end_ - begin_}; }
   void consume(size_t size);
 
-  // With kFrame, `frame` is valid until the next call. After kOversized and kCorrupt the stream
-  // cannot be synchronized again.
+  // Extracts the next frame. With kFrame, `frame` is valid until the next call; kMore means that
+  // more bytes are needed. After kOversized or kCorrupt the frame boundaries are lost, and the
+  // connection must be closed.
   [[nodiscard]] Step next(std::string_view& frame);
   // True if at least the header of another frame is there.
   [[nodiscard]] bool holds_more() const { return end_ - begin_ >= kFrameHeaderBytes; }
