@@ -53,8 +53,8 @@ bool HomeCalls::begin(GroupId id, Group& group, Queue& finished) {
   const HomeRequest& request = newest->request;
   if (request.changes() && ++group.changes[std::string(request.key)] > 1) {
     // An earlier write of this key is still queued, so this one waits behind it. But the earlier
-    // one may be waiting for a client's claim on the key to end, and a write with a number as its
-    // condition may be the one that ends it. So the queue is scanned in that case.
+    // one may be waiting for a client's claim (a short lock) on the key to end, and a write with
+    // Condition::kNumber may be the one that ends it. So the queue is scanned in that case.
     return request.condition == HomeRequest::Condition::kNumber;
   }
   return may_serve(id, group, ports_.now()) &&
@@ -138,8 +138,8 @@ bool HomeCalls::pass(GroupId id, Group& group, Queue& finished) {
     has_changed = has_changed || step == Step::kChanged;
     if (step == Step::kWaits && at->is_open) {
       // Only a write that has begun its invalidations blocks later writes of the key. A write that
-      // waits for a client's claim on the key must not, because a later write may be the one that
-      // ends the claim.
+      // waits for a client's claim (a short lock) on the key must not block them, because one of
+      // them may end the claim.
       blocked.insert(at->request.key);
     }
     at = next;
