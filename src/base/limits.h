@@ -98,8 +98,9 @@ inline constexpr size_t kSessionsMax = 100'000;
 inline constexpr size_t kSessionAnswerBytesMax = 64 * 1024;
 // All data that one group keeps for retries; beyond it the records that expire first are dropped.
 inline constexpr size_t kSessionBytesMax = 64 * 1024 * 1024;
-// The range of a session's TTL. A shorter TTL could expire during a slow election, and a longer one
-// would keep abandoned sessions for too long. A node's own session has the maximum.
+// The range of a lease, such as that of a lock's owner. A shorter lease could expire during a slow
+// election, and a longer one would keep abandoned state for too long. A node's session for
+// deduplicating retries has the maximum.
 inline constexpr int64_t kSessionTtlMillisMin = 1'000;
 inline constexpr int64_t kSessionTtlMillisMax = 24 * 3'600 * 1'000;
 // How many responses one group stores by idempotency key, and for how long. The time is longer than
