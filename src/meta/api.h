@@ -1,9 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 // Api: the typed interface to the meta group, for the node's placement and the protocol frontends.
 //
-// It encodes, proposes or reads, decodes, and returns every failure, of the machine or of the
-// environment, as a Status. Everything runs on one loop, like Proposer. Data that every node has,
-// such as the map, is better read in place: typed<State>() of the node's own replica of group 0.
+// It encodes a command or query, sends it, and decodes the answer. Every failure, whether the state
+// machine rejected the request or the group was unreachable, is returned as a Status. Everything
+// runs on one event loop, like Proposer. Data that every node has, such as the cluster map, is
+// cheaper to read directly from the node's own replica of group 0, with typed<State>().
 #pragma once
 
 #include "base/function.h"

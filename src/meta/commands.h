@@ -30,7 +30,8 @@ struct NodeSpec {
 
 // ---- commands -----------------------------------------------------------------------------------
 
-// Creates the cluster. A repeat with the same cluster id changes nothing; another id is rejected.
+// Creates the cluster. Repeating it with the same cluster id changes nothing; a different id is
+// rejected.
 struct Bootstrap {
   Settings settings;
   uint32_t groups = 12;
@@ -44,8 +45,8 @@ struct Bootstrap {
   }
 };
 
-// Adds a node. Id zero requests the next free id. It is idempotent: while the node is joining, the
-// same Raft address gets the same id again.
+// Adds a node in the state kJoining. If `node.id` is zero, the next unused id is assigned. A retry
+// is safe: while the node is joining, the same Raft address gets the same id again.
 struct AddNode {
   NodeSpec node;
   NodeId replaces;
@@ -88,7 +89,8 @@ struct SetNodeWeight {
   }
 };
 
-// Moves the node's replicas away. Refused if fewer nodes than replicas would be left.
+// Moves all replicas off the node. It is refused if fewer nodes than the replication factor would
+// be left.
 struct DrainNode {
   NodeId node;
   bool then_remove = false;
@@ -108,8 +110,8 @@ struct ResumeNode {
   static void fields(auto& self, auto& io) { io("node", self.node); }
 };
 
-// Removes a node that no group needs. With `force` it removes the node regardless of its replicas,
-// for a machine that is permanently lost.
+// Removes a node that has no replicas of data groups and no vote in the meta group. With `force` it
+// removes the node even if it has them, which is meant for a machine that is permanently lost.
 struct RemoveNode {
   NodeId node;
   bool force = false;
@@ -121,7 +123,8 @@ struct RemoveNode {
   }
 };
 
-// `target` takes exactly the share of `source`, which is then removed. No other replica moves.
+// Moves exactly the replicas of `source` to `target`, and then removes `source`. No other replica
+// moves.
 struct ReplaceNode {
   NodeId source;
   NodeId target;
@@ -133,8 +136,9 @@ struct ReplaceNode {
   }
 };
 
-// Sent by the meta group's leader, which gets heartbeats from every node. Changes the preferred
-// leaders and the displayed status. An evicted node that lives again gets its share back.
+// Marks a node as dead or alive. It is sent by the meta group's leader, which gets heartbeats from
+// every node. A dead node keeps its replicas, but is no longer a preferred leader. If the node was
+// evicted (see EvictNode), marking it alive gives it a share of the replicas again.
 struct SetNodeDead {
   NodeId node;
   bool dead = false;
@@ -164,7 +168,8 @@ struct GroupReport {
   }
 };
 
-// Sent by the leaders of groups, with many reports in one command. Outdated reports are ignored.
+// Reports the current leader and members of groups. A node sends one such command for many groups
+// that it leads. Outdated reports are ignored.
 struct ReportGroups {
   std::vector<GroupReport> reports;
 
@@ -172,7 +177,7 @@ struct ReportGroups {
   static void fields(auto& self, auto& io) { io("reports", self.reports); }
 };
 
-// Computes placement and leaders again, as after any change of nodes.
+// Recomputes the wanted placement of replicas and leaders, as happens after any change of nodes.
 struct Rebalance {
   bool operator==(const Rebalance&) const = default;
   static void fields(auto&, auto&) {}
@@ -224,8 +229,9 @@ struct DeletePrincipal {
   }
 };
 
-// Changes the options of an object, or removes it, if its id and options are as expected
-// (compare-and-swap). Several clients may change the same object, and a name may be reused.
+// Changes the options of an object, or removes it, but only if it still has the given `id` and the
+// `expected` options (compare-and-swap). This guards against concurrent changes by other clients,
+// and against a new object that has reused the name.
 struct ChangeObject {
   ServiceId kind = {};
   std::string name;
@@ -245,7 +251,7 @@ struct ChangeObject {
   }
 };
 
-// Sent by a node whose configured site differs from the one in the map.
+// Sent by a node whose configured zone or host differs from that in the cluster map.
 struct SetNodeSite {
   NodeId node;
   Site site;
@@ -265,8 +271,8 @@ struct SetLeaderZones {
   static void fields(auto& self, auto& io) { io("zones", self.zones); }
 };
 
-// Sent by the meta group's leader for a node that has been dead for long. Drains it, unless
-// may_evict() of topology.h refuses.
+// Sent by the meta group's leader for a node that has been dead for long, to recreate its replicas
+// on other nodes. It is refused if may_evict() in topology.h does not allow it.
 struct EvictNode {
   NodeId node;
 
@@ -295,7 +301,8 @@ namespace quorate::meta {
 
 // ---- queries ------------------------------------------------------------------------------------
 
-// Returns the whole map, unless the caller already has this generation.
+// Returns the whole cluster map, or only MapUnchanged if its generation (version) still equals
+// `known_generation`.
 struct GetMap {
   uint64_t known_generation = 0;
 
@@ -376,7 +383,8 @@ struct Added {
   }
 };
 
-// Placement changed: this many replicas and leaders have to move.
+// The answer to a command that may change the placement: how many replicas and leaderships have to
+// move.
 struct Placed {
   uint64_t replicas_moved = 0;
   uint64_t leaders_moved = 0;
@@ -443,7 +451,7 @@ struct MapFound {
 using Success = std::variant<Done, Added, Placed, ObjectFound, ObjectList, PrincipalFound,
                              PrincipalList, MapUnchanged, MapFound>;
 
-// A rejected command or query returns its Status.
+// The answer to any command or query. If it was rejected, this holds the error.
 using Answer = Result<Success>;
 
 [[nodiscard]] std::string encode_query(const Query& query);

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Test support for the meta machine: a copy by freeze and restore.
+// Test support: copies the meta group's state through a snapshot.
 #pragma once
 
 #include <string>

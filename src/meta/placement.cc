@@ -1,9 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
 // Assigning replicas is a flow problem: groups need replicas, and nodes have quotas. A greedy
-// choice by score nearly always works. If it gets stuck, a shortest augmenting path of moves
-// through other groups makes room. Such a path exists whenever the quotas are feasible, and
-// Domains::shares() only produces feasible quotas. With limits for zones and hosts this is matroid
-// intersection, which is why the path must be a shortest one.
+// choice by score nearly always works. It gets stuck if every node that a group could use is at its
+// quota. A chain of moves in other groups then makes room (an augmenting path): node A passes a
+// replica to B, B passes one to C, and C is below its quota. Such a chain exists whenever the
+// quotas are feasible, and Domains::shares() only produces feasible quotas. With limits for zones
+// and hosts, the problem is a matroid intersection, in which only a shortest chain is guaranteed to
+// respect the limits.
 #include "meta/placement.h"
 
 #include <algorithm>
@@ -78,7 +80,7 @@ size_t position_of(const std::vector<Candidate>& nodes, NodeId node) {
                                                : nodes.size();
 }
 
-// One run of place(). A node is an index into rules.nodes.
+// The state of one call of place(). Here a node is identified by its index in rules.nodes.
 class ReplicaSpread {
  public:
   ReplicaSpread(const PlacementRules& rules, Placement current)
@@ -214,7 +216,8 @@ class ReplicaSpread {
     }
   }
 
-  // No node below its quota can join this group, so another node passes on one of its replicas.
+  // Called if no node below its quota can join this group. Makes room on a node that can, by moving
+  // one of that node's replicas elsewhere, and returns the node.
   size_t make_room(size_t group) {
     std::vector<size_t> outside;
     for (size_t node = 0; node < nodes_; ++node) {
@@ -225,8 +228,8 @@ class ReplicaSpread {
     return shift_from(outside);
   }
 
-  // Nodes below their quota take replicas from nodes above theirs, the groups with the best scores
-  // first.
+  // Each node below its quota takes over replicas from nodes above theirs. It begins with the
+  // groups for which it has the highest score.
   void take_by_score() {
     for (size_t taker = 0; taker < nodes_; ++taker) {
       if (excess(taker) >= 0) {
@@ -249,8 +252,8 @@ class ReplicaSpread {
     }
   }
 
-  // The member that is furthest above its quota, and that `taker` may replace; nodes_ if there is
-  // none.
+  // Returns the member of the group that is furthest above its quota among those that `taker` may
+  // replace, or nodes_ if there is none.
   [[nodiscard]] size_t fullest(size_t group, size_t taker) const {
     size_t found = nodes_;
     for (const NodeId replica : groups_[group]) {
@@ -271,7 +274,8 @@ class ReplicaSpread {
     }
   }
 
-  // Frees a place on one of the nodes by a chain of moves that ends at a node with room.
+  // Takes one replica off one of the `sources`, through a chain of moves that ends at a node below
+  // its quota. Returns the source that was relieved.
   size_t shift_from(const std::vector<size_t>& sources) {
     const std::vector<size_t> path = shortest_path(
         nodes_, sources, [this](size_t a, size_t b) { return may_give(a, b); },
@@ -303,11 +307,11 @@ class ReplicaSpread {
   Placement groups_;
   std::vector<uint32_t> load_;
   std::vector<uint32_t> quota_;
-  PairCounts together_;  // groups that two nodes are both in
+  PairCounts together_;  // for each pair of nodes, the number of groups that contain both
 };
 
-// One run of spread_leaders(). The possible leaders of a group are those of its voters that may
-// lead, and have the lowest rank.
+// The state of one call of spread_leaders(). The possible leaders of a group are its voters with
+// `may_lead` that have the lowest `leader_rank` among them.
 class LeaderSpread {
  public:
   LeaderSpread(const PlacementRules& rules, const Placement& placement,
@@ -436,9 +440,10 @@ class LeaderSpread {
     }
   }
 
-  // Balances the remaining excess with chains of transfers. Weights or dead nodes may make the
-  // quotas infeasible. Each chain evens out two loads, so the loop terminates at the most even
-  // distribution.
+  // Evens out the remaining imbalance with chains of leadership transfers, in which each node
+  // passes one group to the next. Weights or dead nodes may make the quotas impossible to meet. But
+  // each chain brings two loads closer together, so the loop ends, at the most even distribution
+  // possible.
   void take_by_paths() {
     for (bool changed = true; changed;) {
       changed = false;
@@ -454,9 +459,9 @@ class LeaderSpread {
     }
   }
 
-  // Nodes of equal weight may have quotas that differ by one, and the larger quotas were assigned
-  // without regard to where the replicas are. Two such nodes swap quotas if a chain of transfers
-  // can then even out their loads.
+  // Rounding may give nodes of equal weight quotas that differ by one, without regard to which of
+  // them can actually lead more groups. This swaps the quotas of two such nodes if a chain of
+  // transfers can then even out their loads. Returns true if it did.
   [[nodiscard]] bool trade_quotas() {
     for (size_t giver = 0; giver < nodes_; ++giver) {
       const std::vector<size_t> path = shortest_path(
@@ -496,9 +501,11 @@ class LeaderSpread {
   std::vector<size_t> leader_;  // nodes_: none
   std::vector<uint32_t> load_;
   std::vector<uint32_t> quota_;
-  PairCounts could_;  // groups that the first leads and the second could lead
+  PairCounts could_;  // for each pair (a, b), the number of groups that a leads and b could lead
 };
 
+// Returns the largest odd number of voters, unless a smaller one is better at keeping a majority
+// when a zone or host is lost.
 size_t count_meta_voters(const std::vector<Candidate>& nodes, uint32_t voters_max) {
   const auto survives = [&nodes](size_t voters) {
     const Domains domains(nodes, voters);
@@ -530,7 +537,8 @@ std::vector<uint32_t> quotas(const std::vector<Claim>& claims, uint32_t total) {
     open.push_back(i);
     weight += claims[i].weight;
   }
-  // A claim at its cap leaves more for the others, which may bring further ones to theirs.
+  // Claims whose share would reach their cap get exactly the cap. That leaves more for the others,
+  // which may then reach their caps too, so repeat until nothing changes.
   for (bool changed = true; changed;) {
     changed = false;
     for (auto at = open.begin(); at != open.end();) {
@@ -548,7 +556,7 @@ std::vector<uint32_t> quotas(const std::vector<Claim>& claims, uint32_t total) {
   }
   struct Remainder {
     bool holds_more;
-    uint64_t lost;  // in parts of `weight`
+    uint64_t lost;  // the fraction lost by rounding down, in units of 1/`weight`
     size_t node;
   };
   std::vector<Remainder> remainders;
@@ -651,8 +659,9 @@ bool Domains::admits(std::span<const size_t> members, size_t node) const {
   return in_zone < in_zone_max_ && on_host < on_host_max_;
 }
 
-// The zones share all replicas, the hosts of a zone share its part, and the nodes that of their
-// host. No part exceeds what its domain may have, so an assignment with these shares exists.
+// Divides in three levels: all replicas among the zones, each zone's part among its hosts, and each
+// host's part among its nodes. No part exceeds what its zone or host may hold, so an assignment
+// with these quotas exists.
 std::vector<uint32_t> Domains::shares(uint32_t groups, const std::vector<uint32_t>& held) const {
   const auto claim_of = [&](const Zone& hosts, size_t room) {
     Claim claim{.weight = 0, .cap = groups * static_cast<uint32_t>(room), .held = 0};

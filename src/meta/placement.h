@@ -1,15 +1,17 @@
 // SPDX-License-Identifier: Apache-2.0
 // Placement: chooses the nodes for a group's replicas, and its preferred leader. Pure arithmetic.
 //
-// Placement uses rendezvous hashing: each pair of group and node has a score, and a group takes the
-// nodes with the highest scores. A quota per node keeps the result even; without it, 12 groups on 5
-// nodes can leave a node with anything from 4 to 11 replicas. Existing replicas stay unless their
-// node leaves or exceeds its quota, so that
+// Placement uses rendezvous hashing: each pair of group and node has a pseudo-random score, and a
+// group takes the nodes with the highest scores. A quota per node keeps the result even; without
+// it, 12 groups on 5 nodes can leave a node with anything from 4 to 11 replicas. Existing replicas
+// stay unless their node leaves or exceeds its quota, so that
 //   1. a joining node receives its quota, and nothing else moves;
 //   2. only the replicas of a leaving node move (rarely one more has to make room);
-//   3. each load differs from its weighted share by less than one, where that is possible.
-// The limits for zones and hosts (Domains) take precedence. The price is that the result depends on
-// history, which is the same on all replicas of the meta group. See docs/decisions/placement.md.
+//   3. each node's number of replicas differs from its weighted share by less than one, where that
+//      is possible.
+// The limits for zones and hosts (Domains) take precedence over these goals. Because replicas stay,
+// the result depends on the earlier placement. That is safe, because all replicas of the meta group
+// have the same history. See docs/decisions/placement.md.
 //
 // Cost: groups x nodes scores. Vectors of groups are indexed by position; the group at position i
 // has number i + 1 (the meta group is placed by place_meta()).
@@ -34,7 +36,7 @@ struct Candidate {
 };
 
 struct PlacementRules {
-  uint64_t seed = 0;  // of the cluster: two clusters place differently
+  uint64_t seed = 0;  // the cluster id, so that two clusters get different placements
   uint32_t replication = 3;
   std::vector<Candidate> nodes;  // sorted by node, not empty
 };
@@ -43,14 +45,17 @@ using Placement = std::vector<std::vector<NodeId>>;  // by group, each sorted by
 
 [[nodiscard]] uint64_t placement_score(uint64_t seed, GroupId group, NodeId node);
 
+// One party among which quotas() divides a total: its weight, the most that it may get, and how
+// much it has now.
 struct Claim {
   uint32_t weight = 0;  // not 0
   uint32_t cap = 0;
   uint32_t held = 0;
 };
-// Divides `total` by weight, with no part above its cap. Each part is its exact share, rounded down
-// or up. Claims that already hold more than their rounded-down share are rounded up first, and then
-// those with the largest remainder. REQUIRES: the caps add up to at least `total`.
+// Divides `total` among the claims in proportion to their weights, with no part above its cap. Each
+// part is its exact share, rounded down or up. Claims that already hold more than their
+// rounded-down share are rounded up first, so that less has to move, and then those with the
+// largest remainder. REQUIRES: the caps add up to at least `total`.
 [[nodiscard]] std::vector<uint32_t> quotas(const std::vector<Claim>& claims, uint32_t total);
 
 // Gives each group min(replication, nodes) replicas, and keeps those in `current` where possible.
@@ -62,9 +67,10 @@ struct Claim {
                                                  const Placement& placement,
                                                  std::vector<NodeId> current);
 
-// The voters of the meta group: all nodes if there are up to two, otherwise the largest odd number
-// of them up to `voters_max`, or fewer if only they survive the loss of a zone or host. Those in
-// `current` stay if possible. Sorted.
+// Returns the sorted voters of the meta group. With up to two nodes, all of them vote. Otherwise
+// the number of voters is the largest odd number up to `voters_max`, or a smaller odd number if
+// only that would keep a majority after the loss of a zone or host. The voters in `current` stay if
+// possible.
 [[nodiscard]] std::vector<NodeId> place_meta(const PlacementRules& rules, uint32_t voters_max,
                                              const std::vector<NodeId>& current);
 
@@ -83,13 +89,16 @@ class Domains {
 
   [[nodiscard]] size_t in_zone_max() const { return in_zone_max_; }
   [[nodiscard]] size_t on_host_max() const { return on_host_max_; }
-  // False if every choice of distinct nodes is within the limits.
+  // Returns false if the limits rule nothing out, because every choice of distinct nodes satisfies
+  // them.
   [[nodiscard]] bool restricts() const { return restricts_; }
-  // True if a group of `members` may also have `node`, which is not among them.
+  // Returns true if `node` can be added to a group with these `members` without exceeding a limit.
+  // `node` must not be among the members.
   [[nodiscard]] bool admits(std::span<const size_t> members, size_t node) const;
 
-  // Returns each node's quota of replicas for `groups` groups, by weight and within the limits.
-  // `held` is each node's current load, as in Claim.
+  // Returns how many replicas each node should hold if there are `groups` groups, according to the
+  // weights and within the limits. `held` is the number that each node holds now, which decides the
+  // rounding (see quotas()).
   [[nodiscard]] std::vector<uint32_t> shares(uint32_t groups,
                                              const std::vector<uint32_t>& held) const;
 
@@ -105,7 +114,7 @@ class Domains {
   const size_t replicas_;
   std::vector<Zone> zones_;
   std::vector<size_t> zone_of_;
-  std::vector<size_t> host_of_;  // within its zone
+  std::vector<size_t> host_of_;  // for each node, the index of its host within its zone
   size_t in_zone_max_ = 0;
   size_t on_host_max_ = 0;
   bool restricts_ = false;

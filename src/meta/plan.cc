@@ -69,8 +69,9 @@ class Planner {
     return node == view_.self ||
            (state != nullptr && state->live && state->caught_up && !state->doubted);
   }
-  // During a change of voters, a candidate may need both majorities. A doubted replica does not
-  // count, because only a leader can repair it.
+  // Returns true if the node could vote in an election now. That matters because an election during
+  // a joint change needs majorities of both the old and the new voters. A replica that may have
+  // lost data (`doubted`) does not count: only a leader can repair it, and there would be none.
   [[nodiscard]] bool would_vote(NodeId node) const {
     const PeerState* state = peer(node);
     return live(node) && (state == nullptr || !state->doubted);
@@ -82,8 +83,8 @@ class Planner {
     return static_cast<size_t>(votes) >= majority(voters.size());
   }
 
-  // Adds and removes learners. They count in no quorum, so adding one only waits for the group's
-  // turn.
+  // Adds and removes learners. They count in no quorum, so this is always safe. Adding one copies
+  // data, and so waits until the group may move replicas (`has_turn`).
   [[nodiscard]] Step set_learners() const {
     Step step{StepKind::kChange, {}, NodeId(), Reason::kLearners};
     const auto add = [&](NodeId node) {
@@ -107,14 +108,16 @@ class Planner {
     return step.changes.empty() ? wait(Reason::kAsWanted) : step;
   }
 
-  // True if a wanted learner has not been added yet. The caller must then keep polling: a new node
-  // receives no map until it is a learner, so it sends nothing that would trigger another check.
+  // Returns true if a wanted learner has not been added yet. The group is then not reported as
+  // finished, so that the caller keeps checking it. Nothing else would trigger a check: a new node
+  // receives no map until it is a learner, and so sends no command.
   [[nodiscard]] bool awaits_learner() const {
     return std::any_of(group_.learners.begin(), group_.learners.end(),
                        [this](NodeId node) { return !votes(node) && !learns(node); });
   }
 
-  // A voter that stays and could lead at once; the preferred one if possible.
+  // Returns a voter that stays in the group and could take over the leadership at once: the
+  // preferred leader if possible. Returns zero if there is none.
   [[nodiscard]] NodeId find_heir() const {
     NodeId heir;
     for (const NodeId replica : group_.wanted) {
@@ -133,13 +136,14 @@ class Planner {
       if (learns(replica) && caught_up(replica)) {
         entering.push_back(replica);
       } else if (learns(replica) && live(replica)) {
-        return balance(Reason::kCatchingUp);  // wait, to promote all in one joint change
+        return balance(Reason::kCatchingUp);  // wait for it, so that all are promoted in one change
       } else {
         obstacle = live(replica) ? Reason::kNoTurn : Reason::kTargetDown;
       }
     }
     const std::vector<NodeId> going = choose_going(entering.size());
-    // This limit only matters for the largest groups, while their leader cannot leave yet.
+    // Never exceed kReplicasMax voters. This only matters for a group of the maximum size whose
+    // leader is to be removed but has no successor yet.
     const size_t room = limits::kReplicasMax - (view_.config.voters.size() - going.size());
     entering.resize(std::min(entering.size(), room));
     if (entering.empty() && going.empty()) {
@@ -165,7 +169,8 @@ class Planner {
     return step;
   }
 
-  // The voters that may leave when `entering` join: dead ones first, but never the leader.
+  // Returns the unwanted voters that can be removed if `entering` new voters are added, without
+  // falling below the wanted number. Dead voters go first, and the leader never does.
   [[nodiscard]] std::vector<NodeId> choose_going(size_t entering) const {
     std::vector<NodeId> going = leaving_;
     std::erase(going, view_.self);
@@ -191,7 +196,8 @@ class Planner {
   std::vector<NodeId> leaving_;  // voting, and not wanted
 };
 
-// The members according to the meta group.
+// Returns the group's voters as far as the meta group knows: the last reported ones, or the
+// founding members if there was no report yet.
 std::vector<NodeId> known_voters(const Group& group) {
   return group.reported.term.none() ? group.birth : group.reported.members.voters;
 }
@@ -289,10 +295,11 @@ ReplicaWork replica_work(const Map& map, NodeId self, const std::vector<LocalRep
     if (needed && !here) {
       work.create.push_back(group.id);
     }
-    // The replica of the meta group is removed last, because the node gets all of its information
-    // from it.
+    // A node never destroys its replica of the meta group here, because it gets the cluster map
+    // from that replica.
     if (!needed && here && group.id != kMetaGroup && !reported.term.none() &&
-        // A report older than the replica's own configuration may predate its being added again.
+        // If the replica has a newer configuration than the report, it may have been added back
+        // since.
         (at->config_index <= reported.config_index || MUTANT(destroys_members))) {
       work.destroy.push_back(group.id);
     }

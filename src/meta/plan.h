@@ -41,7 +41,7 @@ struct LeaderView {
   Members config;                // the newest configuration
   bool settled = false;          // `config` is committed and not joint
   std::vector<PeerState> peers;  // the members, including `self`, and the nodes to be added
-  bool has_turn = false;         // see turns()
+  bool has_turn = false;         // the group may move a replica now; see turns()
   bool may_balance = false;      // leadership may move just for balance
 };
 
@@ -59,7 +59,7 @@ enum class StepKind : uint8_t { kNone, kChange, kTransfer };
 enum class Reason : uint8_t {
   kAsWanted,      // nothing to do
   kChanging,      // a change is in progress
-  kNoTurn,        // other groups move first
+  kNoTurn,        // other groups move their replicas first; see turns()
   kTargetDown,    // a node to be added does not respond
   kCatchingUp,    // a learner has not caught up yet
   kNoQuorum,      // a change now could leave the group without a majority
@@ -80,16 +80,16 @@ struct Step {
 [[nodiscard]] Step next_step(const Group& group, const LeaderView& view);
 [[nodiscard]] std::string_view name_of(Reason reason);
 
-// Returns the groups that may move replicas now, in ascending order. Groups that differ from their
-// wanted state are admitted by number, as long as no node takes part in more than `per_node_max`
-// moves. Every node computes the same result from the same map, so no coordination is needed. A
-// group that cannot move (no live majority, or only dead targets) blocks no other. The meta group
-// is always admitted.
+// Returns the groups that may move replicas now, in ascending order. This throttles the copying of
+// data. Groups that differ from their wanted placement are admitted in the order of their numbers,
+// as long as no node takes part in more than `per_node_max` moves. Every node computes the same
+// result from the same map, so no coordination is needed. A group that cannot move (no live
+// majority, or only dead targets) does not block others. The meta group is always admitted.
 [[nodiscard]] std::vector<GroupId> turns(const Map& map, uint32_t per_node_max);
 
 struct LocalReplica {
   GroupId group;
-  Index config_index;  // of the newest configuration that it knows to be committed
+  Index config_index;  // the index of the newest configuration that it knows to be committed
 };
 
 struct ReplicaWork {

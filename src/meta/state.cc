@@ -15,10 +15,11 @@ namespace {
 
 constexpr char kObjects = 'o';
 constexpr char kPrincipals = 'p';
-// The size of one page of a list: options may be long, and an answer has to fit into a frame.
+// The maximum number of items in one page of a listing. An object's options may be long, and the
+// answer has to fit into a frame.
 constexpr size_t kListMax = 100;
 
-// The common prefix of all names of a kind.
+// Returns the prefix that the table keys of all objects or principals of one kind share.
 template <class Kind>
 std::string prefix_of(char part, Kind kind) {
   return {part, static_cast<char>(kind)};
@@ -101,9 +102,9 @@ Status check_principal(const Principal& principal) {
   return Status::success();
 }
 
-// The partitions begin at the group that owns the name's slot and continue from there. So the
-// objects of a cluster are spread over its groups, and the partitions of one object over as many
-// groups as possible.
+// Assigns an object's partitions to consecutive groups, starting at the group that owns the hash
+// slot of its name. So different objects start at different groups, and the partitions of one
+// object use as many groups as possible.
 std::vector<GroupId> spread_partitions(const Map& map, std::string_view name, uint32_t count) {
   const auto groups = static_cast<uint32_t>(map.groups.size() - 1);
   const uint32_t home = map.group_of_slot(slot_of(name)).value() - 1;
@@ -308,7 +309,8 @@ size_t State::memory_bytes() const {
 
 namespace {
 
-// The largest number of nodes and groups needs much less than this.
+// A sanity limit for the header of a snapshot. Even the largest number of nodes and groups needs
+// much less.
 constexpr size_t kHeaderBytesMax = 64 * 1024 * 1024;
 
 }  // namespace
@@ -360,7 +362,7 @@ Status State::take_header() {
   const uint32_t size = reader.u32();
   const uint64_t hash = reader.u64();
   if (!reader.ok()) {
-    return Status::success();  // not there yet
+    return Status::success();  // the header's length and hash have not fully arrived yet
   }
   if (size > kHeaderBytesMax) {
     return Status(Code::kCorrupted, "the header of the meta image is too long");

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// State: the state machine of the meta group. It consists of the Topology and a table of named
-// objects, users and tokens. A table key is "o" or "p", the kind (u8) and the name.
+// State: the state machine of the meta group. It consists of the Topology (nodes, groups and
+// placement) and a table of named objects, users and tokens. A key of that table consists of "o"
+// for an object or "p" for a principal (a user or token), then the kind as one byte, then the name.
 //
 // Snapshot image: header length u32, hash of the header u64, header (format version, map, last
 // object id), and then the image of the table.
@@ -34,12 +35,14 @@ class State {
 
   Answer apply(const Command& command, const ApplyContext& context);
   [[nodiscard]] Answer query(const Query& query, Stamp now) const;
-  // Nothing expires here. The reader of a token checks its expiry.
+  // Nothing expires in this state machine. An expired token stays stored, and the code that
+  // authenticates a client checks its expiry.
   [[nodiscard]] Stamp next_due() const { return Stamp::never(); }
   [[nodiscard]] std::string due_command(Stamp) const { return {}; }
 
-  // The header is encoded at once (tens of microseconds per hundred groups), the table in pieces
-  // while it changes. One source at a time; it must not outlive the machine nor restore_begin().
+  // Starts a snapshot. The topology is encoded at once (tens of microseconds per hundred groups),
+  // and the table piece by piece while it may change. Only one source may exist at a time, and it
+  // must be destroyed before this object or a call of restore_begin().
   [[nodiscard]] std::unique_ptr<SnapshotSource> freeze();
   void restore_begin();
   [[nodiscard]] Status restore_piece(std::string_view piece);
@@ -50,7 +53,7 @@ class State {
   [[nodiscard]] uint64_t work() const { return table_.work(); }
   [[nodiscard]] size_t memory_bytes() const;
 
-  // For reads in place, by typed<State>().
+  // Direct read access, for code that gets the local replica's state from typed<State>().
   [[nodiscard]] const Map& map() const { return topology_.map(); }
   [[nodiscard]] std::optional<Object> object(ServiceId kind, std::string_view name) const;
   [[nodiscard]] std::optional<Principal> principal(PrincipalKind kind, std::string_view name) const;

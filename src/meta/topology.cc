@@ -162,7 +162,8 @@ Answer Topology::apply(const AddNode& command, Stamp at) {
   RETURN_IF_ERROR(check_new(spec));
   Node node = make_node(spec, NodeState::kJoining, at);
   if (node.id.none()) {
-    // An id is never used twice. `ids_spent` covers the removed nodes that the map has forgotten.
+    // An id is never used twice. `ids_spent` is the highest id among the removed nodes that are no
+    // longer in the map.
     node.id = std::max(map_.nodes.back().id, map_.ids_spent).next();
   }
   if (!command.replaces.none()) {
@@ -183,11 +184,13 @@ Answer Topology::apply(const ActivateNode& command, Stamp at) {
   RETURN_IF_ERROR(found);
   Node& node = **found;
   if (node.state != NodeState::kJoining) {
-    return Success(Placed{0, 0, map_.generation});  // a retry; a draining node keeps draining
+    // already activated; this must not cancel a drain
+    return Success(Placed{0, 0, map_.generation});
   }
   set_state(node, NodeState::kActive, at);
   node.dead = false;
-  // A replacement takes over only when it is active, because data groups want only active nodes.
+  // If this node replaces another, it takes over that node's replicas only now, because data groups
+  // are only placed on active nodes.
   Node* source = map_.node(node.replaces);
   if (source != nullptr && source->state != NodeState::kRemoved) {
     hand_share(*source, node, at);
@@ -235,8 +238,9 @@ Answer Topology::apply(const DrainNode& command, Stamp at) {
   RETURN_IF_ERROR(found);
   Node& node = **found;
   RETURN_IF_ERROR(may_lose(node));
-  // An evicted node is draining too, but would become active again if it returned. This command
-  // makes the drain permanent.
+  // If the node is already draining as requested, there is nothing to do. An evicted node is in
+  // kDraining too, but would become active again if it returned, so for such a node the command
+  // continues and makes the drain permanent.
   if (node.state == NodeState::kDraining && !node.evicted &&
       (node.leaving || !command.then_remove)) {
     return Success(Placed{0, 0, map_.generation});
@@ -290,7 +294,7 @@ Answer Topology::apply(const ReplaceNode& command, Stamp at) {
   RETURN_IF_ERROR(found);
   RETURN_IF_ERROR(may_replace(command.source, command.target));
   Node& target = **found;
-  // ActivateNode hands over the replicas later.
+  // The target is still joining, so only record the replacement. ActivateNode moves the replicas.
   if (target.state == NodeState::kJoining) {
     target.replaces = command.source;
     target.changed_at = at;
@@ -312,7 +316,7 @@ Answer Topology::apply(const SetNodeDead& command, Stamp at) {
   }
   node.dead = command.dead;
   node.changed_at = at;
-  // Only a dead node is evicted, so this one has returned.
+  // An evicted node was dead, so this change means that it is alive again. Cancel its eviction.
   if (node.evicted) {
     set_state(node, NodeState::kActive, at);
   }
@@ -358,7 +362,7 @@ Answer Topology::apply(const Rebalance&, Stamp) {
   const Map before = map_;
   const Placed placed = replan();
   if (placed.replicas_moved == 0 && placed.leaders_moved == 0) {
-    // replan() always raises the generation, which may only grow with a change.
+    // Nothing has changed, so undo the increment of the generation that replan() always makes.
     map_.generation = before.generation;
     ASSERT(map_ == before, "an even placement stays as it is");
     return Success(Placed{0, 0, map_.generation});
@@ -413,8 +417,9 @@ Answer Topology::apply(const EvictNode& command, Stamp at) {
 
 namespace {
 
-// The nodes that may have replicas; with `meta` also those without data groups that may vote in the
-// meta group.
+// Returns the input for the placement functions, with the active nodes as candidates. Nodes of
+// weight zero hold no data groups, so they are included only if `meta` is set: they may still vote
+// in the meta group.
 PlacementRules rules_of(const Map& map, bool meta) {
   PlacementRules rules;
   rules.seed = map.settings.cluster_id;
@@ -444,8 +449,9 @@ bool needs(const Group& group, NodeId node) {
   return group.id != kMetaGroup && contains(group.reported.members.learners, node);
 }
 
-// Many dead nodes suggest a network failure rather than broken machines, and copying their data
-// would overload the remaining nodes. Evicted nodes count until their replicas have moved.
+// Eviction is refused if more than a third of the nodes are dead. That suggests a network failure
+// rather than broken machines, and copying their data would overload the remaining nodes. Nodes
+// that were already evicted count as dead members until their replicas have moved.
 Status may_evict(const Map& map, NodeId id) {
   const Node* const node = map.node(id);
   if (node == nullptr || node->state != NodeState::kActive || !node->dead) {
@@ -490,14 +496,15 @@ Result<Node*> Topology::find(NodeId id) {
   return node;
 }
 
-// The number of nodes that have, or should have, a share of the data groups.
+// Returns the number of nodes on which data groups may be placed: the active ones with a weight
+// above zero.
 size_t Topology::hosts() const {
   return static_cast<size_t>(std::count_if(
       map_.nodes.begin(), map_.nodes.end(),
       [](const Node& node) { return node.state == NodeState::kActive && node.weight > 0; }));
 }
 
-// Draining must not reduce the number of replicas, so enough other nodes must remain.
+// Fails if, without this node, too few nodes would be left for the replication factor.
 Status Topology::may_lose(const Node& node) const {
   if (node.state != NodeState::kActive || node.weight == 0) {
     return Status::success();
@@ -603,7 +610,7 @@ void Topology::make_groups(uint32_t count) {
   for (uint32_t number = 0; number <= count; ++number) {
     Group& group = map_.groups[number];
     group.id = GroupId(number);
-    // Nodes use the same formula to route requests.
+    // Node::group_of_slot() divides the slots with the same formula; the two must agree.
     group.slot_begin = number == 0 ? 0 : first_slot_of(number - 1, count);
     group.slot_end = first_slot_of(number, count);
   }
@@ -658,7 +665,8 @@ Placed Topology::replan() {
   return placed;
 }
 
-// Every node that is not removed follows the meta group, so that it knows the map.
+// Chooses the voters of the meta group. Every other node that is not removed becomes a learner, so
+// that it receives the cluster map.
 void Topology::replan_meta() {
   const PlacementRules rules = rules_of(map_, true);
   if (rules.nodes.empty() || map_.groups.empty()) {
@@ -708,8 +716,10 @@ Placed Topology::replan_data() {
   return placed;
 }
 
-// Reports are compared by the term of the leader and by the index of the configuration. A deposed
-// leader may be the first to report a configuration that was committed under it.
+// Merges a group's report into the map, and returns true if that changed anything. The leader is
+// taken from the report with the highest term, and the members from the one with the highest
+// configuration index. These are compared separately, because a deposed leader may be the first to
+// report a configuration that was committed under it.
 bool Topology::merge_report(const GroupReport& report) {
   Reported& known = map_.group(report.group)->reported;
   const Reported& told = report.reported;

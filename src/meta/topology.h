@@ -41,7 +41,8 @@ class Topology {
 
   [[nodiscard]] const Map& map() const { return map_; }
   [[nodiscard]] bool bootstrapped() const { return map_.settings.cluster_id != 0; }
-  // Must be called after a change of other parts of the meta state.
+  // Increments the map's generation (its version). It must be called when objects, users or tokens
+  // change, because the generation covers them too.
   void touch() { ++map_.generation; }
   void restore(Map map) { map_ = std::move(map); }
   void check_invariants() const;
@@ -52,7 +53,7 @@ class Topology {
   [[nodiscard]] Status may_lose(const Node& node) const;
   [[nodiscard]] Status may_replace(NodeId source, NodeId target) const;
   [[nodiscard]] const Node* joining_at(const std::string& raft_address) const;
-  // Checks that only `owner`, or a node that is known to be dead, has this address.
+  // Fails if a node other than `owner` has this Raft address, unless that node is dead or removed.
   [[nodiscard]] Status check_free(const std::string& raft_address, NodeId owner) const;
   [[nodiscard]] Status check_new(const NodeSpec& spec) const;
   void make_groups(uint32_t count);
@@ -67,10 +68,12 @@ class Topology {
   Map map_;
 };
 
-// True if the node is a known or wanted member of the group. Learners of the meta group do not
-// count, because every node is one.
+// Returns true if the node is a current or wanted member of the group, so that it cannot simply be
+// removed. Being a learner of the meta group does not count, because every node that does not vote
+// there is one.
 [[nodiscard]] bool needs(const Group& group, NodeId node);
-// Returns ok if a dead node may be evicted, and otherwise the reason why not.
+// Returns ok if the dead node's replicas may be recreated on other nodes, and otherwise an error
+// that says why not.
 [[nodiscard]] Status may_evict(const Map& map, NodeId node);
 
 }  // namespace quorate::meta

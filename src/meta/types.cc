@@ -29,7 +29,8 @@ Group* Map::group(GroupId id) { return id.value() < groups.size() ? &groups[id.v
 
 GroupId Map::group_of_slot(uint16_t slot) const {
   ASSERT(slot < kSlots && groups.size() > 1);
-  // Ranges are ascending; the meta group's is empty and first.
+  // The groups' slot ranges are ascending, so a binary search works. The meta group comes first and
+  // has an empty range.
   const auto at =
       std::upper_bound(groups.begin(), groups.end(), slot,
                        [](uint16_t wanted, const Group& group) { return wanted < group.slot_end; });

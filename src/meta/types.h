@@ -25,12 +25,13 @@ namespace quorate::meta {
 
 inline constexpr GroupId kMetaGroup{};
 
-// joining -> active -> draining -> removed; draining may go back to active. An id is never reused.
-// A removed node stays in the table for long, so that it is told the reason when it connects.
+// A node goes through joining -> active -> draining -> removed; draining may go back to active. Its
+// id is never reused. A removed node stays in the map for a long time, so that it can be told of
+// its removal if it connects again.
 enum class NodeState : uint8_t {
-  kJoining = 1,   // follows the meta group; gets its share after ActivateNode
+  kJoining = 1,   // a learner of the meta group; gets data replicas after ActivateNode
   kActive = 2,    // has its share of replicas
-  kDraining = 3,  // its replicas move away; still follows the meta group
+  kDraining = 3,  // its replicas move away; it still receives the meta group's log
   kRemoved = 4,   // no longer a member
 };
 
@@ -55,7 +56,8 @@ struct Addresses {
   }
 };
 
-// Nodes with the same zone, or the same zone and host, may fail together. Empty: not known.
+// The location of a node. Nodes in the same zone, or on the same host in that zone, may fail
+// together, so a group's replicas are spread over different ones. An empty string means unknown.
 struct Site {
   std::string zone = {};
   std::string host = {};
@@ -77,9 +79,9 @@ struct Node {
   uint32_t weight = kWeightDefault;  // its share of replicas and leaders; 0: none
   NodeState state = NodeState::kJoining;
   bool dead = false;     // the meta group's leader has not heard from it for long
-  bool leaving = false;  // draining, and removed as soon as nothing needs it
+  bool leaving = false;  // it is draining, and is removed once its replicas have moved
   bool evicted = false;  // draining because it was dead for long; it is active again if it returns
-  NodeId replaces;       // takes over exactly this node's share when it becomes active
+  NodeId replaces;       // the node whose replicas this one takes over when it becomes active
   Stamp changed_at;
 
   bool operator==(const Node&) const = default;
@@ -115,7 +117,7 @@ struct Members {
 struct Reported {
   Term term;  // of the newest leader that has reported
   NodeId leader;
-  Index config_index;  // only a report with a larger index replaces `members`
+  Index config_index;  // the log index of `members`; a report must exceed it to replace them
   Members members;
 
   bool operator==(const Reported&) const = default;
@@ -131,10 +133,10 @@ struct Group {
   GroupId id;
   uint32_t slot_begin = 0;  // owns the hash slots [begin, end); the meta group owns none
   uint32_t slot_end = 0;
-  std::vector<NodeId> birth;     // sorted by node
-  std::vector<NodeId> wanted;    // sorted by node
-  std::vector<NodeId> learners;  // wanted learners: in the meta group all other nodes
-  NodeId preferred;              // none: no preference
+  std::vector<NodeId> birth;     // the members with which the group was founded; sorted
+  std::vector<NodeId> wanted;    // the nodes that should be its voters; sorted
+  std::vector<NodeId> learners;  // the wanted learners; in the meta group, all non-voters
+  NodeId preferred;              // the node that should lead it; zero: no preference
   uint64_t epoch = 0;            // grows when wanted, learners or preferred change
   Reported reported;
 
@@ -170,11 +172,12 @@ struct Settings {
   }
 };
 
-// Everything that routing and placement need. Each node has it as of its own applied index.
+// The cluster map: everything that routing and placement need. Each node reads it from its own
+// replica of the meta group, so its copy may lag slightly.
 struct Map {
   Settings settings;
   uint64_t generation = 0;    // grows with each change of the meta group's state
-  NodeId ids_spent;           // node ids up to this one must not be reused
+  NodeId ids_spent;           // the highest id of the removed nodes that were dropped from `nodes`
   std::vector<Node> nodes;    // sorted by id
   std::vector<Group> groups;  // position = id; the meta group is the first
 
@@ -216,10 +219,10 @@ struct Object {
 
 struct Grant {
   ServiceId service = ServiceId::kNode;  // kNode: every service
-  std::string prefix;                    // of names; empty: all
+  std::string prefix;                    // the grant covers names with this prefix; empty: all
   uint8_t rights = 0;
-  std::string scope = {};  // an object such as a keyspace; "*": all; empty: default
-  uint8_t denied = 0;      // categories of requests; see Caller::Grant
+  std::string scope = {};  // the name of an object such as a keyspace; "*": all; empty: the default
+  uint8_t denied = 0;      // request categories that are forbidden; see Caller::Grant
 
   bool operator==(const Grant&) const = default;
   static void fields(auto& self, auto& io) {
@@ -249,7 +252,7 @@ struct Principal {
   }
 };
 
-// True if any part of the configuration has the node.
+// Returns true if the node is a voter, an outgoing voter or a learner.
 [[nodiscard]] bool names(const Members& members, NodeId node);
 [[nodiscard]] bool contains(const std::vector<NodeId>& nodes, NodeId node);
 [[nodiscard]] std::string_view name_of(NodeState state);
@@ -257,7 +260,8 @@ struct Principal {
 
 }  // namespace quorate::meta
 
-// An empty name counts as missing.
+// The names of the enumerations' values, indexed by value. An empty name marks a number that is not
+// a valid value.
 namespace quorate::verb {
 template <>
 inline constexpr std::array<std::string_view, 5> kNamesOf<meta::NodeState> = {
