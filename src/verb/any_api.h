@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// AnyApi: a service as the protocols see it: a table of verbs that can be called without knowing
-// their types.
+// AnyApi: a service as the protocols (HTTP, Redis, command line) see it: a table of its commands
+// and queries ("verbs", see rules.h), which can be called without knowing their C++ types.
 //
 //   request --> FieldSource --> VerbInfo::call --> Api::call() --> Printable --> FieldSink
 #pragma once
@@ -27,11 +27,12 @@ struct VerbInfo {
   bool may_wait = false;
   bool can_be_fenced = false;
   bool is_ordered_by_scope = false;  // all names of a scope are in one group
-  // Reads the fields, checks that the source has no others, and makes the call. Returns the id for
-  // give_up().
+  // Reads the verb's fields from `source`, checks that the request has no others, and makes the
+  // call. If the call waits, returns its id for give_up().
   uint64_t (*call)(AnyCalls& api, FieldSource& source, const CallOptions& options,
                    PrintableDone done) = nullptr;
-  // Asks a source for every field. The schema is recorded in this way.
+  // Requests every field of the verb from `source`, without making a call. A source that records
+  // these requests learns the verb's schema (schema.h).
   void (*ask)(FieldSource& source) = nullptr;
   // Writes an example of the answer.
   void (*show)(FieldSink& sink) = nullptr;
@@ -48,11 +49,13 @@ struct VerbInfo {
 
 namespace detail {
 
-// Fills a verb from the source. If that fails, it passes the error to `done` and returns false.
+// Fills the fields of `verb` from the request in `source`. If that fails, it passes the error to
+// `done` and returns false.
 [[nodiscard]] bool read_arguments(MutableValue verb, FieldSource& source, PrintableDone& done);
 void deliver_answer(Printable answer, const Origin& origin, PrintableDone& done);
 
-// This depends only on the answer, so verbs with the same answer share it.
+// Wraps `done` in a callback that takes a typed answer. It depends only on the answer's type and is
+// not inlined, so verbs with the same type of answer share one copy of the code.
 template <class Answer>
 [[gnu::noinline]] OnAnswer<Answer> as_printable(PrintableDone& done) {
   return [done = std::move(done)](const Result<Answer>& answer, const Origin& origin) mutable {
@@ -94,7 +97,8 @@ constexpr bool scopes_live_together() {
   return requires { M::kScopesLiveTogether; };
 }
 
-// Returns the row of a verb. That of an internal verb is empty.
+// Returns the table entry for the verb V. For an internal verb, which clients cannot call, the
+// entry is empty.
 template <class M, class V>
 constexpr VerbInfo verb_info_of() {
   if constexpr (Declared<V>) {
@@ -148,7 +152,8 @@ class AnyApi {
   [[nodiscard]] const ServiceName& name() const { return name_; }
   [[nodiscard]] std::span<const VerbInfo> verbs() const { return verbs_; }
 
-  // `done` runs once, possibly before this function returns, unless the call is given up.
+  // Calls the verb with the arguments in `source`. `done` runs once, possibly before this function
+  // returns, unless the call is cancelled by passing the result to give_up().
   uint64_t call(const VerbInfo& verb, FieldSource& source, const CallOptions& options,
                 PrintableDone done) const {
     return verb.call(*api_, source, options, std::move(done));

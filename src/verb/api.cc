@@ -30,7 +30,8 @@ Status ApiBase::admit_options(const CallOptions& options, bool can_be_fenced, bo
 
 void ApiBase::send_command(GroupId group, Encodable command, const CallOptions& options,
                            Done&& done) {
-  // The buffer is moved out, because `done` may send another command before propose() returns.
+  // The reusable buffer is moved out of scratch_, because `done` may run and send another command
+  // before propose() returns.
   std::string body = std::exchange(scratch_, {});
   body.clear();
   const uint8_t level = command.encode(command.verb, body);

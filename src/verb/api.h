@@ -1,13 +1,15 @@
 // SPDX-License-Identifier: Apache-2.0
 // Api: the typed interface to one service of a cluster, for protocols, workers and embedded nodes.
-// One class template serves every service with declared verbs (rules.h).
+// One class template serves every service that declares its commands and queries as "verbs"
+// (rules.h).
 //
 //   verb::Api<queue::State> queues(proposer);
 //   queues.call(queue::Extend{.queue = "jobs", .receipts = receipts}, {.caller = caller},
 //               [](const Result<queue::Settled>& answer, const Origin& origin) { ... });
 //
-// call() checks the rights, the limits and the fence, finds the group, and proposes a command or
-// runs a query. A query reads the local replica directly if its read mode allows that.
+// call() checks the caller's rights, the limits of the fields and the fencing token, finds the
+// group, and proposes a command or runs a query. A query reads the local replica directly if its
+// read mode allows that.
 //
 // `done` runs exactly once, possibly before call() returns, unless the call is given up or the Api
 // is destroyed first. The string views in an answer are valid only while `done` runs, so a copy of
@@ -38,8 +40,8 @@
 
 namespace quorate::verb {
 
-// AnyCalls: the interface that the Apis of all services have in common. The owner polls it on
-// behalf of the waiting clients.
+// AnyCalls: the interface that the Apis of all services have in common. Its owner must call poll()
+// (see Polled), which drives the retries and timeouts of blocked clients.
 class AnyCalls : public Polled {
  public:
   // Cancels the wait of a client that has disconnected. Its `done` is never called.
@@ -56,7 +58,8 @@ class ApiBase : public AnyCalls {
   ApiBase& operator=(const ApiBase&) = delete;
   ~ApiBase() override;
 
-  // A name of this service belongs to the group that would store it as a key.
+  // Returns the group that stores the object with this name. It is chosen by hash slot, as for a
+  // key.
   [[nodiscard]] GroupId group_of(std::string_view name) const;
   void give_up(uint64_t call) override { waiters_.give_up(call); }
   void poll(Instant now) override { waiters_.poll(now); }
@@ -67,7 +70,8 @@ class ApiBase : public AnyCalls {
   [[nodiscard]] const Waiters& waiters() const { return waiters_; }
 
  protected:
-  // A command or query, and the function that appends its bytes and returns its format level.
+  // A type-erased command or query: a pointer to it, and a function that appends its encoding and
+  // returns the format level that it needs (see state::kFormatLevel).
   struct Encodable {
     const void* verb;
     uint8_t (*encode)(const void* verb, std::string& out);
@@ -80,7 +84,8 @@ class ApiBase : public AnyCalls {
   ApiBase(Proposer& proposer, ServiceId service);
 
   [[nodiscard]] Proposer& proposer() const { return proposer_; }
-  // Checks the fence, the caller's right to use it, and the memory of the node.
+  // Checks that the call's fencing token, if any, is valid, permitted for the caller and supported
+  // by the command. Rejects a command that may enlarge the state if the node is short of memory.
   [[nodiscard]] Status admit_options(const CallOptions& options, bool can_be_fenced,
                                      bool may_grow) const;
   void send_command(GroupId group, Encodable command, const CallOptions& options, Done&& done);
@@ -94,7 +99,7 @@ class ApiBase : public AnyCalls {
   static uint8_t encode_verb(const void* verb, std::string& out) {
     return write_verb<Variant>(*static_cast<const V*>(verb), out);
   }
-  // Encodes the query into `body`, to which the result refers.
+  // Encodes the query into `body`. The returned Query points into `body`, which must outlive it.
   [[nodiscard]] Query encode_query(GroupId group, Encodable query, const CallOptions& options,
                                    std::string& body) const;
 
@@ -104,9 +109,10 @@ class ApiBase : public AnyCalls {
   std::string scratch_;  // reused, so that encoding a command does not allocate
 };
 
-// The machine M declares its service (kService) and its verbs (Command, Query, Answer). If a fence
-// can guard some commands, M::Fenced holds the fence and one of them in `op`. If all names of a
-// scope are in one group, M has kScopesLiveTogether.
+// M is the service's state machine. It declares its service id (kService) and the variants of its
+// verbs (Command, Query, Answer). If some commands accept a fencing token, M::Fenced is a command
+// that holds the token and one of those commands in `op`. If all names of a scope, such as a lock
+// domain, are stored in one group, M declares kScopesLiveTogether.
 template <class M>
 class Api : public ApiBase {
  public:
@@ -114,25 +120,28 @@ class Api : public ApiBase {
 
   explicit Api(Proposer& proposer) : ApiBase(proposer, M::kService), spread_(*this, proposer) {}
 
-  // If the call waits, returns its id for give_up().
+  // Sends a command or query. If the call blocks until there is a result (waiters.h), returns its
+  // id for give_up().
   template <class V>
   uint64_t call(const V& verb, const CallOptions& options, DoneOf<V> done);
 
   // ---- for M::Spread: calls to a group of its choice ------------------------------------------
-  // Sends `command`, which may wrap a V. The group answers with V::Answer.
+  // Sends `command`, which is a V or wraps one, to the given group. The group answers with
+  // V::Answer.
   template <class V, class Command>
   void propose_to(GroupId group, const Command& command, const CallOptions& options,
                   DoneOf<V> done);
   template <class V>
   void read_from(GroupId group, const V& verb, const CallOptions& options, DoneOf<V> done);
-  // A pending call, with its own copy of all strings.
+  // The state of a call that outlives call(). It owns a copy of the verb and all its strings.
   template <class V>
   struct Kept;
   template <class V>
   [[nodiscard]] std::shared_ptr<Kept<V>> keep(const V& verb, const CallOptions& options,
                                               DoneOf<V> done);
-  // The wait calls `send(verb, options, on_answer)` for each attempt, and also to give back a
-  // result that no client has received.
+  // Builds the Wait with which a blocking call waits in `group`. It calls `send(verb, options,
+  // on_answer)` for each attempt. If the client has disconnected by the time an attempt succeeds,
+  // it also calls `send` with the verb's undo() command.
   template <class V, class Send>
   [[nodiscard]] Waiters::Wait wait_at(GroupId group, std::shared_ptr<Kept<V>> kept, Send send);
 
@@ -150,7 +159,8 @@ class Api : public ApiBase {
   // Checks the rights, the fence, the memory and the limits, before anything is sent.
   template <class V>
   [[nodiscard]] Result<Checked<V>> admit(const V& verb, const CallOptions& options) const;
-  // Decodes an answer of the machine, which must be of the given type.
+  // Decodes the bytes of an answer. Fails if `status` or the answer is an error, or if the answer
+  // is not of the type `Answer`.
   template <class Answer>
   [[nodiscard]] static Result<Answer> decoded(const Status& status, std::string_view answer) {
     if (!status.ok()) {
@@ -204,7 +214,9 @@ class Api : public ApiBase {
     }
   }
 
-  // Returns a callback that decodes the answer for `done`. It reports a Misplaced to spread_.
+  // Wraps `done` in a callback that decodes the answer. If the group answers that the request
+  // belongs to another partition (M::Misplaced), the callback also tells spread_, so that it can
+  // correct its routing.
   template <class Answer>
   [[nodiscard, gnu::noinline]] Done reader(OnAnswer<Answer>& done);
 
@@ -300,9 +312,10 @@ template <class V, class Command>
 void Api<M>::propose_to(GroupId group, const Command& command, const CallOptions& options,
                         DoneOf<V> done) {
   if constexpr (requires { command.epoch(); }) {
-    // A node with an outdated replica encodes a retry differently. Under the same key, the group
-    // would reject it permanently as a different request. Under a key for that epoch, the group
-    // rejects it as misplaced, and it is sent again.
+    // This command contains the routing epoch, so a retry through a node with an outdated replica
+    // is encoded differently. Under the same idempotency key, the group would reject that
+    // permanently as a different request. With a separate key for each epoch, the group rejects it
+    // only as misplaced, and it is sent again.
     const CallOptions keyed = {.timeout = options.timeout,
                                .key = options.key.in_epoch(command.epoch())};
     send_command(group, encodable<typename M::Command>(command), keyed, reader(done));
@@ -345,8 +358,9 @@ struct Api<M>::Steps {
   typename V::Answer total = {};
 };
 
-// Only the first step has the idempotency key. A retry gets the stored answer of that step and
-// continues from there, so it never includes changes that were made after the first attempt.
+// Runs a command that takes several log entries, by proposing one step after another. Only the
+// first step has the idempotency key. A retry gets the stored answer of that step and continues
+// from there, so it never includes changes that were made after the first attempt.
 template <class M>
 template <class V>
 void Api<M>::step(std::shared_ptr<Steps<V>> steps, const CallOptions& options) {
@@ -380,10 +394,11 @@ template <class M>
 template <class V>
 struct Api<M>::Kept {
   OwnedVerb<V> verb;
+  // Owns the bytes of options.fence.lock.
   std::string lock;
   CallOptions options;
   DoneOf<V> done;
-  uint64_t partitions = 1;  // as M::Spread knew them when the call began to wait
+  uint64_t partitions = 1;  // the object's number of partitions when the call began to wait
 };
 
 template <class M>
@@ -394,8 +409,9 @@ std::shared_ptr<typename Api<M>::template Kept<V>> Api<M>::keep(const V& verb,
   const auto kept = std::make_shared<Kept<V>>(
       Kept<V>{OwnedVerb<V>(verb), std::string(options.fence.lock), options, std::move(done)});
   kept->options.fence.lock = kept->lock;
-  // With a key, every attempt of a wait would get the stored, empty answer of the first one. The
-  // rights have been checked, and the Caller may be destroyed before the call ends.
+  // A blocking call drops its idempotency key: with it, every attempt would get the stored, empty
+  // answer of the first one. The Caller is dropped too, because the rights have been checked and it
+  // may be destroyed before the call ends.
   kept->options.key = Waiting<V> && options.until != Instant() ? CommandKey() : options.key;
   kept->options.caller = nullptr;
   return kept;
@@ -448,7 +464,7 @@ Waiters::Wait Api<M>::wait_at(GroupId group, std::shared_ptr<Kept<V>> kept, Send
       }
     }
   };
-  uint64_t demand = kIsQuery<V> ? 0 : 1;  // a query consumes nothing
+  uint64_t demand = kIsQuery<V> ? 0 : 1;  // a query takes no items, so it reserves none
   if constexpr (requires { kept->verb->demand(); }) {
     demand = kept->verb->demand();
   }
@@ -503,8 +519,8 @@ void Api<M>::read_all(const V& verb, const CallOptions& options, DoneOf<V> done)
   send_to_all(encodable<typename M::Query>(verb), options, all);
 }
 
-// The Api class of a machine. A machine that needs more than Api<M> names its own class as M::Api.
-// That class derives from Api<M>, as for locks, or from AnyCalls, as for caches.
+// Selects the Api class of a state machine: M::Api if the machine declares one, and otherwise
+// Api<M>. Such a class derives from Api<M>, as for locks, or directly from AnyCalls, as for caches.
 template <class M>
 struct ApiChoice {
   using Type = Api<M>;

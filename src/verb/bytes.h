@@ -12,19 +12,21 @@
 //   tag              version of the verb (2 bits) | position in the variant (6 bits)
 //   answer           status (registry.h), then the variant if it is ok; the same as a field
 //
-// If a field holds an error, its message is stored at the start of the whole answer. It can be cut
-// off there, so the answer that is kept for a retry is the same in every release.
+// If a field of an answer holds an error, the error's message is stored at the start of the whole
+// answer and not in the field. There it can be cut off before the answer is stored for retries, so
+// that the stored bytes do not depend on a release's wording.
 //
 // A field may depend on earlier ones: fields() may read `self.kind`, which is already decoded.
 //
 // The writer chooses the lowest version that can hold the value, so older releases understand every
 // verb that uses no new field. Decoded strings are views of the input bytes.
 //
-// A record has no tag, and grows at its end. A field that was appended after a release has a
-// Rule::since, and the bytes end with the last such field that is not zero or empty. So a release
-// can read the records of older ones, and writes the same bytes as they do until a command of its
-// own format level sets the field. This keeps the digests of replicas equal during an upgrade. A
-// struct inside a record must not grow; declare its new field at the end of the record instead.
+// A stored record has no tag, and new fields may only be appended to it. A field that was added
+// after the first release has a Rule::since, and the encoding ends after the last such field that
+// is not zero or empty. So a release can read the records of older releases, and writes the same
+// bytes as they do until a command of its own format level sets the new field. This keeps the
+// replicas' digests equal during a rolling upgrade. A struct nested in a record must not get new
+// fields; declare them at the end of the record instead.
 #pragma once
 
 #include <algorithm>
@@ -62,7 +64,8 @@ class VersionOf {
   uint8_t version = 0;
 
  private:
-  // The alternatives of a variant have versions of their own.
+  // Visits nested structs, lists and optionals. It does not enter a variant, because each
+  // alternative is encoded with a version of its own.
   template <class T>
   void descend(const T& value) {
     if constexpr (FieldsValue<T>) {
@@ -91,8 +94,8 @@ template <class T>
 
 class ToBytes {
  public:
-  // `words` collects the messages of the errors in the fields. If it is null, each message is
-  // written with its error.
+  // If `words` is not null, the message texts of errors in the fields are appended to it and left
+  // out of `out`. Otherwise each message is written with its error.
   explicit ToBytes(std::string& out, std::string* words = nullptr, uint8_t version = 0)
       : writer_(out), words_(words), version_(version) {}
 
@@ -178,8 +181,8 @@ class ToBytes {
   uint8_t level_ = 0;
 };
 
-// Writes the fields of a record. Of the appended fields, it writes those up to the last one that
-// has a non-default value.
+// Writes the fields of a stored record. Fields that were added in later releases (Rule::since) are
+// written only up to the last one that has a non-default value.
 class RecordToBytes {
  public:
   template <class Record>
@@ -220,7 +223,8 @@ class RecordToBytes {
 
 class FromBytes {
  public:
-  // `words` holds the messages of the errors in the fields, as words_of() returns them.
+  // `words` holds the message texts of the errors in the fields, which the encoding stores
+  // separately; see words_of().
   explicit FromBytes(Reader& reader, std::string_view words = {}, uint8_t version = 0)
       : reader_(reader), words_(words), version_(version) {}
 
@@ -299,7 +303,8 @@ class FromBytes {
     value = static_cast<T>(kNamesOf<T>[number].empty() ? reader_.fail() : number);
   }
 
-  // The list does not reserve its count, because one byte of input can become a large struct.
+  // No memory is reserved for the stated count. One byte of input can decode to a large struct, so
+  // a false count could cause a huge allocation.
   template <class T>
   void take_list(std::vector<T>& list) {
     for (uint64_t left = reader_.count(1); left > 0 && reader_.ok(); --left) {
@@ -335,7 +340,8 @@ class FromBytes {
   uint8_t version_;
 };
 
-// Reads the fields of a record, including the appended ones that are present.
+// Reads the fields of a stored record. Fields that were added in later releases are read only while
+// bytes remain.
 class RecordFromBytes {
  public:
   explicit RecordFromBytes(Reader& reader) : reader_(reader), from_(reader) {}
@@ -350,8 +356,9 @@ class RecordFromBytes {
     }
   }
 
-  // A record must have exactly one encoding, so its last appended field must not have the default
-  // value.
+  // Returns true if the bytes were exactly one valid record. Each record must have only one
+  // encoding, so a trailing field of a later release that has its default value is an error: the
+  // writer would have left it out.
   [[nodiscard]] bool done() const { return reader_.done() && !ends_unset_; }
 
  private:
@@ -360,7 +367,8 @@ class RecordFromBytes {
   bool ends_unset_ = false;
 };
 
-// Appends a verb as an alternative of the service's commands or queries; returns its format level.
+// Appends the encoding of `verb`, which is `Variant` (a service's commands or queries) or one of
+// its alternatives. Returns the format level that a release needs to decode it.
 template <class Variant, class T>
 uint8_t write_verb(const T& verb, std::string& out) {
   ToBytes to(out);
@@ -414,7 +422,7 @@ template <class Record>
   return bytes;
 }
 
-// REQUIRES: encoded() made the bytes.
+// Decodes a record. REQUIRES: the bytes were produced by encoded(); anything else aborts.
 template <class Record>
 [[nodiscard]] Record parsed(std::string_view bytes) {
   Record record;
@@ -445,8 +453,9 @@ class OwnedVerb {
   V verb_ = {};
 };
 
-// An alternative with a method refusal() is an error with additional fields. Its bytes begin with
-// that Status, so groups and clients treat it like any other error.
+// Returns the error that an answer stands for, or success. An answer type with a method refusal()
+// is an error that carries additional fields. Its encoding begins with that Status, so groups and
+// clients treat it like any other error.
 template <class T>
 [[nodiscard]] Status refusal_of(const T& chosen) {
   if constexpr (requires { chosen.refusal(); }) {
@@ -456,6 +465,8 @@ template <class T>
   }
 }
 
+// Inserts the message texts of nested errors (`words`) into the successful answer that starts at
+// offset `begin` of `out`; see encode_ok().
 inline void put_words_first(std::string_view words, size_t begin, std::string& out) {
   ASSERT(code_of(std::string_view(out).substr(begin)) == Code::kOk, "a refusal has its own words");
   std::string opening;

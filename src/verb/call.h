@@ -2,9 +2,8 @@
 // Call: the options of a call to a service, and the optional members of a verb, which the Api
 // detects at compile time:
 //
-//   advance(step, total)      The command runs in steps. Adds the result of a step to the total,
-//   and
-//                             returns true if another step is needed.
+//   advance(step, total)      The command runs in steps, one log entry each. Adds the result of a
+//                             step to the total, and returns true if another step is needed.
 //   merge(answers)            The query is sent to all groups. Merges their answers.
 //   is_empty(answer)          The verb may wait until its answer is not empty (waiters.h).
 //   demand()                  How many of the ready items a waiting command may take. Default: 1.
@@ -12,9 +11,8 @@
 //                             because it had stopped waiting.
 //   subject()                 What the client waits for, as the argument of the machine's ready().
 //                             Default: the name of the first resource.
-//   kMayGrow, or may_grow()   The command may enlarge the state, so it is rejected while the node
-//   is
-//                             short of memory.
+//   kMayGrow, or may_grow()   The command may enlarge the state, so it is rejected while the
+//                             node is short of memory.
 //   kIsHeartbeat              The query renews leases, so only the leader answers it.
 //
 // A verb is sent to the group that would store the name of its first resource as a key. If the
@@ -45,8 +43,8 @@ struct CallOptions {
   Instant until = {};
 };
 
-// The callback of a call. Its type depends only on the answer, so each verb is compiled once,
-// however many places call it.
+// The callback of a call. Its type depends only on the type of the answer and not on the caller's
+// lambda, so the code for each verb is instantiated only once.
 template <class Answer>
 using OnAnswer = UniqueFunction<void(const Result<Answer>&, const Origin&)>;
 template <class V>
@@ -85,8 +83,9 @@ concept Undoing = requires(const V& verb, const typename V::Answer& answer) {
   verb.undo(answer);
 };
 
-// A machine may partition one named object over several groups. M::Spread<Api<M>> then routes the
-// calls for such objects, and a group answers M::Misplaced to a request for another partition.
+// A service may partition one named object, such as a queue, over several groups. M::Spread<Api<M>>
+// then routes the calls for such objects. If a request reaches the wrong group, that group answers
+// with M::Misplaced.
 template <class M>
 concept Spreading = requires {
   typename M::Misplaced;

@@ -36,7 +36,8 @@ std::string shown_amount(uint64_t value, Measure measure) {
   return {};
 }
 
-// Finds the first field that violates its rule. It must accept exactly what Fits accepts.
+// Finds the first field that violates its rule, and builds the error message. It must accept
+// exactly the same values as Fits in check.h.
 class Validator final : public ConstVisitor {
  public:
   void visit(std::string_view name, ConstValue value, const Rule& rule) override {
@@ -90,7 +91,8 @@ void Validator::check_value(ConstValue value, const Rule& rule) {
 
 void Validator::check_struct(ConstValue value) {
   value.type->fields(value.address, *this);
-  // error() may rely on the limits of the fields, so it runs only if they hold.
+  // A struct's error() method may assume that each field is within its own limits, so it is called
+  // only if they are.
   if (status_.ok() && value.type->error != nullptr) {
     if (const FieldError error = value.type->error(value.address); error.code != Code::kOk) {
       status_ = Status(error.code, std::string(error.text));

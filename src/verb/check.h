@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// Check: validates a verb against the rules of its fields. The Api checks a verb before it proposes
-// it, so that an invalid request never enters the log. A replica checks what it decodes with the
-// same function, so that all replicas reject the same commands.
+// Check: validates a command or query (a "verb") against the rules of its fields. The Api checks a
+// verb before it proposes it, so that an invalid request never enters the log. A replica checks
+// what it decodes with the same function, so that all replicas reject the same commands.
 //
 // The first pass only compares numbers. It is inlined, which turns the rules into constants. If it
 // fails, a second pass over the field tables builds the message, for example
@@ -64,7 +64,8 @@ template <class T>
   }
 }
 
-// The first pass.
+// The first, fast pass of check(): a visitor that only finds out whether all fields are within
+// their limits.
 class Fits {
  public:
   template <class T>
@@ -104,10 +105,11 @@ class Fits {
   bool ok = true;
 };
 
-// The second pass. Returns the error of the first field that violates its rule. REQUIRES: the first
-// pass has failed.
+// The second, slow pass of check(): returns an error that describes the first field that violates
+// its rule. REQUIRES: Fits has found a violation.
 [[nodiscard]] Status explain_violation(ConstValue verb);
-// Returns the same as Fits::fits(), by the field tables.
+// Returns true if the value satisfies the rule, like Fits::fits(), but for a value whose type is
+// only known at run time.
 [[nodiscard]] bool is_valid(ConstValue value, const Rule& rule);
 
 // Checks a verb, or a variant of them.

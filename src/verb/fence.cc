@@ -9,7 +9,8 @@
 namespace quorate::verb {
 namespace {
 
-// The expiry of a mark advances in steps, so that most writes leave the mark unchanged.
+// A mark's expiry is only extended once it would move by at least this much, so that most writes
+// leave the mark unchanged.
 constexpr Duration kEndStep = kFenceKept / 8;
 
 std::string shown(std::string_view lock) {

@@ -10,8 +10,8 @@
 //   holder of 33     paused past his lease ............ write, fence 33: refused
 //   holder of 34              write, fence 34: done
 //
-// This file defines the fence, the stored marks and the check for all services. Each service keeps
-// the marks among its own records.
+// This file defines the fence, the stored record of a lock's largest token (its "mark") and the
+// check, for all services. Each service stores the marks among its own records.
 //
 //   fence     = domain varint, lock bytes, token varint
 //   mark      = largest token varint, expiry stamp; its key: domain varint, lock
@@ -30,7 +30,7 @@
 
 namespace quorate::verb {
 
-// A set of locks that are all in one group.
+// Identifies a lock domain: a set of locks that are all stored in one group.
 using DomainId = Strong<struct DomainTag, uint32_t>;
 
 inline constexpr Rule kFenceLock = {
@@ -56,7 +56,8 @@ struct Fence {
 // a process can be suspended with a request still to send.
 inline constexpr Duration kFenceKept = Duration::seconds(int64_t{7} * 24 * 3'600);
 
-// FenceMark: the largest token of one lock, and its expiry, so that unused locks take no space.
+// FenceMark: the largest fencing token that a group has seen for one lock. It expires at `end`, so
+// that locks that are no longer used take no space.
 struct FenceMark {
   Token greatest = {};
   Stamp end = {};
@@ -71,8 +72,9 @@ struct FenceMark {
 // REQUIRES: `record` was made by encode_mark().
 [[nodiscard]] FenceMark mark_of(std::string_view record);
 
-// Returns the mark to store, which often equals `before`. Fails with kPreconditionFailed, naming
-// both tokens, if `before` has a larger one. If there is no mark yet, pass one with the token zero.
+// Checks a write's fencing token against the stored mark `before`. Fails with kPreconditionFailed
+// if the mark has a larger token and has not expired. Otherwise returns the mark to store, which
+// often equals `before`. If there is no mark yet, pass one with the token zero.
 [[nodiscard]] Result<FenceMark> pass(const Fence& fence, const FenceMark& before, Stamp at);
 
 }  // namespace quorate::verb

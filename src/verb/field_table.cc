@@ -8,7 +8,8 @@
 namespace quorate::verb {
 namespace {
 
-// Ids and enumerations are not integers for the aliasing rules, so their bytes are copied.
+// The value may be an id or an enumeration, which the aliasing rules forbid reading through an
+// integer pointer. So its bytes are copied.
 template <class Integer>
 uint64_t load_integer(const void* address) {
   Integer integer;

@@ -1,11 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
 // Field tables: declared structs (rules.h) as data, for code that is compiled once for all verbs.
 //
-// The fields() of a struct yields one row for each field: its name, its rule, its address, and a
-// constant table that describes its type. Functions that are not templates read these rows to parse
-// arguments and print results (form.cc), to explain a violated limit (check.cc), and to decode a
-// response in a client (cli/client/verbs.cc). So a struct costs the compiler one short function for
-// each direction, regardless of the number of protocols.
+// A struct's fields() passes one "row" for each field to a visitor: the field's name, its rule, its
+// address, and a constant table that describes its type. Functions that are not templates read
+// these rows to parse arguments and print results (form.cc), to explain a violated limit
+// (check.cc), and to decode a response in a client (cli/client/verbs.cc). So a struct costs the
+// compiler one short function for reading and one for filling, regardless of the number of
+// protocols.
 //
 // The rows are passed to a visitor one by one and are not stored, because fields() may pass a
 // temporary value, and may list a field only if an earlier one has a certain value.
@@ -35,9 +36,9 @@ enum class ValueKind : uint8_t {
   kStamp,
   kOptional,
   kList,
-  kPairs,  // a list of PairValue
+  kPairs,  // a list of name-value pairs; see PairValue
   kVariant,
-  kWord,  // a WordValue
+  kWord,  // a struct that clients write as one string; see WordValue
   kStruct,
   kOpaque,  // a type that only the byte format supports, such as std::string
 };
@@ -93,8 +94,8 @@ struct ConstValue {
   }
   // REQUIRES: the kind is kFlag, kNumber, kSigned or kEnum.
   [[nodiscard]] uint64_t number() const;
-  // True if the value equals a value-initialized object of its type. REQUIRES: a struct is a field,
-  // not an item of a container.
+  // Returns true if the value equals a value-initialized object of its type. REQUIRES: if the value
+  // is a struct, it is a field of another struct and not an item of a container.
   [[nodiscard]] bool is_default() const;
 };
 
@@ -106,7 +107,8 @@ struct ConstItems {
   [[nodiscard]] ConstValue operator[](size_t at) const;
 };
 
-// The table of a type. A function that does not apply to the type is null.
+// Describes a type at run time, with the functions for reading a value of it. A function that does
+// not apply to the type is null.
 struct ConstType {
   ValueKind kind;
   uint32_t bytes;                                // sizeof
@@ -114,7 +116,8 @@ struct ConstType {
 
   // For containers.
   ConstItems (*items)(const void* container) = nullptr;
-  // Visits a default item without a name, for an example in the documentation.
+  // For lists: visits one default-constructed item, so that the documentation can show the fields
+  // of an item.
   void (*visit_example)(ConstVisitor& visitor, const Rule& rule) = nullptr;
 
   // For structs.
@@ -126,7 +129,8 @@ struct ConstType {
   bool (*is_default)(const void* value) = nullptr;
 };
 
-// Receives the rows of a const struct. Pass it to fields() as `io`.
+// A visitor that reads the fields of a struct. Pass it to the struct's fields() as `io`; visit() is
+// then called for each field.
 class ConstVisitor {
  public:
   template <class T>
@@ -202,8 +206,9 @@ constexpr void add_struct_functions(ConstType& type) {
   }
 }
 
-// Only a struct that is a field is ever compared with its default. A table of its own for that case
-// saves compiling operator== for every verb and every item of a list.
+// A copy of the type's description that also has is_default. It is used only for structs that are
+// fields, because only those are compared with their default. This avoids compiling operator== for
+// every verb and every list item.
 template <class T>
 inline constexpr ConstType kComparableTypeOf = [] {
   ConstType type = kConstTypeOf<T>;
@@ -254,14 +259,16 @@ struct MutableValue {
   [[nodiscard]] T& as() const {
     return *static_cast<T*>(address);
   }
-  // Both require the kind kFlag, kNumber or kEnum. A number that is too large is truncated.
+  // These read and write the value as a number. REQUIRES: the kind is kFlag, kNumber or kEnum.
+  // set_number() truncates a number that is too large for the type.
   [[nodiscard]] uint64_t number() const;
   void set_number(uint64_t number) const;
   // Appends a default item to a list, or gives an empty optional a value. Returns that item.
   [[nodiscard]] MutableValue add_item() const;
 };
 
-// The table of a type. A function that does not apply to the type is null.
+// Describes a type at run time, with the functions for filling a value of it. A function that does
+// not apply to the type is null.
 struct MutableType {
   ValueKind kind;
   uint32_t bytes;                                // sizeof
@@ -274,15 +281,18 @@ struct MutableType {
 
   // For structs.
   void (*fields)(void* value, MutableVisitor& visitor) = nullptr;
-  // Visits the fields of T::Input instead (rules.h), and converts the result.
+  // For a struct that clients write in another form, T::Input (rules.h): visits the fields of that
+  // form, and converts the result to T.
   void (*input_fields)(void* value, MutableVisitor& visitor) = nullptr;
 
-  // For words. After an error, the value is unchanged.
+  // For structs that clients write as one string (WordValue). If parse() fails, the value is
+  // unchanged.
   Status (*parse)(std::string_view text, void* value) = nullptr;
   ConstValue (*view)(const void* value) = nullptr;
 };
 
-// Receives the rows of a struct that it fills. Pass it to fields() as `io`.
+// A visitor that fills the fields of a struct. Pass it to the struct's fields() as `io`; visit() is
+// then called for each field.
 class MutableVisitor {
  public:
   template <class T>
@@ -365,7 +375,8 @@ constexpr MutableType make_mutable_type() {
     type.view = [](const void* at) { return const_value_of(*static_cast<const T*>(at)); };
   } else if constexpr (kKind == ValueKind::kStruct) {
     type.fields = visit_mutable_fields<T>;
-    // The name of a struct Input is also a member of that struct itself.
+    // If T is itself named Input, T::Input names T (its injected class name). That case must not
+    // count as having a separate input form.
     if constexpr (requires { requires !std::same_as<typename T::Input, T>; }) {
       type.input_fields = detail::visit_input_fields<T>;
     }

@@ -38,7 +38,7 @@ inline int64_t read_signed(Reader& reader) {
   return static_cast<int64_t>(bits >> 1 ^ ((bits & 1) != 0 ? ~uint64_t{0} : 0));
 }
 
-// Reads microseconds, as in declared fields.
+// Reads a duration that is encoded as a varint of microseconds, the same encoding as in bytes.h.
 inline Duration read_duration(Reader& reader) {
   constexpr uint64_t kMicrosMax = INT64_MAX / 1'000;
   const uint64_t micros = reader.varint();

@@ -7,7 +7,8 @@ namespace quorate::verb {
 
 namespace {
 
-// A field is required if the value that it has without the client's input violates its rule.
+// Returns true if the client must supply the field. That is the case if the field's default value,
+// which `value` holds, violates its rule.
 bool must_be_given(MutableValue value, const Rule& rule) {
   switch (value.type->kind) {
     case ValueKind::kText: return !is_within(value.as<std::string_view>(), rule);
@@ -20,8 +21,9 @@ bool must_be_given(MutableValue value, const Rule& rule) {
   }
 }
 
-// Returns the object that receives the client's input. An optional gets its value only here, so it
-// stays empty if the client omits the field.
+// Returns the object into which the client's input is written. For a std::optional, this creates
+// its value. It is only called if the client has sent the field, so an omitted optional stays
+// empty.
 MutableValue target_of(MutableValue value) {
   return value.type->kind == ValueKind::kOptional ? value.add_item() : value;
 }
@@ -95,7 +97,8 @@ void FieldInput::read_number(const Field& field, MutableValue value) {
   }
   const MutableValue target = target_of(value);
   target.set_number(*number);
-  // The check of limits sees only the stored number, so truncation must be detected here.
+  // The number may not fit into the field's type. check() later sees only the truncated value, so
+  // that must be detected here.
   if (target.number() != *number) {
     source_.note(Status(Code::kInvalidArgument,
                         "'" + std::string(field.name) + "' must be a smaller number"));

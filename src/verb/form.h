@@ -6,7 +6,8 @@
 //   response <-- FieldSink   <-- Printable  <-- the fields of an answer
 //
 // The implementations are JSON and query strings (http), the arguments and replies of Redis
-// commands (resp/protocol), and the schema, which is a source that records what it is asked for.
+// commands (resp/protocol), and the schema recorder (schema.h), a source that only notes which
+// fields are requested from it.
 #pragma once
 
 #include <optional>
@@ -39,7 +40,8 @@ class FieldSource {
   using Pairs = UniqueFunction<void(std::string_view name, std::string_view value)>;
 
   virtual ~FieldSource() = default;
-  // These return nothing if the field is missing or invalid. In the second case they call note().
+  // These read one field. They return nothing if the field is missing or invalid; if it is invalid,
+  // they also record the error with note().
   virtual std::optional<std::string_view> text(const Field& field) = 0;
   virtual std::optional<uint64_t> number(const Field& field) = 0;
   virtual std::optional<Duration> duration(const Field& field) = 0;
@@ -81,10 +83,12 @@ class FieldSink {
   // One call of text() follows for each pair.
   virtual void begin_pairs(const Field& field, size_t size) = 0;
   virtual void end_pairs() = 0;
-  // Only the responses of the key-value API use these two, and only in JSON.
+  // Only the key-value API's JSON responses contain signed numbers and nulls, so other sinks need
+  // not implement these.
   virtual void signed_number(const Field&, int64_t) { ASSERT(false, "this sink has no sign"); }
   virtual void null(const Field&) { ASSERT(false, "this sink has no null"); }
-  // If this is false, the sink also receives the fields that Rule::omit_default would omit.
+  // Returns true if fields with Rule::omit_default should be left out when they have their default
+  // value.
   [[nodiscard]] virtual bool omits() const { return true; }
   // If this is true, an empty list is written with one default item, to document its fields.
   [[nodiscard]] virtual bool is_example() const { return false; }

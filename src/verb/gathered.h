@@ -1,9 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 // Gathered: the answers of several groups to one query.
 //
-// The answers are kept as bytes, because their views must stay valid until the last one arrives.
-// The size of each answer is limited, but there may be thousands of groups. So the answers are
-// merged into one whenever they take too much memory.
+// The answers are kept in encoded form, because a decoded answer points into its bytes, which must
+// stay valid until the last answer has arrived. The size of each answer is limited, but there may
+// be thousands of groups. So whenever the answers together exceed kGatheredBytesMax, they are
+// merged into one.
 #pragma once
 
 #include <algorithm>
@@ -22,6 +23,7 @@ inline constexpr size_t kGatheredBytesMax = 2 * limits::kRequestBytesMax;
 
 struct Gathered {
   explicit Gathered(size_t groups) : left(groups), answers(groups) {}
+  // The number of groups that have not answered yet.
   size_t left;
   Status failure;
   Origin origin;
@@ -35,7 +37,8 @@ struct Gathered {
 
 using Gather = std::shared_ptr<Gathered>;
 
-// The merged answer is as stale as the oldest part.
+// Adds the origin of one group's answer to that of the merged answer, which is as stale as its
+// stalest part.
 inline void merge_origin(const Origin& part, Origin& whole) {
   whole.group = part.group;
   whole.index = part.index;
@@ -43,9 +46,9 @@ inline void merge_origin(const Origin& part, Origin& whole) {
   whole.staleness = std::max(whole.staleness, part.staleness);
 }
 
-// Prepares `all` for answers that are pages of one list. `pages` provides the type Page and the
-// methods decode(bytes, page, failure), merge(pages) and encode(page, bytes). `done` gets the
-// merged page.
+// Sets up `all` to merge answers that are pages of one list, such as a listing of queues from each
+// group. `pages` must provide the type Page and the methods decode(bytes, page, failure),
+// merge(pages) and encode(page, bytes). `done` gets the merged page once all groups have answered.
 template <class Pages, class Done>
 void gather_pages(Pages pages, Done done, Gathered& all) {
   const auto merged = [pages](Gathered& it) {
@@ -73,7 +76,8 @@ void gather_pages(Pages pages, Done done, Gathered& all) {
   };
 }
 
-// Sends the query to one group. `at` is the position of its answer.
+// Sends the query to one group, and stores its answer in all->answers[at]. The last answer to
+// arrive calls all->finish.
 inline void gather(Proposer& proposer, const Query& query, const Gather& all, size_t at) {
   proposer.query(query,
                  [all, at](const Status& status, std::string_view answer, const Origin& origin) {

@@ -11,8 +11,8 @@
 
 namespace quorate::verb {
 
-// Fails with kCorrupted if the bytes are not a verb, and with the error of check() if the verb
-// exceeds a limit.
+// Decodes and validates a command or query. Fails with kCorrupted if this release does not know the
+// encoding, and with the error of check() if a field violates its limits.
 template <class Verbs>
 [[nodiscard]] Result<Verbs> decode_verb(std::string_view bytes) {
   Verbs verb;
@@ -36,7 +36,8 @@ class MachineVerbs {
   [[nodiscard]] static Result<Query> decode_query(std::string_view bytes) {
     return decode_verb<Query>(bytes);
   }
-  // The format level of a command that this release has encoded.
+  // Returns the format level (see state::kFormatLevel) that an encoded command needs. REQUIRES:
+  // this release has encoded it.
   [[nodiscard]] static uint8_t level_of(std::string_view command) {
     return level_of_tag(static_cast<uint8_t>(command.front()), std::type_identity<Command>());
   }

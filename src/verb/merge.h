@@ -13,7 +13,8 @@
 
 namespace quorate::verb {
 
-// Returns at most `max` items of all pages, sorted by `before`.
+// Concatenates the `items` of all pages and sorts them by `before`. If Page has a field `more`, the
+// result is cut to `max` items, and `more` says whether any items are left out.
 template <class Page, class Item, class Before>
 [[nodiscard]] Page merge_pages(const std::vector<Page>& pages, std::vector<Item> Page::*items,
                                Before before, size_t max = SIZE_MAX) {
@@ -31,7 +32,7 @@ template <class Page, class Item, class Before>
   return merged;
 }
 
-// Adds each number to that of the same field. REQUIRES: all fields are numbers.
+// Adds each field of `counts` to the same field of `sum`. REQUIRES: all fields are numbers.
 template <class Counts>
 void add_up(const Counts& counts, Counts& sum) {
   std::array<uint64_t, sizeof(Counts) / sizeof(uint64_t)> numbers{};

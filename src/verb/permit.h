@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-// Permit: checks whether a caller may use a verb. The caller needs Verb::rights for every name in a
-// field that is marked as a resource. If the rights depend on the fields, the verb has a method
-// `uint8_t rights() const` instead. No caller may use an internal verb.
+// Permit: checks whether a caller may use a command or query (a "verb"). The fields that name the
+// objects that a verb acts on, such as a queue, are marked as resources in their Rule. The caller
+// needs Verb::rights for every such name. If the required rights depend on the fields, the verb has
+// a method `uint8_t rights() const` instead. No caller may use an internal verb.
 #pragma once
 
 #include <string>
@@ -82,7 +83,7 @@ template <class V>
   return first.name;
 }
 
-// Returns the scope of the names in a verb.
+// Returns the id of the scope, such as a lock domain, to which the names in a verb belong.
 template <class V>
 [[nodiscard]] uint64_t scope_of(const V& verb) {
   FirstResource first;
@@ -127,10 +128,10 @@ struct RequireRights {
   uint8_t rights;
 };
 
-// Reports to `needs` every right that a declared verb requires. A verb that requires different
-// rights for different fields, or rights for a range of names, has a method
-// `void need(auto& needs) const`. A verb that requires nothing does not compile, because every
-// caller could use it.
+// Reports to `needs` every right that the verb requires. By default these are the verb's rights on
+// each of its resource fields. A verb that requires different rights for different fields, or
+// rights for a range of names, has a method `void need(auto& needs) const` instead. A verb that
+// requires nothing does not compile, because every caller could use it.
 template <class V, class Sink>
 void state_needs(const V& verb, Sink& needs) {
   if constexpr (requires { verb.need(needs); }) {
@@ -220,8 +221,8 @@ template <class... V>
   return std::visit([&](const auto& chosen) { return permit(caller, service, chosen); }, verb);
 }
 
-// A fence locks out other writers, so it requires write access to its lock. Succeeds if there is no
-// fence.
+// Checks that the caller may use a fencing token. A write with a high token makes the group reject
+// other writers, so this requires write access to the token's lock. Succeeds if there is no fence.
 [[nodiscard]] Status permit_fence(const Caller* caller, const Fence& fence);
 
 }  // namespace quorate::verb

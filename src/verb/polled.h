@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// Polled: an object that has timed work but no clock or timer. Its owner calls poll() at
-// next_poll(), and reads next_poll() again whenever the callback of on_wait() runs.
+// Polled: an object that has timed work but no clock or timer of its own. Its owner must call
+// poll() at the time that next_poll() returns, and must read next_poll() again whenever the
+// callback passed to on_wait() runs.
 #pragma once
 
 #include "base/function.h"
@@ -21,12 +22,13 @@ class Polled {
   virtual void on_wait(UniqueFunction<void()> wake) = 0;
 };
 
-// Companion: a task that every node runs beside the machines of a service, such as the deadlock
-// detector of locks. A machine declares it as M::Companion, with a constructor that takes the
-// Proposer.
+// Companion: a background task of a service that runs on every node, outside the replicated state
+// machines, such as the deadlock detector for locks. A machine declares it as M::Companion, with a
+// constructor that takes the Proposer.
 class Companion : public Polled {
  public:
-  // The fields whose rules name a metric are exported.
+  // Writes the task's statistics to `sink`. The fields whose Rule names a metric are exported as
+  // metrics.
   virtual void report(FieldSink& sink) const = 0;
 };
 

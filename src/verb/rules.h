@@ -51,10 +51,10 @@ namespace quorate::verb {
 
 enum class Resource : uint8_t {
   kNone,
-  // The caller needs the verb's rights for the name or prefix in this field. For a list, the
-  // resources are in its items.
+  // The field names an object that the verb acts on, or a prefix of such names, and the caller
+  // needs the verb's rights for it. If the field is a list, the names are in its items.
   kName,
-  kScope,  // the id of the scope, such as a lock domain, of the names that follow
+  kScope,  // the field is the id of the scope, such as a lock domain, of the following names
 };
 
 // The limits and documentation of a field. All members are optional. A rule must be a constant,
@@ -66,19 +66,29 @@ struct Rule {
   std::string_view text = {};     // documentation, one line
   std::string_view example = {};  // JSON
   std::string_view word = {};     // the name in Redis commands, if it differs
-  std::string_view choice = {};   // a flag's words in Redis commands: "refuse|drop" (no|yes)
-  std::string_view left = {};     // for a stamp: also show the time until then, under this name
-  std::string_view age = {};      // likewise, the time since then
-  uint8_t since = 0;              // the version that added the field; in a record, any value > 0
-  bool or_zero = false;           // zero is allowed as well: "use the default"
-  uint64_t preset = 0;            // the value if a client omits the field; of a duration, in ms
-  std::string_view no_zero = {};  // the error for an explicit 0, where 0 stands for "omitted"
-  bool is_local = false;         // clients may send it, but it is not encoded; it controls the call
-  std::string_view metric = {};  // export the number, such as quorate_queue_dead_messages
-  std::string_view view = {};    // the console shows the sum over all groups under this name
-  bool counter = false;          // the metric is a counter, not a gauge
-  bool omit_default = false;     // omit the field from a response if it has its default value
-  bool internal = false;         // encoded, but neither read from clients nor shown to them
+  // For a boolean: the words for false and true in Redis commands, such as "refuse|drop".
+  std::string_view choice = {};
+  // For a timestamp: responses also show the time until it (`left`) or since it (`age`), in a field
+  // of this name.
+  std::string_view left = {};
+  std::string_view age = {};
+  // The version of the verb that added the field. In a stored record, any value above 0 marks a
+  // field that was added later.
+  uint8_t since = 0;
+  bool or_zero = false;  // zero is allowed even below `min`, and means "use the default"
+  // The value to use if a client omits the field; for a duration, in milliseconds.
+  uint64_t preset = 0;
+  // If set, a client must not send 0, because that is how an omitted field is represented. This is
+  // the error message.
+  std::string_view no_zero = {};
+  // The field controls the call on the receiving node. Clients may send it, but it is not encoded.
+  bool is_local = false;
+  // If set, the field is exported as the metric of this name, such as quorate_queue_dead_messages.
+  std::string_view metric = {};
+  std::string_view view = {};  // the console shows the sum over all groups under this name
+  bool counter = false;        // the metric is a counter, not a gauge
+  bool omit_default = false;   // omit the field from a response if it has its default value
+  bool internal = false;       // encoded, but neither read from clients nor shown to them
   Resource resource = Resource::kNone;
   const Rule* each = nullptr;  // for the items of a list
 };
@@ -92,32 +102,38 @@ inline constexpr Rule kAnyValue = {};
 struct Verb {
   std::string_view name;
   std::string_view text;  // documentation
-  uint8_t rights = 0;     // required for every field that is a resource
+  uint8_t rights = 0;     // the rights that a caller needs on each object that the verb names
   // The method and pattern, such as "PUT /v1/queues/{queue...}". The default is a POST to
   // /v1/SERVICE/{RESOURCE...}/VERB.
   std::string_view http = {};
   // The name in Redis commands and on the command line, if it differs. "-" hides the verb there.
   std::string_view word = {};
-  std::string_view reply = {};   // the field that Redis clients get; "ok" replies +OK
-  std::string_view page = {};    // or the list that they get after a cursor, as from SCAN
-  std::string_view said = {};    // what the command line prints, such as "removed {count}"
-  std::string_view undone = {};  // a list in the answer; the command line fails if it has items
-  uint8_t version = 0;           // the newest version; raise it for each appended field
-  std::array<uint8_t, 4> levels = {};  // the format level (machine.h) that added each version
-  std::string_view details = {};       // documentation that follows `text`
-  bool waits = false;                  // it may block, so its latency says nothing about the server
+  // A Redis client gets only this field of the answer. "ok" makes the reply +OK.
+  std::string_view reply = {};
+  // Alternatively, a Redis client gets a cursor and this list field, as from SCAN.
+  std::string_view page = {};
+  std::string_view said = {};  // what the command line prints, such as "removed {count}"
+  // A list field of the answer, with the items that could not be processed. The command-line tool
+  // reports a failure if it is not empty.
+  std::string_view undone = {};
+  uint8_t version = 0;  // the newest version; raise it for each appended field
+  // For each version of the verb, the format level (machine.h) of the release that added it.
+  std::array<uint8_t, 4> levels = {};
+  std::string_view details = {};  // documentation that follows `text`
+  bool waits = false;             // it may block, so its latency says nothing about the server
 };
 
 // The names of a service. A machine with declared verbs has them as kName.
 struct ServiceName {
-  std::string_view one;         // "queue"
-  std::string_view many;        // "queues", in HTTP paths
+  std::string_view one;         // the singular, such as "queue"
+  std::string_view many;        // the plural, such as "queues"; used in HTTP paths
   std::string_view text;        // heading of the documentation
   std::string_view about = {};  // a few words for the help of the command line
   std::string_view view = {};   // the name in the console's URLs, if it is not `many`
 };
 
-// The result of the method error() of a struct, for a mistake that involves several fields.
+// The result of a struct's error() method, which checks conditions that involve several fields. The
+// default value means no error.
 struct FieldError {
   Code code = Code::kOk;
   std::string_view text = {};
@@ -128,7 +144,8 @@ struct FieldError {
 template <class Enum>
 inline constexpr std::array<std::string_view, 0> kNamesOf = {};
 
-// The encoded position of the first alternative of a variant.
+// The tag with which the first alternative of a variant is encoded. A variant may specialize it to
+// start above 0.
 template <class Variant>
 inline constexpr uint8_t kFirstTag = 0;
 
@@ -166,7 +183,8 @@ concept WordValue = requires(const T& value, std::string_view text) {
   { T::parse(text) } -> std::same_as<Result<T>>;
 };
 
-// A list of such items is a map for clients: {"type": "image"}.
+// A struct with a name and a value. Clients see a list of such structs as a map, such as {"type":
+// "image"}.
 template <class T>
 concept PairValue = !WordValue<T> && requires(const T& value) {
   { value.name } -> std::convertible_to<std::string_view>;
@@ -185,8 +203,8 @@ concept Declared = requires {
 };
 
 inline constexpr Verb kSinceFirst = {};
-// An internal verb that is newer than the first release declares its version and levels as
-// kInternal.
+// Returns the declaration of a verb. An internal verb has no kVerb. If it was added or extended
+// after the first release, it declares its version and format levels as kInternal instead.
 template <class T>
 constexpr const Verb& verb_of() {
   if constexpr (Declared<T>) {

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Schema: the fields of a verb as a list, for the documentation, the arguments of Redis commands
-// and the flags of the command line. A FieldSource records it by noting what it is asked for.
+// and the flags of the command line. It is obtained by filling the verb from a FieldSource that
+// only records which fields are requested.
 #pragma once
 
 #include <string>
@@ -23,8 +24,8 @@ struct FieldInfo {
   std::vector<FieldInfo> items = {};  // for a list: the fields of an item, or one unnamed field
 };
 
-// The fields in the path of the verb's HTTP route come first, so that "release" takes the lock
-// before the owner in every protocol.
+// Returns the verb's fields. Those in the path of its HTTP route come first, so that the arguments
+// have the same order in every protocol: "release" takes the lock before the owner.
 [[nodiscard]] std::vector<FieldInfo> fields_of(const VerbInfo& verb);
 [[nodiscard]] std::vector<FieldInfo> fields_asked_by(void (*ask)(FieldSource& source));
 // Returns the fields of any struct, such as the options of a Redis command that is not a verb.
@@ -36,13 +37,15 @@ template <class T>
     T::fields(value, input);
   });
 }
-// Returns the first required resource, or null.
+// Returns the first required field that names the object that the verb acts on (Resource::kName),
+// or null.
 [[nodiscard]] const FieldInfo* resource_of(const std::vector<FieldInfo>& fields);
 
-// True if the verb has a Redis command and a command on the command line. A verb whose fields are
-// lists of structs may have "-" as its word, and is then available only over HTTP.
+// Returns true if the verb is available as a Redis command and on the command line. A verb whose
+// fields are lists of structs, which are hard to write there, may set Verb::word to "-", and is
+// then available only over HTTP.
 [[nodiscard]] constexpr bool has_word(const Verb& verb) { return verb.word != "-"; }
-// Returns the name of those commands.
+// Returns the verb's name as a Redis command and on the command line.
 [[nodiscard]] constexpr std::string_view word_of(const Verb& verb) {
   return verb.word.empty() ? verb.name : verb.word;
 }
@@ -55,7 +58,8 @@ struct HttpRoute {
   [[nodiscard]] bool has_body() const { return method == "POST" || method == "PUT"; }
   // True if the field is in the path.
   [[nodiscard]] bool names(std::string_view field) const;
-  // True if the field is in the query string. A scope is there even if the request has a body.
+  // Returns true if the field is passed in the query string. A field that names the scope, such as
+  // a lock domain, is passed there even if the request has a body.
   [[nodiscard]] bool asks(const FieldInfo& field) const {
     return !names(field.name) && (!has_body() || field.rule->resource == Resource::kScope);
   }

@@ -56,7 +56,7 @@ class Front;
 
 namespace quorate::verb {
 
-// The machines of a service in the groups that a node leads.
+// The state machines of one service in all groups that this node leads.
 struct Led {
   std::vector<LocalRead> machines = {};
   LocalRead catalogue = {};  // the local replica of the meta group, if there is one
@@ -65,14 +65,16 @@ struct Led {
 struct ServiceInfo {
   ServiceId id;
   ServiceName name;
-  // Creates a machine. One whose state may be larger than memory spills some of it to `disk`.
+  // Creates a state machine. A service whose state may be larger than memory spills some of it to
+  // `disk`.
   std::unique_ptr<Hosted> (*make)(SpillDisk* disk) = nullptr;
 
   // The declared verbs, and the Api through which protocols call them. The key-value service has
   // its own Api, so it has no verbs here and its make_api is null.
   std::span<const VerbInfo> (*verbs)() = [] { return std::span<const VerbInfo>(); };
   AnyApi (*make_api)(Proposer& proposer) = nullptr;
-  // Creates the companion that every node runs beside the machines, or returns null.
+  // Creates the service's background task that runs on every node (see Companion), or returns null
+  // if it has none.
   std::unique_ptr<Companion> (*make_companion)(Proposer& proposer) = [](Proposer&) {
     return std::unique_ptr<Companion>();
   };
@@ -80,14 +82,14 @@ struct ServiceInfo {
   // Reports the metrics of a machine: the answer to its query Stats.
   void (*report)(const Hosted& machine, Stamp now, FieldSink& sink) = [](const Hosted&, Stamp,
                                                                          FieldSink&) {};
-  // Adds metrics with one series for each object, such as a job. Objects are created and removed,
-  // so `metrics` must be a new registry for each response.
+  // Adds metrics with one series for each object, such as a job. `metrics` must be a new, empty
+  // Metrics for each scrape, so that the series of removed objects disappear.
   void (*report_objects)(const Led& led, Metrics& metrics) = [](const Led&, Metrics&) {};
-  // The console's view of a machine.
+  // Returns the counts that the web console shows for one state machine.
   LiveView (*live)(const Hosted& machine, Stamp now) = [](const Hosted&, Stamp) {
     return LiveView();
   };
-  // The same for a service whose data is in the memory of every node, not in its groups.
+  // Like `live`, for a service whose data is in the memory of every node and not in its groups.
   LiveView (*live_in_memory)(const coherence::Front& memory) = nullptr;
   // Lists the incidents of a machine. This is expensive.
   std::vector<Incident> (*incidents)(const Hosted& machine, Stamp now) = [](const Hosted&, Stamp) {
@@ -96,8 +98,9 @@ struct ServiceInfo {
   IncidentText incident_text = {};
 };
 
-// These templates fill the parts of a ServiceInfo that follow from a machine and its verbs. Only
-// the service itself should use them, because they instantiate the code of all its verbs.
+// These templates fill in the parts of a ServiceInfo that follow from a state machine and its
+// verbs. Only the service's own source file should use them, because they instantiate the code of
+// all its verbs, which is slow to compile.
 
 template <class M>
 [[nodiscard]] typename M::Stats::Answer stats_of(const Hosted& machine, Stamp now) {

@@ -10,10 +10,11 @@
 namespace quorate::verb {
 namespace {
 
-// The minimum time between two queries to a leader, so that a busy group is not asked for every
-// entry.
+// The minimum time between two queries that ask a group's leader for ready items, so that a busy
+// group is not asked after every entry.
 constexpr Duration kAskPause = Duration::millis(20);
-// The maximum time between them, because a notification may be lost.
+// The maximum time between two such queries. The leader is asked even without a notification,
+// because one may be lost.
 constexpr Duration kAskPauseMax = Duration::seconds(1);
 // The pause after a failed attempt, so that waits do not spin while a group has no leader.
 constexpr Duration kRetryPause = Duration::millis(100);
@@ -21,7 +22,9 @@ constexpr Duration kRetryPause = Duration::millis(100);
 constexpr size_t kSeenAtOnce = 32;
 // The number of subjects in one query to a leader.
 constexpr size_t kAskedAtOnce = 1'000;
-// Small enough that a group is soon tried again, even if this node does not see it recover.
+// After a failed attempt, this many clients try other groups first (see Group::passes). The number
+// is small enough that the group is soon preferred again, even if this node does not see it
+// recover.
 constexpr uint32_t kPassesMax = 100;
 
 }  // namespace
@@ -137,8 +140,9 @@ void Waiters::poll_choice(const Choice& choice) {
   }
 }
 
-// A failing group gets only one attempt at a time from clients that have a choice. Otherwise all of
-// them would soon be stuck at a group without a leader, and none would try the other groups.
+// After a group has failed, clients that can also use other groups may have only one attempt in
+// flight there. Otherwise all of them would soon be stuck at a group without a leader, and none
+// would try the other groups.
 bool Waiters::may_attempt(const Waiting& waiting) const {
   if (waiting.choice == nullptr) {
     return !waiting.is_asked;
@@ -173,13 +177,14 @@ void Waiters::release(Waiting& waiting) {
     waiting.choice->is_asked = false;
   }
   if (group.is_remote) {
-    ask_soon(group);  // this reservation may have hidden items in the leader's last answer
+    ask_soon(group);  // the leader's last answer may have shown items that this wait reserved
   }
 }
 
-// Decides whether a client without a deadline tries its next group. The client gets the response of
-// the last group. A group that failed is retried last, because an empty response would be wrong if
-// that group had not been examined.
+// For a client that does not block and can use several groups: returns true if it should try the
+// next group after this outcome. The client gets the response of the last group that it tries. The
+// first group that fails is moved to the end and tried again, because "nothing is ready" would be a
+// wrong response if that group had not been examined.
 bool Waiters::goes_on(const Waiting& waiting, Outcome outcome) {
   Choice& choice = *waiting.choice;
   const bool may_go_on =
@@ -239,7 +244,8 @@ void Waiters::forget_end(uint64_t id, const Waiting& waiting) {
   more_ends_ -= was_there && waiting.choice != nullptr && waiting.choice->client != id ? 1 : 0;
 }
 
-// Also ends the other waits of the same client. None of them has an attempt in flight.
+// Removes a wait, and with it all other waits of the same client. None of them may have an attempt
+// in flight.
 void Waiters::end(uint64_t id) {
   const std::shared_ptr<Waiting> waiting = waits_.at(id);
   waits_.erase(id);
@@ -285,14 +291,14 @@ void Waiters::forget_if_unused(GroupId group, const std::string& subject) {
   }
 }
 
-// An applied entry was committed, which shows that the group has a leader.
+// The group has committed an entry, so it has a leader, and clients need no longer avoid it.
 void Waiters::on_applied(GroupId id) {
   if (const auto group = groups_.find(id); group != groups_.end()) {
     group->second.passes = 0;
     group->second.unseen = group->second.lines.size();
     poll_group(id);
     if (group->second.is_remote) {
-      wake();  // the leader must be asked
+      wake();  // there is no local replica, so the next poll() must ask the leader
     }
   }
 }
@@ -354,8 +360,9 @@ void Waiters::poll_group(GroupId id) {
   }
 }
 
-// attempt() may get its response at once and change any wait. So the waits are chosen first, and
-// each is looked up again before its attempt.
+// Starts attempts for as many idle waits of the subject as `ready` items allow. attempt() may get
+// its response at once and change any wait. So the waits are chosen first, and each is looked up
+// again before its attempt.
 void Waiters::serve(GroupId group, const std::string& subject, uint64_t ready, Index index) {
   const auto line = groups_[group].lines.find(subject);
   if (line == groups_[group].lines.end()) {
@@ -373,14 +380,16 @@ void Waiters::serve(GroupId group, const std::string& subject, uint64_t ready, I
     if ((waiting.has_failed && !has_missed) || waiting.index > index || !may_attempt(waiting)) {
       continue;
     }
-    // An entry holds several commands, and one that follows the attempt in the same entry may have
-    // added the ready items. So a second attempt for the same index is made at once. Further ones
-    // are made after a pause, because the next entry may not come for a long time.
+    // Items are ready at the very index at which this wait's attempt came back empty. That can be
+    // right: a later command in the same log entry may have added them. So a second attempt at the
+    // same index is made at once. If that is empty too, further attempts are only made after a
+    // pause, to avoid a busy loop without depending on a next entry, which may never come.
     if (waiting.index < index || !waiting.is_second) {
       chosen.push_back(id);
       reserved += waiting.wait.demand;
     } else if (!waiting.has_failed) {
-      waiting.has_failed = has_paused = true;  // is_second stays true, see has_missed
+      // pause as after a failure; has_missed tells the two cases apart
+      waiting.has_failed = has_paused = true;
       ++failed_;
     }
   }
@@ -438,7 +447,7 @@ Instant Waiters::next_poll() const {
   Instant next = ends_.empty() ? Instant::never() : ends_.begin()->first;
   for (const auto& [id, group] : groups_) {
     if (group.unseen != 0 && !group.is_remote && !group.lines.empty()) {
-      return now_;  // as soon as other work on the loop has run
+      return now_;  // subjects remain to be scanned; poll again once other work has run
     }
     next = std::min(next, next_question(group));
   }

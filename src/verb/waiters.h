@@ -2,12 +2,12 @@
 // Waiters: clients that block until their verb has a result, such as the consumers of an empty
 // queue. All services use this class.
 //
-// A client waits for a subject in a group, for example a queue. After the local replica has applied
-// entries, Waiters asks the machine how many items of the subject are ready (Hosted::ready()), and
-// lets that many clients retry their verb, the oldest first. An attempt in flight reserves the
-// items that it may take, so that two clients do not retry for the same message. If this node has
-// no replica of the group, it asks the leader instead (registry.h), and asks again when the leader
-// notifies it of a new entry.
+// A client waits for a "subject" in a group, for example a queue. After the local replica has
+// applied entries, Waiters asks the state machine how many items of the subject are ready
+// (Hosted::ready()), and lets that many clients retry their command, the oldest first. An attempt
+// in flight reserves the items that it may take, so that two clients do not retry for the same
+// message. If this node has no replica of the group, it asks the leader instead (registry.h), and
+// asks again when the leader notifies it of a new entry.
 //
 //   add() --> attempt --> end_attempt(kEmpty) --> idle --> attempt --> end_attempt(kServed)
 //                                                  \--> deadline: expire()
@@ -40,7 +40,8 @@ class Waiters final : public Polled, private AppliedListener {
     std::string subject = {};
     uint64_t demand = 1;  // the number of ready items that an attempt may take
     Instant until = {};   // the deadline; zero means one attempt and no waiting
-    // Sends the verb. It must call end_attempt(), now or later, unless alive() has become false.
+    // Sends the client's command or query once. When the response arrives, it must call
+    // end_attempt() with `id`, unless alive() has become false.
     UniqueFunction<void(uint64_t id)> attempt = {};
     // Called instead of another attempt when the deadline has passed.
     UniqueFunction<void()> expire = {};
@@ -53,7 +54,7 @@ class Waiters final : public Polled, private AppliedListener {
   enum class Next : uint8_t {
     kAnswer,  // send this response to the client
     kWait,    // the client keeps waiting
-    kUndo,    // the client has disconnected, so give back what the attempt took
+    kUndo,    // the client has disconnected; return the items that the attempt took
   };
 
   Waiters(Proposer& proposer, ServiceId service, size_t max);
@@ -62,16 +63,19 @@ class Waiters final : public Polled, private AppliedListener {
   Waiters& operator=(const Waiters&) = delete;
 
   [[nodiscard]] bool is_full() const { return waits_.size() >= size_max_; }
-  // Makes the first attempt at once. REQUIRES: !is_full().
+  // Adds a blocked client and makes its first attempt at once. Returns the id for give_up().
+  // REQUIRES: !is_full().
   uint64_t add(Wait wait);
-  // Adds a client that waits for the first of several waits to be served. They must have the same
-  // deadline and different groups. Only one attempt is in flight at a time. Without a deadline, the
-  // waits are attempted in turn until one has a result. REQUIRES: !is_full() and !waits.empty().
+  // Adds a client that can be served by any of several groups, for example by any partition of a
+  // queue. The waits must have the same deadline and different groups. Only one attempt is in
+  // flight at a time. Without a deadline, the waits are attempted one after another until one has a
+  // result. REQUIRES: !is_full() and !waits.empty().
   uint64_t add_any(std::vector<Wait> waits);
-  // Ends an attempt like end_attempt(), but replaces the waits of the client. Its id for give_up()
-  // stays the same.
+  // Ends the attempt `id`, instead of end_attempt(), and replaces all waits of its client with
+  // `waits`. The client's id for give_up() stays the same.
   void change(uint64_t id, std::vector<Wait> waits);
-  // Ends an attempt. `index` is the log index that its response reflects.
+  // Reports the response to an attempt, and returns what the caller must do with it. `index` is the
+  // log index of the state that the response reflects.
   [[nodiscard]] Next end_attempt(uint64_t id, Outcome outcome, Index index);
   // Removes a client that has disconnected. Neither attempt() nor expire() is called again.
   void give_up(uint64_t id);
@@ -85,25 +89,30 @@ class Waiters final : public Polled, private AppliedListener {
   [[nodiscard]] std::shared_ptr<const bool> alive() const { return alive_; }
 
  private:
-  // The waits of one client, in the order in which they are attempted.
+  // The waits of a client that can be served by any of several groups (add_any()), in the order in
+  // which they are attempted.
   struct Choice {
-    uint64_t client = 0;  // the id of the wait that the client knows
+    uint64_t client = 0;  // the id that add_any() returned, which is also that of the first wait
     std::vector<uint64_t> waits = {};
     bool is_asked = false;  // an attempt of one of them is in flight
-                            // Only for waits without a deadline.
+                            // The following fields are only used if the client does not block.
+                            // `attempted` is the index in `waits` of the next one to try.
     size_t attempted = 0;
     bool has_failed = false;  // an attempt has failed; it is repeated after all others
   };
   struct Waiting {
     Wait wait;
     std::shared_ptr<Choice> choice = {};  // null if the client has only this wait
-    Index index = {};        // of the last response; a replica behind it has nothing new
-    bool is_second = false;  // the last two attempts were made for the same index
+    // The log index of the last empty response. A replica that has applied less has no newer
+    // information.
+    Index index = {};
+    bool is_second = false;  // the last two attempts were made at the same log index; see serve()
     bool is_asked = false;   // an attempt is in flight
     bool has_left = false;
     bool has_failed = false;  // the last attempt failed; the next poll sets `again`
     Instant again = {};       // the earliest time of the retry
   };
+  // The waits for one subject, such as one queue.
   struct Line {
     std::set<uint64_t> idle = {};  // waits without an attempt in flight, the oldest first
     uint64_t reserved = 0;         // the total demand of the attempts in flight
@@ -116,8 +125,9 @@ class Waiters final : public Polled, private AppliedListener {
     // There may be thousands of subjects, so each scan checks only some of them.
     std::string next_subject = {};  // where the next scan begins
     size_t unseen = 0;              // subjects that were not checked since the last entry
-    // Set after a failed attempt. The next so many clients that can choose a group try the others
-    // first, and only one client at a time tries this one.
+    // Set after a failed attempt, which suggests that the group has no leader. While it is not
+    // zero, clients that can choose between groups try the others first, each of them counting it
+    // down, and only one of them at a time tries this group.
     uint32_t passes = 0;
     size_t attempts = 0;  // in flight
   };
@@ -153,7 +163,7 @@ class Waiters final : public Polled, private AppliedListener {
   std::set<std::pair<Instant, uint64_t>> ends_;  // the deadlines, with the ids of their waits
   std::map<GroupId, Group> groups_;
   size_t failed_ = 0;     // waits whose last attempt failed
-  size_t more_ends_ = 0;  // entries of ends_ beyond the first of each client
+  size_t more_ends_ = 0;  // elements of ends_ beyond the first of each client, for waiting()
   std::shared_ptr<bool> alive_ = std::make_shared<bool>(true);
   uint64_t last_id_ = 0;  // zero until the first wait, which registers the listener
   Instant now_ = {};      // of the last poll

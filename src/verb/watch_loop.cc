@@ -9,11 +9,13 @@ namespace quorate::verb {
 namespace {
 
 constexpr Duration kWatchCheckInterval = Duration::seconds(1);
-// The retry interval for a client that has no room and cannot notify the loop when it has.
+// The retry interval for a client whose output buffer is full and that cannot notify the loop when
+// it has space again.
 constexpr Duration kShortagePause = Duration::millis(20);
-// One poll sends about this much, or one larger change. That takes some milliseconds.
+// One poll() sends about this many bytes, or a single larger change. That takes a few milliseconds.
 constexpr size_t kPollBytes = limits::kHttpStreamBytesMax / 2;
-// A turn counts as this many bytes, so that a poll also ends if thousands of turns send nothing.
+// Each check of a watch for changes counts as this many bytes against kPollBytes, so that a poll()
+// also ends if thousands of watches send nothing.
 constexpr size_t kTurnBytes = 64;
 
 }  // namespace
@@ -56,7 +58,7 @@ uint64_t WatchLoop::add(std::shared_ptr<Watch> watch) {
   return last_id_;
 }
 
-// The first turns find what was applied while the watch was starting.
+// All groups of the watch are checked at once, for entries that were applied while it was starting.
 void WatchLoop::begin(Watch& watch) {
   watch.phase_ = Watch::Phase::kRunning;
   for (size_t place = 0; place < watch.places_.size(); ++place) {
@@ -65,7 +67,8 @@ void WatchLoop::begin(Watch& watch) {
   resume_all(watch);
 }
 
-// The watch stays until its next turn, or until its client has sent its backlog.
+// The watch is not removed here. take_turn() removes it later, after its client has sent any large
+// event that is still in progress.
 void WatchLoop::end(Watch& watch, const Status& status) {
   if (std::exchange(watch.phase_, Watch::Phase::kOver) != Watch::Phase::kOver) {
     resume(watch, 0);
@@ -166,7 +169,7 @@ void WatchLoop::poll(Instant now) {
       resume(*watch, place.number);
     }
   }
-  // A place that is resumed by its own turn waits for the next poll.
+  // Only serve what is queued now. A watch that queues itself again waits for the next poll.
   for (size_t left = ready_.size(); left > 0 && bytes_left_ > 0; --left) {
     const Place place = std::move(ready_.front());
     ready_.pop_front();
@@ -182,8 +185,9 @@ void WatchLoop::poll(Instant now) {
   }
 }
 
-// Every place gets a turn, because some changes cause no event: a snapshot begins to replace a
-// replica, or a client with a backlog stops reading.
+// The periodic check: removes disconnected clients, verifies rights, sends heartbeats, and makes
+// all watches look for changes. The last is needed because some situations cause no event: a
+// snapshot begins to replace a replica, or a client stops reading in the middle of a large event.
 void WatchLoop::check_all() {
   check_at_ = now_ + kWatchCheckInterval;
   const bool is_heartbeat = now_ >= heartbeat_at_;
@@ -208,7 +212,8 @@ void WatchLoop::take_turn(Watch& watch, size_t place) {
   charge(kTurnBytes);
   if (client.has_backlog()) {
     charge(client.send_backlog(bytes_left_, now_));
-    // The other places have skipped their turns during the backlog, so all of them resume.
+    // While the large event was being sent, the watch's other groups were skipped. Check them all
+    // now.
     if (!client.has_backlog()) {
       return resume_all(watch);
     }

@@ -3,14 +3,15 @@
 // protocols use it: a service finds the changes (Watch), and a protocol writes the events
 // (WatchClient). The loop handles wake-ups, heartbeats, access checks and backpressure.
 //
-// A watch has a position, called a place, in each of its groups. A place gets a turn when
+// A watch has a position, called a "place", in each of its groups. A place gets a "turn", in which
+// the watch may send that group's changes, when
 //
 //   - its group has applied an entry, or the replica was replaced or removed (AppliedListener),
 //   - a client with a full output buffer has read something, or
 //   - a time that the watch has requested is reached, for example to query a leader.
 //
 // A turn without changes is harmless, so a place does not record why it waits. Once a second, the
-// loop checks the rights, removes disconnected clients, and gives every place a turn.
+// loop checks each client's rights, removes disconnected clients, and gives every place a turn.
 //
 //   1. The current rights of the client are checked before a change is sent.
 //   2. No changes are read for a client whose output buffer is full.
@@ -39,20 +40,22 @@ namespace quorate::verb {
 // WatchClient: the protocol's side of a watch. The service adds the functions for its events.
 class WatchClient {
  public:
-  // A client has no room while its connection has this many unsent bytes.
+  // has_room() returns false while the client's connection has this many unsent bytes.
   static constexpr size_t kRoomBytes = 256 * 1024;
 
   virtual ~WatchClient() = default;
   [[nodiscard]] virtual bool has_left() const = 0;
   [[nodiscard]] virtual bool has_room() const = 0;
-  // Calls `wake` once, when there may be room again. Returns false if no event will announce that,
-  // because the memory of the server is short, for example. The loop then tries again later.
+  // Arranges for `wake` to be called once, when the client can take more output again. Returns
+  // false if the client cannot announce that, for example because the cause is that the server is
+  // short of memory. The loop then retries after a pause.
   [[nodiscard]] virtual bool notify_on_room(UniqueFunction<void()> /*wake*/) { return false; }
   // Returns the current identity of the client. Null has all rights.
   [[nodiscard]] virtual Result<const Caller*> caller(Instant /*now*/) {
     return static_cast<const Caller*>(nullptr);
   }
-  // A client may hold back a large event and send it in pieces. It gets no changes meanwhile.
+  // Returns true while the client is sending a large event in pieces. It gets no further changes
+  // until that is done.
   [[nodiscard]] virtual bool has_backlog() const { return false; }
   // Sends at most `bytes_max` bytes of the backlog, and returns how many it has sent.
   virtual size_t send_backlog(size_t /*bytes_max*/, Instant /*now*/) { return 0; }
@@ -60,21 +63,25 @@ class WatchClient {
   virtual void on_end(const Status& status) = 0;
 };
 
-// Watch: the service's side of a watch. Its places are numbered in the order of its groups.
+// Watch: the service's side of a watch. It keeps a position in each watched group. The argument
+// `place` of its methods is the index of that group in `groups`.
 class Watch : public std::enable_shared_from_this<Watch> {
  public:
   Watch(const std::vector<GroupId>& groups, std::shared_ptr<WatchClient> client);
   virtual ~Watch() = default;
 
   [[nodiscard]] virtual Status permit(const Caller* caller) const = 0;
-  // `here.machine` is null if this node cannot read a replica of the group.
+  // Returns true if the group may have changes that the client has not received. `here.machine` is
+  // null if this node cannot read a replica of the group.
   [[nodiscard]] virtual bool has_changes(size_t place, const LocalRead& here) const = 0;
-  // Sends some of the changes, or asks the leader for them. Returns the time of the next turn, or
-  // Instant::never() if an event will cause it.
+  // Sends some of the group's changes to the client, or asks the leader for them. Returns the time
+  // at which it wants to be called again, or Instant::never() to wait for an event such as a new
+  // entry.
   [[nodiscard]] virtual Instant advance(size_t place, const LocalRead& here, Instant now) = 0;
 
  protected:
-  // For a group without a local replica: true if it may have changed since set_stale(false).
+  // For a group without a local replica: returns true if the group may have changed since the last
+  // set_stale(place, false), so that the leader must be asked again.
   [[nodiscard]] bool is_stale(size_t place) const { return places_[place].is_stale; }
   void set_stale(size_t place, bool is_stale) { places_[place].is_stale = is_stale; }
 
@@ -83,16 +90,16 @@ class Watch : public std::enable_shared_from_this<Watch> {
   enum class Phase : uint8_t { kStarting, kRunning, kOver };
   struct Schedule {
     GroupId group = {};
-    bool is_ready = false;  // it is in the queue for a turn
+    bool is_ready = false;  // it is queued in WatchLoop::ready_
     bool is_stale = true;
-    Instant at = Instant::never();  // the earliest turn that is planned
+    Instant at = Instant::never();  // the earliest time for which a call of advance() is planned
   };
 
   const std::shared_ptr<WatchClient> client_;
   std::vector<Schedule> places_;
   uint64_t id_ = 0;
   Phase phase_ = Phase::kStarting;
-  bool awaits_room_ = false;  // the client has a `wake` that it has not called yet
+  bool awaits_room_ = false;  // notify_on_room() was called, and its callback has not run yet
 };
 
 class WatchLoop final : public Polled, private AppliedListener {
@@ -103,11 +110,12 @@ class WatchLoop final : public Polled, private AppliedListener {
   WatchLoop(const WatchLoop&) = delete;
   WatchLoop& operator=(const WatchLoop&) = delete;
 
-  // The caller must not keep a shared_ptr to the watch. Returns its id, which is never 0.
+  // Takes ownership of the watch: the caller must not keep a shared_ptr to it. Returns its id,
+  // which is never 0. Nothing is sent until begin().
   uint64_t add(std::shared_ptr<Watch> watch);
-  // From now on, the watch gets turns and its client gets heartbeats.
+  // Starts the watch. From now on, it is asked for changes and its client gets heartbeats.
   void begin(Watch& watch);
-  // Gives the place a turn in the next poll.
+  // Makes the next poll() check the watch's group number `place` for changes.
   void resume(Watch& watch, size_t place);
   // Returns false, and ends the watch, if its client has lost the rights for it. A watch must call
   // this before it sends changes that came from another node.
@@ -127,7 +135,8 @@ class WatchLoop final : public Polled, private AppliedListener {
   [[nodiscard]] bool empty() const { return watches_.empty(); }
 
  private:
-  // The lists drop the places of a stopped watch lazily, when they next visit them.
+  // Refers to one group of one watch. When the watch is destroyed, the lists drop such references
+  // lazily, the next time they visit them.
   struct Place {
     std::weak_ptr<Watch> watch;
     size_t number = 0;

@@ -2,9 +2,10 @@
 // Workers: code shared by the services whose work is done by external processes, the workers of a
 // pool. All state of a pool is in one group.
 //
-// A worker has a lease, which its heartbeats renew. Heartbeats are not logged; the leader keeps
-// them in memory (leases.h). So the command that processes deadlines lists the workers whose
-// heartbeats the leader has received, and removes all others whose leases have expired.
+// A worker has a lease, which its heartbeats renew. Heartbeats are not logged; only the leader has
+// them, in memory (leases.h). So when leases are due, the leader's command lists the workers from
+// which it has received heartbeats. Every replica renews those, and removes all other workers whose
+// leases have expired.
 #pragma once
 
 #include <algorithm>
@@ -28,14 +29,14 @@ namespace quorate::verb {
 
 inline constexpr std::string_view kDefaultPool = "default";
 inline constexpr uint8_t kToWork = rights::kRead | rights::kWrite;
-// Workers need rights over the name of their pool.
+// The rule for a field that names a pool. A worker needs access rights on that name.
 inline constexpr Rule kWorkPool = {.min = 1,
                                    .max = limits::kNameBytesMax,
                                    .text = "The pool that it works for (default).",
                                    .example = R"("default")",
                                    .resource = Resource::kName};
 
-// A worker that has sent a heartbeat, and the age of that heartbeat.
+// A worker from which the leader has received a heartbeat, and the time since that heartbeat.
 struct HeardWorker {
   std::string_view subject = {};  // the key of its record
   Duration silence = {};
@@ -46,14 +47,15 @@ struct HeardWorker {
   bool operator==(const HeardWorker&) const = default;
 };
 
-// The answer to the command that processes deadlines.
+// The answer to the command that a leader proposes when deadlines have passed.
 struct Ran {
   uint64_t count = 0;
   static void fields(auto& self, auto& io) { io("count", self.count); }
   bool operator==(const Ran&) const = default;
 };
 
-// The leases that such a command renews.
+// Looks up the workers that a deadline command lists as alive, to renew their leases while the
+// command is applied.
 class RenewedLeases {
  public:
   explicit RenewedLeases(const std::vector<HeardWorker>& heard) {
@@ -74,10 +76,11 @@ class RenewedLeases {
   std::map<std::string_view, Duration> silences_;
 };
 
-// Returns the next step of a machine for the deadlines that have passed. If heartbeats have renewed
-// the leases of all workers, no log entry is needed. Otherwise the command lists the renewed
-// workers, because it removes all others. For the same reason, it must not process more deadlines
-// than this function has examined.
+// Implements Hosted::due_step() for a machine with workers. If the only deadlines that have passed
+// are leases that heartbeats have renewed, no log entry is needed, and the result is a pause.
+// Otherwise it is `command`, with the list of the renewed workers. Applying it removes every due
+// worker that is not on the list. So if not all due items were examined here, `command.through` is
+// lowered to the last deadline that was.
 //
 // `lease_of(item)` returns the lease duration if the item is a worker's deadline, and otherwise
 // nothing.
