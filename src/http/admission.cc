@@ -116,8 +116,9 @@ void Connection::enter_gate(const std::shared_ptr<LiveExchange>& exchange) {
         exchange->set_caller(*caller);
         Router::Route& route = *exchange->route();
         if (route.text.access == Access::kAdmin && !(*caller)->administers()) {
-          exchange->send(refusal(Status(Code::kPermissionDenied,
-                                        (*caller)->name() + " does not administer this cluster")));
+          exchange->send(
+              refusal(Status(Code::kPermissionDenied,
+                             (*caller)->name() + " is not an administrator of this cluster")));
           return;
         }
         if (changes_cluster(*exchange)) {
@@ -139,11 +140,11 @@ void Connection::enter_open(const std::shared_ptr<LiveExchange>& exchange) {
   const std::optional<Hosts>& hosts = shared_->options.hosts;
   const std::string_view host = exchange->request().header("Host").value_or("");
   if (hosts.has_value() && !hosts->takes(host)) {
-    exchange->send(error_response(
-        Status(Code::kPermissionDenied,
-               "this node is open to all and does not know itself as '" + std::string(host) +
-                   "', a name that a page in a browser may have given it; ask by its address, or "
-                   "set http.hosts")));
+    exchange->send(error_response(Status(
+        Code::kPermissionDenied,
+        "access control is off, and this node does not accept the host name '" + std::string(host) +
+            "' (protection against DNS rebinding); use its IP address, or add the name to "
+            "http.hosts")));
     return;
   }
   handle(shared_, exchange);

@@ -106,7 +106,7 @@ Result<uint64_t> parse_number(std::string_view text, std::string_view name) {
   uint64_t value = 0;
   const auto [end, error] = std::from_chars(text.data(), text.data() + text.size(), value);
   if (text.empty() || error != std::errc() || end != text.data() + text.size()) {
-    return wrong_field(name, "a whole number, not negative");
+    return wrong_field(name, "a non-negative whole number");
   }
   return value;
 }
@@ -229,7 +229,7 @@ Result<std::optional<uint64_t>> number_field(const json::object& object, std::st
   if (value->is_int64() && value->get_int64() >= 0) {
     return std::optional<uint64_t>(static_cast<uint64_t>(value->get_int64()));
   }
-  return wrong_field(name, "a whole number, not negative");
+  return wrong_field(name, "a non-negative whole number");
 }
 
 Result<std::optional<bool>> flag_field(const json::object& object, std::string_view name) {
@@ -278,7 +278,7 @@ Result<Duration> read_timeout(const Request& request) {
   const Result<Duration> timeout = parse_duration(*text, "timeout");
   RETURN_IF_ERROR(timeout);
   if (*timeout == Duration() || *timeout > kTimeoutMax) {
-    return wrong_field("timeout", "more than nothing and at most 300s");
+    return wrong_field("timeout", "positive and at most 300s");
   }
   return timeout;
 }
@@ -301,7 +301,7 @@ Result<CallOptions> read_call_options(const Request& request) {
   CallOptions options = {.timeout = *timeout, .caller = request.caller.get()};
   if (const auto key = request.header("Idempotency-Key")) {
     if (key->empty() || key->size() > kIdempotencyKeyBytesMax) {
-      return wrong_field("Idempotency-Key", "from 1 to 256 characters");
+      return wrong_field("Idempotency-Key", "from 1 to 256 characters long");
     }
     options.key = key_of(request, *key);
     if (const auto age = request.header("Idempotency-Age")) {
@@ -323,7 +323,7 @@ Result<verb::Fence> read_fence(const Request& request) {
   const auto domain = request.query_value("fence_domain");
   if (!text) {
     return domain ? Result<verb::Fence>(
-                        Status(Code::kInvalidArgument, "'fence_domain' goes with 'fence'"))
+                        Status(Code::kInvalidArgument, "'fence_domain' requires 'fence'"))
                   : fence;
   }
   const size_t split = text->rfind('=');
@@ -335,7 +335,7 @@ Result<verb::Fence> read_fence(const Request& request) {
   RETURN_IF_ERROR(token);
   RETURN_IF_ERROR(number);
   if (*number > UINT32_MAX) {
-    return wrong_field("fence_domain", "a smaller number");
+    return wrong_field("fence_domain", "at most 4294967295");
   }
   fence = {verb::DomainId(static_cast<uint32_t>(*number)), text->substr(0, split), Token(*token)};
   RETURN_IF_ERROR(verb::check(fence));
@@ -356,7 +356,7 @@ Result<state::ReadMode> read_mode(const Request& request) {
     mode.consistency = found->value;
   }
   if ((mode.consistency == state::Consistency::kBounded) != bound.has_value()) {
-    return Status(Code::kInvalidArgument, "'bound' and consistency=bounded need each other");
+    return Status(Code::kInvalidArgument, "'bound' and consistency=bounded must be given together");
   }
   if (bound) {
     const Result<Duration> duration = parse_duration(*bound, "bound");

@@ -304,15 +304,17 @@ Status who_am_i(AccessAdmin&, const Request& request, const Responder& responder
 
 // ---- the table ---------------------------------------------------------------------------------
 
-constexpr Parameter kAccessName[] = {{"name", In::kPath, "string", "Of the user or token."}};
+constexpr Parameter kAccessName[] = {{"name", In::kPath, "string", "Name of the user or token."}};
 constexpr Parameter kListed[] = {
-    {"after", In::kQuery, "string", "The last name of the page before."},
-    {"hashes", In::kQuery, "boolean", "Also the hashes of the secrets, for a backup."},
+    {"after", In::kQuery, "string", "The last name of the previous page."},
+    {"hashes", In::kQuery, "boolean", "Also return the hashes of the secrets, for a backup."},
     {"consistency", In::kQuery, "string", "linearizable (default), follower, bounded, eventual."},
     {"bound", In::kQuery, "string", "With consistency=bounded: how stale the list may be."}};
 constexpr Parameter kRightsOver[] = {
-    {"service", In::kQuery, "string", "Also tells what the caller may do in it, as \"may\"."},
-    {"prefix", In::kQuery, "string", "The names that this is about; nothing: every name."}};
+    {"service", In::kQuery, "string",
+     "Also return the caller's rights in this service, in the field \"may\"."},
+    {"prefix", In::kQuery, "string",
+     "Return the rights for names with this prefix. Default: all names."}};
 constexpr std::string_view kUserExample =
     R"({"password":"...","grants":[{"service":"kv","prefix":"app/","rights":["read","write"],)"
     R"("deny":["dangerous"]}]})";
@@ -328,7 +330,7 @@ constexpr RouteRow<AccessAdmin> kAccessRoutes[] = {
     {{.method = Method::kGet,
       .pattern = "/access/self",
       .group = "Access",
-      .summary = "Who the caller is, and the services that a grant may name.",
+      .summary = "Show who the caller is, and the services that a grant may name.",
       .parameters = kRightsOver,
       .answer_example = R"({"controlled":true,"name":"ada","administers":false,)"
                         R"("services":["kv","lock","queue"]})"},
@@ -336,7 +338,7 @@ constexpr RouteRow<AccessAdmin> kAccessRoutes[] = {
     {{.method = Method::kGet,
       .pattern = "/access/users",
       .group = "Access",
-      .summary = "Users and what they may do, in pages.",
+      .summary = "List users and their rights, one page at a time.",
       .parameters = kListed,
       .answer_example = kUsersExample,
       .access = Access::kAdmin},
@@ -344,7 +346,7 @@ constexpr RouteRow<AccessAdmin> kAccessRoutes[] = {
     {{.method = Method::kPut,
       .pattern = "/access/users/{name}",
       .group = "Access",
-      .summary = "Make or change a user. Without a password the old one stays.",
+      .summary = "Create or change a user. Without a password, the old password is kept.",
       .parameters = kAccessName,
       .body = Body::kJson,
       .body_example = kUserExample,
@@ -354,7 +356,7 @@ constexpr RouteRow<AccessAdmin> kAccessRoutes[] = {
     {{.method = Method::kDelete,
       .pattern = "/access/users/{name}",
       .group = "Access",
-      .summary = "Remove a user; requests are refused from now on.",
+      .summary = "Remove a user. The user's requests are rejected from now on.",
       .parameters = kAccessName,
       .answer_example = kDone,
       .access = Access::kAdmin},
@@ -362,7 +364,7 @@ constexpr RouteRow<AccessAdmin> kAccessRoutes[] = {
     {{.method = Method::kGet,
       .pattern = "/access/tokens",
       .group = "Access",
-      .summary = "Tokens and what they may do, in pages; not the tokens themselves.",
+      .summary = "List tokens and their rights, one page at a time. The secrets are not returned.",
       .parameters = kListed,
       .answer_example = kTokensExample,
       .access = Access::kAdmin},
@@ -370,7 +372,8 @@ constexpr RouteRow<AccessAdmin> kAccessRoutes[] = {
     {{.method = Method::kPost,
       .pattern = "/access/tokens",
       .group = "Access",
-      .summary = "Make a token; it is told only in this answer. Send it as Authorization: Bearer.",
+      .summary =
+          "Create a token. Only this response contains it. Send it as Authorization: Bearer.",
       .body = Body::kJson,
       .body_example = R"({"name":"ci","ttl":"30d","grants":[{"rights":["read"]}]})",
       .answer_example = R"({"token":"qt_ci_..."})",
@@ -387,7 +390,8 @@ constexpr RouteRow<AccessAdmin> kAccessRoutes[] = {
     {{.method = Method::kPost,
       .pattern = "/access/restore",
       .group = "Access",
-      .summary = "Create a user or token of a backup, by its hash; already_exists if there is one.",
+      .summary = "Restore a user or token from the hash in a backup. Fails with already_exists if "
+                 "it exists.",
       .body = Body::kJson,
       .body_example = R"({"kind":"token","name":"ci","hash":"sha256$...",)"
                       R"("grants":[{"rights":["read"]}],"expires_at_ms":1700000000000})",
@@ -397,7 +401,8 @@ constexpr RouteRow<AccessAdmin> kAccessRoutes[] = {
     {{.method = Method::kGet,
       .pattern = "/access/audit",
       .group = "Access",
-      .summary = "Where this node's audit log stands: keep the chain elsewhere to notice a cut.",
+      .summary = "Show the line count and the latest chain hash of this node's audit log. Store "
+                 "the hash elsewhere to detect a truncation later.",
       .answer_example = R"({"on":true,"lines":12,"chain":"9f86d0..."})",
       .access = Access::kAdmin},
      audit_head},

@@ -357,7 +357,8 @@ constexpr Parameter kIdParameters[] = {{"id", In::kPath, "integer", "The node's 
 constexpr Parameter kRemoveParameters[] = {
     {"id", In::kPath, "integer", "The node's number."},
     {"force", In::kQuery, "boolean",
-     "Remove at once, whatever is on it: for a machine that will not come back."}};
+     "Remove the node at once, without moving its replicas first. Use this for a machine that will "
+     "not come back."}};
 constexpr std::string_view kChangedExample =
     R"({"node":4,"replicas_to_move":9,"leaders_to_move":3,"generation":17})";
 
@@ -397,16 +398,16 @@ constexpr RouteRow<Admin> kClusterRoutes[] = {
     {{.method = Method::kGet,
       .pattern = "/cluster/metrics",
       .group = "Cluster",
-      .summary = "What this node counts, as JSON: each series by its name in the Prometheus text, "
-                 "histograms with quantiles; counters and histograms that are still zero are left "
-                 "out.",
+      .summary =
+          "The metrics of this node as JSON. Each series has its Prometheus name, and histograms "
+          "have quantiles. Counters and histograms that are still zero are left out.",
       .answer_example = R"({"node":1,"metrics":{"quorate_http_connections":3}})"},
      get_metrics_json,
      true},
     {{.method = Method::kPost,
       .pattern = "/cluster/nodes",
       .group = "Cluster",
-      .summary = "Announce a node. It gets its share of replicas once it is up and has caught up.",
+      .summary = "Add a node. It gets its share of replicas once it is up and has caught up.",
       .body = Body::kJson,
       .body_example = R"({"raft":"10.0.0.4:9004","http":"10.0.0.4:8004"})",
       .answer_example = kChangedExample,
@@ -424,7 +425,7 @@ constexpr RouteRow<Admin> kClusterRoutes[] = {
     {{.method = Method::kPost,
       .pattern = "/cluster/nodes/{id}/replace",
       .group = "Cluster",
-      .summary = "Give a node's whole share to another one, and remove it.",
+      .summary = "Move all replicas of a node to another node, then remove the old node.",
       .parameters = kIdParameters,
       .body = Body::kJson,
       .body_example = R"({"with":4})",
@@ -434,7 +435,7 @@ constexpr RouteRow<Admin> kClusterRoutes[] = {
     {{.method = Method::kPost,
       .pattern = "/cluster/transfer",
       .group = "Cluster",
-      .summary = "Hand the leadership of a group to another of its voters.",
+      .summary = "Transfer the leadership of a group to another of its voters.",
       .body = Body::kJson,
       .body_example = R"({"group":3,"to":2})",
       .answer_example = kChangedExample,
@@ -450,14 +451,16 @@ constexpr RouteRow<Admin> kClusterRoutes[] = {
     {{.method = Method::kPost,
       .pattern = "/cluster/backups",
       .group = "Cluster",
-      .summary = "Record that a backup was completed now, for the metric of its age.",
+      .summary = "Record that a backup has just completed, for the metric with the time of the "
+                 "last backup.",
       .answer_example = "{}",
       .access = Access::kAdmin},
      note_backup},
     {{.method = Method::kPost,
       .pattern = "/cluster/replication",
       .group = "Cluster",
-      .summary = "How many replicas of each group the cluster keeps, as far as there are nodes.",
+      .summary = "Set the number of replicas of each group. A cluster with fewer nodes keeps fewer "
+                 "replicas.",
       .body = Body::kJson,
       .body_example = R"({"replicas":5})",
       .answer_example = kChangedExample,
@@ -466,7 +469,8 @@ constexpr RouteRow<Admin> kClusterRoutes[] = {
     {{.method = Method::kPost,
       .pattern = "/cluster/leaders",
       .group = "Cluster",
-      .summary = "The zones that leaders prefer, the best one first. An empty list: all are equal.",
+      .summary = "Set the preferred zones for leaders, in order of preference. An empty list means "
+                 "no preference.",
       .body = Body::kJson,
       .body_example = R"({"zones":[]})",
       .answer_example = kChangedExample,

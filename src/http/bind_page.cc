@@ -94,7 +94,7 @@ class Files {
 void send(const File* file, std::string_view caching, const Request& request,
           const Responder& responder) {
   if (file == nullptr) {
-    responder.fail(Status(Code::kNotFound, "the page has no such file"));
+    responder.fail(Status(Code::kNotFound, "the web console has no such file"));
     return;
   }
   Response response;
@@ -124,24 +124,24 @@ void send(const File* file, std::string_view caching, const Request& request,
 
 constexpr std::string_view kGroup = "Console";
 constexpr Parameter kView[] = {{"view", In::kPath, "string", "Read by the page's script."}};
-constexpr Parameter kName[] = {{"name", In::kPath, "string", "Of the file."}};
+constexpr Parameter kName[] = {{"name", In::kPath, "string", "Name of the file."}};
 constexpr RouteText kPages[] = {{.method = Method::kGet,
                                  .pattern = "/",
                                  .group = kGroup,
-                                 .summary = "The web page that shows the cluster.",
+                                 .summary = "The web console, which shows the cluster.",
                                  .answer_example = "<!doctype html>",
                                  .access = Access::kAnyone},
                                 {.method = Method::kGet,
                                  .pattern = "/ui/{view...}",
                                  .group = kGroup,
-                                 .summary = "A view of it.",
+                                 .summary = "A view of the web console.",
                                  .parameters = kView,
                                  .answer_example = "<!doctype html>",
                                  .access = Access::kAnyone}};
 constexpr RouteText kAsset = {.method = Method::kGet,
                               .pattern = "/ui/assets/{name}",
                               .group = kGroup,
-                              .summary = "Its scripts, styles and fonts.",
+                              .summary = "The scripts, styles and fonts of the web console.",
                               .parameters = kName,
                               .answer_example = "import",
                               .access = Access::kAnyone};

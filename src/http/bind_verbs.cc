@@ -19,7 +19,8 @@ using verb::VerbInfo;
 
 namespace {
 
-constexpr verb::Rule kWaitRule = {.text = "How long to wait if there is nothing, such as 20s."};
+constexpr verb::Rule kWaitRule = {.text =
+                                      "How long to wait if there is no result yet, such as 20s."};
 constexpr verb::Field kWait = {.name = "wait", .rule = kWaitRule};
 
 constexpr Parameter kFenceParameter = {"fence", In::kQuery, "string",
@@ -204,7 +205,7 @@ void send_answer(const Result<verb::Printable>& answer, const state::Origin& ori
 void give_up_if_gone(const verb::AnyApi& api, uint64_t call, const Responder& responder) {
   responder.on_gone([&api, call, responder] {
     api.give_up(call);
-    responder.fail(Status(Code::kUnavailable, "this node stops; the wait is given up"));
+    responder.fail(Status(Code::kUnavailable, "this node is stopping, so the wait was cancelled"));
   });
 }
 

@@ -24,11 +24,11 @@ namespace quorate::http {
 
 // The documentation of two common parameters: the timeout of every call, and the idempotency key of
 // every write.
-inline constexpr Parameter kTimeoutParameter = {
-    "timeout", In::kQuery, "string", "How long the cluster may take to decide, such as 2s (10s)."};
+inline constexpr Parameter kTimeoutParameter = {"timeout", In::kQuery, "string",
+                                                "Time limit for the request, such as 2s (10s)."};
 inline constexpr Parameter kKeyParameter = {
     "Idempotency-Key", In::kHeader, "string",
-    "Names this write: repeated with the same key it is done once, and has the same response."};
+    "Makes retries safe: a write with the same key is executed once, and gets the same response."};
 
 // The api and the clock must outlive the router.
 void bind_verbs(const verb::AnyApi& api, const env::Clock& clock, Router& router);

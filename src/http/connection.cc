@@ -28,7 +28,7 @@ constexpr Duration kRestOfHead = Duration::seconds(1);
 constexpr Duration kAdmitInterval = Duration::seconds(1);
 
 constexpr char kFull[] =
-    "this node holds as much of unfinished requests as it takes; try another one, or later";
+    "this node has no buffer space left for unfinished requests; try another node, or try later";
 
 std::string allow_of(const std::vector<Method>& methods) {
   std::string text;
@@ -64,9 +64,11 @@ Status check_cluster(const Request& request, const ServerOptions& options) {
   if (wanted == "any" || wanted == own) {
     return Status::success();
   }
-  return Status(Code::kUnavailable,
-                own.empty() ? "this node does not know yet which cluster it belongs to"
-                            : "this node belongs to another cluster than the client has used");
+  return Status(
+      Code::kUnavailable,
+      own.empty()
+          ? "this node does not know yet which cluster it belongs to"
+          : "this node belongs to another cluster than the one that the client used before");
 }
 
 }  // namespace
@@ -86,10 +88,10 @@ void Connection::refuse(Refusal why) {
   switch (why) {
     case Refusal::kTlsExpected:
       return fail(400, Code::kInvalidArgument,
-                  "this port speaks TLS: ask for https:// (quorate: --tls-authority FILE)");
+                  "this port speaks TLS: use https:// (quorate: --tls-authority FILE)");
     case Refusal::kTooManyConnections:
       return fail(503, Code::kResourceExhausted,
-                  "this node has too many connections; try another one, or later");
+                  "this node has too many connections; try another node, or try later");
     case Refusal::kTooMuchInput: return fail(503, Code::kResourceExhausted, kFull);
   }
 }
@@ -131,8 +133,7 @@ bool Connection::parse() {
     }
     if (used == 0 && input().size() >= room_max()) {
       fail(431, Code::kTooLarge,
-           "the extension of a chunk, or what follows the last one, is over " +
-               std::to_string(room_max()) + " bytes");
+           "a chunk extension or the trailer is over " + std::to_string(room_max()) + " bytes");
       return false;
     }
     if (used == 0) {
@@ -246,7 +247,8 @@ void Connection::route(const std::shared_ptr<LiveExchange>& exchange) {
   const auto path = [&] { return std::string(request.target.substr(0, request.target.find('?'))); };
   std::optional<Target> target = parse_target(request.target);
   if (!target && !(request.method == Method::kOptions && request.target == "*")) {
-    exchange->send(error_response(Status(Code::kInvalidArgument, "the target cannot be read")));
+    exchange->send(
+        error_response(Status(Code::kInvalidArgument, "cannot parse the request target")));
     return;
   }
   Router::Match match = target ? shared_->router.find(request.method, *target) : Router::Match();
@@ -255,8 +257,8 @@ void Connection::route(const std::shared_ptr<LiveExchange>& exchange) {
   const bool changes = !reads || (match.route != nullptr && match.route->text.changes);
   if (changes && is_of_another_site(request)) {
     exchange->send(error_response(Status(Code::kPermissionDenied,
-                                         "a page of another site asks for this; a program does not "
-                                         "send Origin or Sec-Fetch-Site")));
+                                         "requests from a page of another site must not change "
+                                         "data; programs must not send Origin or Sec-Fetch-Site")));
     return;
   }
   const bool known = !match.allowed.empty() || request.target == "*";
@@ -395,7 +397,7 @@ void Connection::on_drain() {
   } else if (state_ == State::kHandling && gone_) {
     tell_gone();
     if (is(State::kHandling)) {
-      fail(503, Code::kUnavailable, "this node is stopping; ask another one");
+      fail(503, Code::kUnavailable, "this node is stopping; try another node");
     }
   } else if (state_ == State::kHead) {
     // The client has begun a request. Give it a moment to finish, but do not let it delay the

@@ -27,7 +27,7 @@ Result<listener::Credentials> read_credentials(std::string_view header) {
   if (header.empty()) {
     return listener::Credentials();
   }
-  const Status unreadable(Code::kUnauthenticated, "the Authorization header cannot be read");
+  const Status unreadable(Code::kUnauthenticated, "cannot parse the Authorization header");
   if (const auto token = after_scheme(header, "bearer")) {
     return token->empty() ? Result<listener::Credentials>(unreadable)
                           : listener::Credentials{"", std::string(*token)};

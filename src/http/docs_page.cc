@@ -242,7 +242,8 @@ void write_operation(const RouteText& text, JsonWriter& json) {
 
 void write_error_schema(JsonWriter& json) {
   json.key("components").begin_object().key("responses").begin_object().key("Error");
-  json.begin_object().field("description", "Refused or failed; `retry` says whether to try again.");
+  json.begin_object().field(
+      "description", "The request was rejected or failed; `retry` says whether to try again.");
   json.key("content").begin_object().key("application/json").begin_object();
   json.key("schema").begin_object().field("type", "object").key("properties").begin_object();
   json.key("error").begin_object().field("type", "object").key("properties").begin_object();
@@ -373,7 +374,7 @@ void write_route(const RouteText& text, std::string& out) {
     out += "</pre>";
   }
   if (!text.body_more.empty()) {
-    out.append("<small>may also say</small><pre>").append(escape_html(text.body_more));
+    out.append("<small>optional fields</small><pre>").append(escape_html(text.body_more));
     out += "</pre>";
   }
   if (!text.answer_example.empty()) {
@@ -415,10 +416,10 @@ std::string docs_page(const Router& router, std::string_view version) {
       "<meta name=viewport content=\"width=device-width\">";
   out.append(kStyle).append("<h1>Quorate HTTP API</h1><p>Version ").append(version);
   out +=
-      ". The same for programs: <a href=/openapi.json>/openapi.json</a>. Answers carry "
-      "<code>Quorate-Group</code>, <code>Quorate-Index</code>, <code>Quorate-Node</code> and "
-      "<code>Quorate-Staleness-Ms</code>.</p>"
-      "<pre id=try>curl -X PUT --data-binary hello 'http://127.0.0.1:8001/v1/kv/greeting?ttl=1h'\n"
+      ". As an OpenAPI document: <a href=/openapi.json>/openapi.json</a>. Responses have the "
+      "headers <code>Quorate-Group</code>, <code>Quorate-Index</code>, <code>Quorate-Node</code> "
+      "and <code>Quorate-Staleness-Ms</code>.</p><pre id=try>curl -X PUT --data-binary hello "
+      "'http://127.0.0.1:8001/v1/kv/greeting?ttl=1h'\n"
       "curl http://127.0.0.1:8001/v1/kv/greeting</pre>";
   out += kTryHere;
   write_contents(router, out);

@@ -58,12 +58,12 @@ Bytef* bytes_of(const char* text) {
 
 Status too_large(size_t bytes_max) {
   return Status(Code::kTooLarge,
-                "the body is over " + std::to_string(bytes_max) + " bytes when it is unpacked");
+                "the body is over " + std::to_string(bytes_max) + " bytes after decompression");
 }
 
 Status too_many_parts() {
   return Status(Code::kTooLarge,
-                "the body is packed in more than " + std::to_string(kPartsMax) + " parts");
+                "the compressed body has more than " + std::to_string(kPartsMax) + " parts");
 }
 
 // gzip() and zstd() compress into `packed`, and use its size on entry as the limit. They return
@@ -257,7 +257,8 @@ bool Unpacker::step() {
     } else if (parts_ > kPartsMax) {
       failure_ = too_many_parts();
     } else if (said == Decoder::Said::kBad) {
-      failure_ = Status(Code::kInvalidArgument, "the body is not complete in its Content-Encoding");
+      failure_ = Status(Code::kInvalidArgument,
+                        "the body is truncated or does not match its Content-Encoding");
     }
     if (!failure_.ok() || said == Decoder::Said::kEnd) {
       decoder_ = nullptr;

@@ -93,7 +93,7 @@ LiveExchange::LiveExchange(const std::shared_ptr<Connection>& connection,
 
 LiveExchange::~LiveExchange() {
   if (!answered_) {
-    send(error_response(Status(Code::kInternal, "the request was dropped without an answer")));
+    send(error_response(Status(Code::kInternal, "the request was dropped without a response")));
   }
 }
 
@@ -117,7 +117,8 @@ std::optional<Status> LiveExchange::decode_body(size_t bytes_max) {
   }
   const bool is_over = unpacker_->step();
   if (!share_.hold(message_.body().size() + unpacker_->size())) {
-    return Status(Code::kResourceExhausted, "this node has no room to unpack the body; try later");
+    return Status(Code::kResourceExhausted,
+                  "this node has no buffer space left to decompress the body; try later");
   }
   if (!is_over) {
     return std::nullopt;

@@ -90,9 +90,9 @@ void Connection::answer(const LiveExchange& exchange, Response response) {
       close();
       return;
     }
-    response = error_response(
-        Status(Code::kResourceExhausted,
-               "too many responses of this node wait for clients that do not read them"));
+    response = error_response(Status(
+        Code::kResourceExhausted,
+        "the response buffers of this node are full because clients do not read their responses"));
   }
   name_cluster(exchange.request(), shared_->options, response);
   append_head(response, keep_alive, Length::kKnown);

@@ -199,8 +199,9 @@ Status resolve_headers(const RouteText& route, Request& request) {
     if (!given.has_value()) {
       request.query.emplace_back(guard->parameter, value);
     } else if (*given != value) {
-      return Status(Code::kInvalidArgument, "the header " + std::string(name) +
-                                                " differs from an earlier one, or from the query");
+      return Status(Code::kInvalidArgument,
+                    "the header " + std::string(name) +
+                        " conflicts with an earlier header or with a query parameter");
     }
   }
   return Status::success();

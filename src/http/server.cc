@@ -97,9 +97,10 @@ void Server::Shared::count(const Router::Route* route, int status, Duration took
                           {{"route", name_of(route)}, {"status", std::to_string(hundreds) + "xx"}});
   }
   if (row.seconds == nullptr) {
-    row.seconds = &metrics->histogram("quorate_http_request_seconds",
-                                      "From the end of a request's bytes to its answer.",
-                                      Unit::kNanos, {{"route", name_of(route)}});
+    row.seconds =
+        &metrics->histogram("quorate_http_request_seconds",
+                            "Time from receiving the complete request to sending the response.",
+                            Unit::kNanos, {{"route", name_of(route)}});
   }
   row.by_class[hundreds]->add();
   row.seconds->record(took);
