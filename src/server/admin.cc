@@ -422,7 +422,8 @@ bool NodeAdmin::ready(std::string& why) {
     }
     why +=
         ": this node had them and the leader does not, because a data directory was replaced by an "
-        "older copy, or a power cut lost unsynced data; it takes over the leader's state";
+        "older copy, or a power cut lost unsynced data; this node replaces its state with the "
+        "leader's";
     return false;
   }
   if (!parts_.node.replicas().halted().empty()) {
@@ -445,8 +446,9 @@ bool NodeAdmin::ready(std::string& why) {
   // If the peers reject this node because another process uses its number, report that instead. It
   // is probably the cause of the problem that serves() found.
   if (const std::string other = parts_.net.other_process(); !other.empty()) {
-    why = "node " + std::to_string(parts_.config.node) + " runs already, as another process at " +
-          other + "; one of the two has to stop, or to get a number of its own";
+    why = "node " + std::to_string(parts_.config.node) +
+          " is already running as another process at " + other +
+          "; stop one of the two, or give it another node number";
   }
   return false;
 }
@@ -457,13 +459,12 @@ bool NodeAdmin::serves(std::string& why) {
     const node::Group* const catalogue = parts_.node.group(meta::kMetaGroup);
     if (catalogue != nullptr && catalogue->raft().suspect()) {
       why =
-          "the data directory of this node is new, but its cluster is not: it waits for a majority "
-          "of the nodes that still have their data. Do not delete their directories";
+          "the data directory of this node is new, but the cluster already exists: the node waits "
+          "for a majority of the nodes that still have their data. Do not delete their directories";
       return false;
     }
-    why = parts_.node.founding().awaited().empty()
-              ? "this node has not loaded the map of the cluster yet"
-              : "the cluster has not been created yet";
+    why = parts_.node.founding().awaited().empty() ? "this node has not loaded the cluster map yet"
+                                                   : "the cluster has not been created yet";
     const char* before = "; it still waits for node ";
     for (const NodeId silent : parts_.node.founding().awaited()) {
       why += std::exchange(before, ", ") + std::to_string(silent.value());
@@ -483,7 +484,9 @@ bool NodeAdmin::serves(std::string& why) {
     if ((since == Instant() || now - since > grace) && is_member(*known, id)) {
       why = "group " + std::to_string(id.value()) + " has no leader";
       if (parts_.node.group(id) != nullptr && parts_.node.group(id)->raft().suspect()) {
-        why += ", and this node has lost its data of it. Do not delete the directories of others";
+        why +=
+            ", and this node has lost its data of that group. Do not delete the directories of "
+            "other nodes";
       }
       has_served_ = false;
       return false;
@@ -641,7 +644,8 @@ void NodeAdmin::collect() {
   set_counter(metrics, "quorate_node_leader_changes_total",
               "Leader changes seen by local replicas.", node.leader_changes);
   set_counter(metrics, "quorate_node_slow_disk_transfers_total",
-              "Leaderships given to a node whose disk is much faster.", node.slow_disk_transfers);
+              "Leadership transfers to a node whose disk is much faster.",
+              node.slow_disk_transfers);
   set_counter(metrics, "quorate_node_snapshots_taken_total", "Snapshots taken.",
               node.snapshots_taken);
   set_counter(metrics, "quorate_node_snapshots_installed_total",
@@ -678,7 +682,7 @@ void NodeAdmin::collect() {
 void NodeAdmin::collect_damage() {
   Metrics& metrics = parts_.metrics;
   const node::Counters& node = parts_.node.counters();
-  set_counter(metrics, "quorate_node_holes_found_total", "Log entries found damaged.",
+  set_counter(metrics, "quorate_node_holes_found_total", "Damaged log entries that were found.",
               node.holes_found);
   set_counter(metrics, "quorate_node_replicas_diverged_total",
               "Replicas replaced because their leader lacked writes that were acknowledged.",
@@ -746,11 +750,12 @@ const Metrics& NodeAdmin::metrics() {
   metrics.gauge("quorate_node_groups", "Replicas on this node.")
       .set(static_cast<int64_t>(parts_.node.group_ids().size()));
   metrics.gauge("quorate_node_groups_led", "Groups that this node leads.").set(led);
-  metrics.gauge("quorate_node_groups_leaderless", "Local replicas that know no leader.")
+  metrics.gauge("quorate_node_groups_leaderless", "Local replicas without a known leader.")
       .set(leaderless);
   metrics
       .gauge("quorate_node_groups_halted",
-             "Replicas here whose log crashes the node, or was written by a newer release.")
+             "Local replicas that are halted because their log crashes the node or was written by "
+             "a newer release.")
       .set(static_cast<int64_t>(parts_.node.replicas().halted().size()));
   metrics
       .gauge("quorate_node_lag_entries_max", "Largest follower lag in groups led here, in entries.")

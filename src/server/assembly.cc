@@ -248,7 +248,7 @@ Status Assembly::prepare_crash_guard(node::Options& options) {
   // Start without counting crashes. The node is still useful, for example to delete data from a
   // full disk.
   if (!file.ok()) {
-    log_.warning("recovery", {{"note", "crashes are not counted: " + file.status().message()}});
+    log_.warning("recovery", {{"note", "crash loop detection is off: " + file.status().message()}});
     return Status::success();
   }
   crash_file_ = std::move(*file);

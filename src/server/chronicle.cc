@@ -26,8 +26,10 @@ void Chronicle::check_peers(const http::ClusterStatus& status) {
       log_.info("member",
                 {{"node", node.id.value()}, {"state", node.state}, {"raft", node.raft_address}});
       if (node.evicted) {
-        log_.warning("evicted", {{"node", node.id.value()},
-                                 {"what", "it has been dead too long; its replicas are moved"}});
+        log_.warning(
+            "evicted",
+            {{"node", node.id.value()},
+             {"what", "the node has been dead for too long; its replicas move to other nodes"}});
       }
     }
     const bool is_expected = node.state == "active" || node.state == "draining";
@@ -80,16 +82,17 @@ void Chronicle::observe(const node::Counters& counters, const node::Retries& ret
   if (const uint64_t before = std::exchange(snapshots_installed_, counters.snapshots_installed);
       before != snapshots_installed_) {
     log_.info("rebuild", {{"replicas", snapshots_installed_ - before},
-                          {"what", "replaced by the snapshots of their leaders"}});
+                          {"what", "the replicas were replaced by snapshots from their leaders"}});
   }
   if (std::exchange(states_unequal_, counters.states_unequal) != counters.states_unequal) {
     log_.error("diverged", {{"why", "the state of a replica differs from that of its leader"}});
   }
   if (const uint64_t before = std::exchange(slow_disk_transfers_, counters.slow_disk_transfers);
       before != slow_disk_transfers_) {
-    log_.warning("slow_disk",
-                 {{"groups", slow_disk_transfers_ - before},
-                  {"what", "their leaders move to nodes whose disks sync much faster"}});
+    log_.warning(
+        "slow_disk",
+        {{"groups", slow_disk_transfers_ - before},
+         {"what", "the leadership of these groups moves to nodes whose disks sync much faster"}});
   }
   for (const auto& [work, kind] : retries.kinds) {
     Told& told = retries_[work];
@@ -125,11 +128,12 @@ void Chronicle::observe_clock(const env::Clock& clock) {
   }
   const Duration step = offset - std::exchange(clock_offset_, offset).value_or(offset);
   if (step >= kStepMin || step <= Duration() - kStepMin) {
-    log_.warning("clock",
-                 {{"step_ms", step.millis()},
-                  {"what",
-                   "the system clock was set. If most nodes agree, the cluster's time follows "
-                   "within eight times the step; until then, absolute expiry times are off"}});
+    log_.warning(
+        "clock",
+        {{"step_ms", step.millis()},
+         {"what",
+          "the system clock has jumped. If most nodes agree, the cluster's time follows within "
+          "eight times the size of the step; until then, absolute expiry times are inaccurate"}});
   }
 }
 

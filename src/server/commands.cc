@@ -65,7 +65,7 @@ Status add(const std::string& path, AuditCheck& check) {
   const std::vector<std::string> files =
       is_directory ? audit_files(path) : std::vector<std::string>{path};
   if (files.empty()) {
-    return Status(Code::kNotFound, "no audit log is in " + path);
+    return Status(Code::kNotFound, "no audit log found in " + path);
   }
   for (const std::string& file : files) {
     const Result<std::string> text = cli::read_file(file);

@@ -415,11 +415,11 @@ void check_addresses(const Config& config, Collector& collector) {
     }
     if (collide(at, 1, other)) {
       collector.problem("config", std::string(left) + " and " + std::string(right) +
-                                      " are one address: " + other.text());
+                                      " are the same address: " + other.text());
     } else if (right == "raft.listen" && collide(other, config.processes, at)) {
       collector.problem("config", std::string(left) +
-                                      " is among the ports from raft.listen on, "
-                                      "of which each process needs one");
+                                      " is in the port range that starts at raft.listen, where "
+                                      "each process needs one port");
     }
   };
   apart("http.listen", config.http_listen, "raft.listen", config.raft_listen);
@@ -444,8 +444,9 @@ void check_processes(const Config& config, Collector& collector) {
                   config.processes - 1 <=
               UINT16_MAX,
           "the raft port is too high: each process needs its own port");
-  require(!config.access_control || !config.access_root_token_file.empty(),
-          "access.control needs access.root_token_file, with which they join the cluster");
+  require(
+      !config.access_control || !config.access_root_token_file.empty(),
+      "access.control needs access.root_token_file, which the processes use to join the cluster");
 }
 
 // Runs the checks that involve several keys.
@@ -464,7 +465,8 @@ void check_whole(const Config& config, Collector& collector) {
   require({"tls.clients"}, all || config.tls_clients != "required",
           "tls.clients = required needs TLS");
   require({}, config.cluster_nodes.empty() || config.cluster_join.empty(),
-          "cluster.nodes and cluster.join exclude each other: a node is born or joins");
+          "cluster.nodes and cluster.join exclude each other: set cluster.nodes to create a "
+          "cluster, or cluster.join to join one");
   const bool named =
       std::any_of(config.cluster_nodes.begin(), config.cluster_nodes.end(),
                   [&config](const ClusterNode& each) { return each.id == config.node; });
@@ -603,7 +605,7 @@ std::vector<std::string> doubts_about(const Config& config) {
   if (!config.raft_listen.is_loopback()) {
     doubts.push_back("access.control is on without TLS: anyone who reaches raft.listen (" +
                      config.raft_listen.text() +
-                     ") can pass for a node and do everything, without a password. Set "
+                     ") can impersonate a node and do everything, without a password. Set "
                      "tls.directory, or let only the other nodes reach that port");
   }
   if (is_served_to_others) {

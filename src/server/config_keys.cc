@@ -253,22 +253,21 @@ Status set_level(Config& config, const Values& values) {
 }
 
 constexpr ConfigKey kKeys[] = {
-    {"node", "number", "1",
-     "The number of this node. Never give the number of a removed node to another one.",
+    {"node", "number", "1", "The number of this node. Never reuse the number of a removed node.",
      count<&Config::node, 1, UINT32_MAX>},
-    {"data", "path", "data", "The directory for everything that this node must not lose.",
-     set_data},
+    {"data", "path", "data", "The directory for the persistent data of this node.", set_data},
     {"zone", "word", "",
-     "The zone or region of this machine. With three zones or more, no group needs any one of "
-     "them.",
+     "The zone or region of this machine. With three zones or more, every group survives the loss "
+     "of one zone.",
      name<&Config::zone>},
     {"host", "word", "",
      "The machine of this node, if other nodes run on it too. A group gets one replica on each "
      "host.",
      name<&Config::host>},
     {"processes", "number", "1",
-     "Cores to use. Each further process is a node, with the number of the one before plus 1000, "
-     "and its port for nodes plus 1. All share the ports for clients.",
+     "Number of processes, to use more cores. Each additional process is a node: its number is "
+     "1000 higher and its Raft port 1 higher than those of the previous one. All share the client "
+     "ports.",
      count<&Config::processes, 1, limits::kProcessesMax>},
     {"pid_file", "path", "", "File for the process id. Default: none.", text<&Config::pid_file>},
     {"stop_timeout", "duration", "10s",
@@ -298,7 +297,8 @@ constexpr ConfigKey kKeys[] = {
      text<&Config::http_page>},
 
     {"resp.listen", "address", "127.0.0.1:7001",
-     "Address for Redis clients. Empty: none are served.", optional_address<&Config::resp_listen>},
+     "Address for Redis clients. Empty: the Redis protocol is off.",
+     optional_address<&Config::resp_listen>},
     {"resp.advertise", "address", "",
      "Address for Redis Cluster clients. Default: resp.listen or, if that is every interface, "
      "this node's host in cluster.nodes.",
@@ -342,7 +342,7 @@ constexpr ConfigKey kKeys[] = {
      "'quorate cluster replication'.",
      count<&Config::cluster_replication, 1, 9>},
     {"cluster.replace_after", "duration", "10m",
-     "If a node is dead for so long, the other nodes take over its replicas. 0s: never.",
+     "If a node is dead for this long, the other nodes take over its replicas. 0s: never.",
      duration<&Config::cluster_replace_after>},
 
     {"tls.directory", "path", "",
@@ -403,8 +403,8 @@ constexpr ConfigKey kKeys[] = {
      "always: writes are on disk before they are acknowledged. interval, never: a power cut on a "
      "majority of the machines can lose acknowledged writes.",
      set_sync},
-    {"storage.sync_interval", "duration", "10ms", "For storage.sync = interval.",
-     duration<&Config::sync_interval>},
+    {"storage.sync_interval", "duration", "10ms",
+     "Time between two syncs if storage.sync = interval.", duration<&Config::sync_interval>},
     {"storage.engine", "word", "uring", "uring, or plain if the kernel does not allow io_uring.",
      set_engine},
     {"storage.segment_bytes", "size", "64MiB", "Size of one file of the log.",
@@ -414,7 +414,7 @@ constexpr ConfigKey kKeys[] = {
      "if that is larger.",
      size<&Config::snapshot_log_bytes, uint64_t{1} << 40>},
     {"storage.snapshot_state_percent", "number", "100",
-     "How large the log must be for that, in percent of the state. A smaller number makes "
+     "Minimum log size for a snapshot, in percent of the state's size. A smaller number makes "
      "restarts shorter and writes more to the disk.",
      count<&Config::snapshot_state_percent, 0, 1'000>},
     {"memory.state_max", "size", "auto",

@@ -269,9 +269,9 @@ TEST(config, what_keys_say_together_is_told_beside_what_one_says_alone) {
       "[consensus]\nelection_timeout_min = \"300ms\"\nelection_timeout_max = \"100ms\"\n");
   ASSERT_FALSE(config.ok());
   const std::string& text = config.status().message();
-  for (const char* part :
-       {"'storage.sync'", "less than election_timeout_max", "born or joins",
-        "must name this node too", "http.listen and resp.listen are one address: 127.0.0.1:7001"}) {
+  for (const char* part : {"'storage.sync'", "less than election_timeout_max",
+                           "cluster.join to join one", "must name this node too",
+                           "http.listen and resp.listen are the same address: 127.0.0.1:7001"}) {
     EXPECT_NE(text.find(part), std::string::npos) << part << "\n" << text;
   }
   // An invalid value causes only one error: it is not also compared with other settings.

@@ -55,7 +55,7 @@ inline void find_must_run(http::ClusterStatus& status) {
   for (http::NodeStatus& node : status.nodes) {
     const size_t groups = needed_by[host_of[node.id]];
     if (status.identity.empty()) {
-      node.must_run = "the groups of the cluster are not known here";
+      node.must_run = "this node does not know the groups of the cluster";
     } else if (groups != 0) {
       node.must_run = std::to_string(groups) + (groups == 1 ? " group" : " groups") +
                       " would have no majority of ready nodes";

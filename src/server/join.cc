@@ -154,9 +154,9 @@ Result<Membership> join_cluster(Config& config, const Log& log) {
     // example because it lost its data together with this one. That member may then be this node
     // itself, so try again.
     if (has(*cluster, "ready", true) || attempt == kJoinAttemptsMax) {
-      return added.saying(added.message() +
-                          "; a node that is new to a cluster needs a number and an address that no "
-                          "other has had there");
+      return added.saying(
+          added.message() +
+          "; a new node needs a number and an address that no other node of the cluster has had");
     }
     std::this_thread::sleep_for(kJoinPause);
   }

@@ -87,12 +87,12 @@ void collect_cache(const coherence::Front& front, Metrics& metrics) {
   set_gauge(metrics, "quorate_cache_bytes", "Bytes of the cache of this node.", sum.bytes);
   set_gauge(metrics, "quorate_cache_modified_entries",
             "Values that only this node has, and that are not saved yet.", sum.modified);
-  set_gauge(metrics, "quorate_cache_exclusive_entries", "Values that only this node has.",
+  set_gauge(metrics, "quorate_cache_exclusive_entries", "Values that only this node has cached.",
             sum.exclusive);
   set_gauge(metrics, "quorate_cache_shared_entries", "Values that other nodes may have, too.",
             sum.shared);
   set_gauge(metrics, "quorate_cache_invalid_entries",
-            "Values that wait for a lease, or to be dropped.",
+            "Invalid values that wait for a lease or for removal.",
             sum.entries - sum.modified - sum.exclusive - sum.shared);
   set_counter(metrics, "quorate_cache_hits_total", "Reads served from the cache.", sum.hits);
   set_counter(metrics, "quorate_cache_misses_total", "Reads sent to the leader of a group.",

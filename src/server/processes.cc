@@ -60,7 +60,9 @@ class Supervisor {
     for (uint32_t process = 0; process < children_.size(); ++process) {
       if (const Config config = config_of_process(machine_, process);
           exists(removal_mark(config))) {
-        log_.info("process", {{"node", config.node}, {"what", "it was removed, and does not run"}});
+        log_.info("process",
+                  {{"node", config.node},
+                   {"what", "the node was removed from the cluster, so it is not started"}});
         children_[process].start_at.reset();
       }
     }
@@ -132,7 +134,7 @@ class Supervisor {
     }
     log_.warning("process", {{"node", node},
                              {was_killed ? "signal" : "code", was_killed ? WTERMSIG(status) : code},
-                             {"what", "it has ended, and starts again in a second"}});
+                             {"what", "the process has exited, and starts again in a second"}});
     children_[process].start_at = later();
   }
 
@@ -205,9 +207,9 @@ void note_removal(const Config& process, const Log& log) {
   const bool is_first = has_siblings && !is_additional_process(process);
   log.warning("removed", {{"node", process.node},
                           {"data", process.data},
-                          {"what", is_first ? "it ends. Keep its directory: the data of the "
-                                              "machine's other processes is in there"
-                                            : "it exits, and its data may be deleted"}});
+                          {"what", is_first ? "the process exits. Keep its directory, which also "
+                                              "holds the data of the machine's other processes"
+                                            : "the process exits, and its data may be deleted"}});
   if (has_siblings) {
     std::ofstream(removal_mark(process)) << "This node was removed from its cluster.\n";
   }

@@ -68,7 +68,7 @@ TEST(resp, a_wait_that_is_given_up_while_its_region_is_looked_up_is_answered_onc
     rig.groups.release(1);
   }
   peer.set_reading(true);
-  EXPECT_TRUE(peer.hear().ends_with("v\r\n-UNAVAILABLE the wait was given up\r\n"));
+  EXPECT_TRUE(peer.hear().ends_with("v\r\n-UNAVAILABLE the wait was cancelled\r\n"));
   EXPECT_EQ(rig.services.caches.waiting(), 0u);
 }
 

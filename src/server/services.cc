@@ -27,7 +27,7 @@ class Sums final : public verb::QuietSink {
     for (const auto& [name, sum] : sums_) {
       const auto& [rule, value] = sum;
       std::string help(rule->text);
-      help.replace(help.size() - 1, 1, ", of groups led here.");
+      help.replace(help.size() - 1, 1, ", in the groups that this node leads.");
       const std::string full = prefix + std::string(name) + (rule->counter ? "_total" : "");
       if (rule->counter) {
         set_counter(metrics, full, help, value);
@@ -42,15 +42,16 @@ class Sums final : public verb::QuietSink {
 };
 
 void collect_long_work(const node::Counters& node, Metrics& metrics) {
-  set_counter(metrics, "quorate_node_trials_total", "Batches with scripts that were tried here.",
-              node.speculations);
+  set_counter(metrics, "quorate_node_trials_total",
+              "Batches with scripts that this node executed speculatively.", node.speculations);
   set_counter(metrics, "quorate_node_trial_micros_total",
-              "Time in which trials kept their groups from other work.", node.speculation_micros);
+              "Time for which speculative execution blocked its groups.", node.speculation_micros);
   set_counter(metrics, "quorate_node_trials_stopped_total",
               "Scripts stopped by their time limit, a client or a change of leader.",
               node.speculations_stopped);
   set_counter(metrics, "quorate_node_pauses_total",
-              "Times that a long command or a trial let the other groups work.", node.pauses);
+              "Times that a long command or a speculative execution yielded to other groups.",
+              node.pauses);
   set_counter(metrics, "quorate_node_repeated_total",
               "Forwarded commands that were repeated, exactly once, after a failure.",
               node.repeated);

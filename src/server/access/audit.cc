@@ -249,7 +249,7 @@ void Audit::sync() {
   }
   if (left_out_ > 0) {
     const uint64_t count = std::exchange(left_out_, 0);
-    const std::string action = std::to_string(count) + " more were not written down";
+    const std::string action = std::to_string(count) + " more events were not logged";
     append({.caller = "", .peer = "", .action = action, .outcome = "flood"});
     left_out_ = failed_ ? count : 0;
   }
@@ -317,7 +317,7 @@ Status AuditCheck::add_line(std::string_view whole) {
                       ": the log was tampered with, or not all of its files were given");
   }
   if (next_chain(chain_, line.body) != line.chain) {
-    return broken(number, "does not fit the chain");
+    return broken(number, "does not match the hash chain");
   }
   first_ = first_ == 0 ? number : first_;
   last_ = number;

@@ -170,7 +170,7 @@ TEST_F(AuditTest, who_knocks_keeps_no_deed_out) {
   audit->sync();
   EXPECT_EQ(audit->lines(), uint64_t{Audit::kRefusalsAtOnce} + 2);
   EXPECT_NE(text().find("POST /access/tokens"), std::string::npos);
-  EXPECT_NE(text().find("900 more were not written down"), std::string::npos);
+  EXPECT_NE(text().find("900 more events were not logged"), std::string::npos);
   clock.seconds += 3;
   for (int i = 0; i < 10; ++i) {
     audit->note({"", "", "GET /v1/kv/x", "401", true});
@@ -212,7 +212,7 @@ TEST_F(AuditTest, a_flood_is_counted_and_not_written) {
   }
   audit->sync();
   EXPECT_LT(audit->lines(), 1'000u);
-  EXPECT_NE(text().find("more were not written down"), std::string::npos);
+  EXPECT_NE(text().find("more events were not logged"), std::string::npos);
   EXPECT_TRUE(verify_audit(text()).ok());
 }
 

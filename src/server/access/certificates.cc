@@ -246,7 +246,7 @@ Result<Stamp> end_of_certificate(const std::string& file) {
   RETURN_IF_ERROR(certificate);
   std::tm end = {};
   if (ASN1_TIME_to_tm(X509_get0_notAfter(certificate->get()), &end) != 1) {
-    return failed("reading the end of " + file);
+    return failed("reading the expiry date of " + file);
   }
   return Stamp::from_millis(int64_t{::timegm(&end)} * 1'000);
 }

@@ -21,8 +21,9 @@ Status check_name(std::string_view name) {
                          ".-_@") == std::string_view::npos;
   return plain && name != "root"
              ? Status::success()
-             : Status(Code::kInvalidArgument,
-                      "a name has from 1 to 64 letters, digits and .-_@ and is not root");
+             : Status(
+                   Code::kInvalidArgument,
+                   "a name must have from 1 to 64 letters, digits and .-_@ and must not be root");
 }
 
 }  // namespace
@@ -109,7 +110,9 @@ void NodeAccess::restore(const meta::Principal& principal, UniqueFunction<void(S
   const bool is_user = principal.kind == Kind::kUser;
   Status status = check_name(principal.name);
   if (status.ok() && !principal.hash.starts_with(is_user ? "scrypt$" : "sha256$")) {
-    status = Status(Code::kInvalidArgument, "'hash' must be that of a backup");
+    status = Status(
+        Code::kInvalidArgument,
+        "'hash' must be a hash from a backup: scrypt$... for a user, sha256$... for a token");
   }
   if (!status.ok()) {
     done(status);

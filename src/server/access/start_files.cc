@@ -35,7 +35,7 @@ Result<std::string> read_root_token(const std::string& path) {
     return wrong("is a directory");
   }
   if ((about.st_mode & (S_IRWXG | S_IRWXO)) != 0) {
-    return wrong("may be read by others: chmod 600 it");
+    return wrong("is accessible to other users: chmod 600 it");
   }
   std::string token;
   std::getline(file, token);
@@ -58,7 +58,7 @@ Status check_directory(const std::string& data) {
     return Status(Code::kInvalidArgument, "data: " + path.string() + " " + what);
   };
   if (!std::filesystem::is_directory(path, error)) {
-    return wrong("is no directory");
+    return wrong("is not a directory");
   }
   return ::access(path.c_str(), W_OK | X_OK) == 0 ? Status::success() : wrong("cannot be written");
 }

@@ -50,10 +50,10 @@ TEST_F(Files, each_that_is_wrong_is_named) {
   EXPECT_NE(check_files(files).message().find("/none.pem"), std::string::npos);
   files = whole();
   files.root_token = folder_ + "/ca.pem";
-  EXPECT_NE(check_files(files).message().find("may be read by others"), std::string::npos);
+  EXPECT_NE(check_files(files).message().find("is accessible to other users"), std::string::npos);
   files = whole();
   files.data = folder_ + "/token/data";
-  EXPECT_NE(check_files(files).message().find("is no directory"), std::string::npos);
+  EXPECT_NE(check_files(files).message().find("is not a directory"), std::string::npos);
 }
 
 TEST_F(Files, a_certificate_of_another_node_or_authority_is_refused) {

@@ -39,10 +39,10 @@ constexpr http::RouteText kText = {
     .pattern = "/v1/locks:busy",
     .group = "Locks",
     .summary =
-        "The locks with the most waiters first, each with who holds it and who waits for it, "
-        "then others by name. Of very many waits, the oldest count. held_p50_ms and held_p99_ms "
-        "tell "
-        "how long locks were held lately whose names are equal up to the last / or :.",
+        "List the locks with the most waiters first, each with its holders and waiters, then other "
+        "locks by name. If there are very many waits, only the oldest are counted. held_p50_ms and "
+        "held_p99_ms are the recent hold times of locks whose names are equal up to the last / or "
+        ":.",
     .parameters = kParameters,
     .answer_example =
         R"({"now_ms":1700000000000,"locks":2,"waits":1,"rows":[{"name":"a","mode":"exclusive",)"

@@ -61,7 +61,7 @@ void write_values(const Values& values, http::JsonWriter& json) {
 
 constexpr http::Parameter kLiveParameters[] = {
     {"after", http::In::kQuery, "integer",
-     "Leave out the history up to this second since 1970; also as the header Last-Event-ID."}};
+     "Omit the history up to this Unix time in seconds. Alternative: the header Last-Event-ID."}};
 constexpr http::Parameter kEventsParameters[] = {
     {"limit", http::In::kQuery, "integer", "Maximum number of events in the response (100)."}};
 
@@ -70,8 +70,8 @@ constexpr http::RouteText kLiveText = {
     .pattern = "/cluster/live",
     .group = "Cluster",
     .summary =
-        "What the console shows, as server-sent events: a snapshot with the history of the "
-        "last day, then each second the values that have changed.",
+        "Stream the data of the web console as server-sent events: a snapshot with the history of "
+        "the last day, then each second the values that have changed.",
     .parameters = kLiveParameters,
     .answer_example = "event: changes",
     .streams = true};
@@ -80,8 +80,8 @@ constexpr http::RouteText kEventsText = {
     .pattern = "/cluster/events",
     .group = "Cluster",
     .summary =
-        "What has happened in the cluster, the newest first: leaders, nodes, deadlocks, dead "
-        "messages. A node remembers the last 1,000 events since it started.",
+        "List the events of the cluster, newest first: leaders, nodes, deadlocks, dead messages. A "
+        "node remembers the last 1,000 events since it started.",
     .parameters = kEventsParameters,
     .answer_example =
         R"({"events":[{"node":1,"number":7,"at_ms":1700000000000,"weight":"note",)"
