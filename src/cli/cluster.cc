@@ -183,7 +183,7 @@ Exit status(Session& session) {
   }
   const json::object status = object_of(answer);
   if (status.empty()) {
-    return session.fail(Status(Code::kInternal, "the response is not a status"));
+    return session.fail(Status(Code::kInternal, "the response is not a cluster status"));
   }
   if (session.json()) {
     session.print(answer->body);

@@ -148,7 +148,7 @@ class Top {
     }
     json::object status = object_of(answer);
     if (!status.contains("nodes")) {
-      problem = Status(Code::kInternal, "the response is not a status");
+      problem = Status(Code::kInternal, "the response is not a cluster status");
       return false;
     }
     status_ = std::move(status);
