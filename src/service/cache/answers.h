@@ -39,7 +39,7 @@ namespace quorate::service::cache {
 using LoadNumber = Strong<struct LoadTag, uint64_t>;
 
 inline constexpr const char* kLoadAgain =
-    "the key has changed since load, or the lease is over: load again";
+    "the key has changed since load, or the lease has expired: load again";
 
 // While a client loads a missing value, the key holds this placeholder, with the client's lease as
 // its TTL. The loaded value is stored only if the placeholder is still there, so any other write to

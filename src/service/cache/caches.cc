@@ -235,7 +235,7 @@ struct Caches::Loading {
 uint64_t Caches::load(const Load& verb, const CallOptions& options, Done<Load> done) {
   if (waiters_.is_full()) {
     done(Result<Loaded>(
-             Status(Code::kResourceExhausted, "as many clients wait at this node as may")),
+             Status(Code::kResourceExhausted, "too many clients are waiting at this node")),
          Origin{});
     return 0;
   }

@@ -193,7 +193,7 @@ class Caches final : public AnyCalls {
   [[nodiscard]] static Result<Checked<V>> admit(const V& verb, const CallOptions& options) {
     RETURN_IF_ERROR(permit(options.caller, Verbs::kService, verb));
     if (!options.fence.none()) {
-      return Status(Code::kInvalidArgument, "a fence cannot guard a cache");
+      return Status(Code::kInvalidArgument, "cache commands do not support a fence");
     }
     return Checked<V>::of(verb);
   }

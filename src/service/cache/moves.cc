@@ -45,10 +45,11 @@ void Moves::drain(const Region& region, bool force, Done done) {
         if (status.ok() || is_misrouted(status) || status.code() == Code::kPreconditionFailed) {
           return tell_groups(region, Stage::kClosed, std::move(done));
         }
-        done(Status(Code::kUnavailable,
-                    "the settings of the region are being removed, and some of its values are not "
-                    "saved yet; wait for its backing, or give them up: quorate cache rm --force " +
-                        region.name));
+        done(Status(
+            Code::kUnavailable,
+            "the settings of the region are being removed, and some of its values are not saved "
+            "yet; wait for its backing store, or discard them: quorate cache rm --force " +
+                region.name));
       });
 }
 

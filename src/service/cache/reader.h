@@ -62,7 +62,7 @@ class ManyReads {
     if (failure_.ok()) {
       failure_ = bytes_ <= limits::kRequestBytesMax
                      ? status
-                     : Status(Code::kTooLarge, "the values are over the limit of a request");
+                     : Status(Code::kTooLarge, "the values exceed the size limit of a request");
     }
     return failure_.ok();
   }

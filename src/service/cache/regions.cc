@@ -59,17 +59,16 @@ Status check_backing(const Configure& wishes, const Settings& before, bool is_ne
                      !is_same_server(wishes.redis.value_or(before.redis), before.redis);
   if (!is_new && moves) {
     return Status(Code::kPreconditionFailed,
-                  "the backing of a region cannot change, nor its server, nor whether it writes "
-                  "back: drop its "
-                  "settings first");
+                  "the backing of a region cannot change, and neither can its server or whether it "
+                  "uses write_back: drop its settings first");
   }
   if (backing == BackingKind::kNone && write_back != Duration()) {
-    return Status(Code::kInvalidArgument, "'write_back' needs a backing");
+    return Status(Code::kInvalidArgument, "'write_back' needs a backing store");
   }
   const std::string_view redis = wishes.redis.value_or(before.redis);
   if ((backing == BackingKind::kRedis) == redis.empty()) {
     return Status(Code::kInvalidArgument, redis.empty() ? "'redis' must name the server"
-                                                        : "'redis' needs the backing redis");
+                                                        : "'redis' requires 'backing' to be redis");
   }
   return redis.empty() ? Status() : parse_redis(redis).status();
 }

@@ -103,7 +103,7 @@ struct Cas {
       .reply = "swapped",
       .said = "{swapped?stored:not stored, the key has another version}"};
   static constexpr Rule kVersion = {
-      .text = "The version that was read; 0 if the key must have no value, nor be loaded now.",
+      .text = "The version that was read; 0: the key must have no value and no load in progress.",
       .example = "1"};
   std::string_view region = {};
   std::string_view key = {};
@@ -201,8 +201,8 @@ struct Load {
   static constexpr Verb kVerb = {
       .name = "load",
       .text =
-          "Return the value. If there is none, return a number with which only the caller may "
-          "store one; others wait until it has done so, or its lease is over.",
+          "Return the value. On a miss, return a load token, with which only the caller may store "
+          "a value. Other callers wait until it has done so or its lease has expired.",
       .http = "POST /v1/caches/{region}/load"};
   static constexpr Rule kLease = {.min = 1,
                                   .max = limits::kSessionTtlMillisMax,
@@ -229,13 +229,13 @@ struct Store {
   static constexpr Verb kVerb = {
       .name = "store",
       .text =
-          "Store a loaded value, unless somebody has written or deleted the key since load, or the "
-          "lease is over: precondition_failed.",
+          "Store a loaded value. Fails with precondition_failed if the key was written or deleted "
+          "since load, or if the lease has expired.",
       .http = "POST /v1/caches/{region}/store",
       .reply = "ok",
       .said = "stored"};
   static constexpr Rule kLoad = {
-      .min = 1, .text = "The number that load returned.", .example = "17"};
+      .min = 1, .text = "The load token that load returned.", .example = "17"};
   std::string_view region = {};
   std::string_view key = {};
   std::string_view value = {};
@@ -278,7 +278,7 @@ struct Get {
   using Answer = Entry;
   static constexpr Verb kVerb = {
       .name = "get",
-      .text = "The newest value, from the memory of the asked node if it is there.",
+      .text = "Return the current value, from the node's memory if it is cached there.",
       .http = "POST /v1/caches/{region}/get",
       .reply = "value"};
   std::string_view region = {};
@@ -329,7 +329,7 @@ struct Configure {
   using Answer = Configured;
   static constexpr Verb kVerb = {
       .name = "configure",
-      .text = "Create a region, or change its settings. Settings that are not given stay.",
+      .text = "Create a region, or change its settings. Omitted settings are unchanged.",
       .rights = rights::kAdmin,
       .http = "PUT /v1/caches/{region}",
       .word = "set",
@@ -361,8 +361,8 @@ struct Configure {
   static constexpr Rule kWriteBack = {
       .max = 3'600'000,
       .text =
-          "Writes are answered before they are saved, which is done after this time; a crash "
-          "loses those that were not. 0: saved first (0).",
+          "Acknowledge writes first and save them after this delay; a crash loses unsaved writes. "
+          "0: save before acknowledging (0).",
       .example = R"("1s")",
       .word = "writeback"};
   std::string_view region = {};
@@ -391,7 +391,7 @@ struct Drop {
   using Answer = Removed;
   static constexpr Verb kVerb = {
       .name = "drop",
-      .text = "Forget the settings of a region. Its keyspace and its saved values stay.",
+      .text = "Remove the settings of a region. Its keyspace and its saved values are kept.",
       .rights = rights::kAdmin,
       .http = "DELETE /v1/caches/{region}",
       .reply = "ok",
@@ -425,7 +425,7 @@ struct ListSettings {
   using Answer = SettingsPage;
   static constexpr Verb kVerb = {
       .name = "settings",
-      .text = "The regions that have settings, with all that a backup needs of them.",
+      .text = "List the regions that have settings, with their complete settings for a backup.",
       .rights = rights::kAdmin,
       .http = "GET /v1/caches"};
   static constexpr Rule kAfter = {.max = limits::kNameBytesMax,

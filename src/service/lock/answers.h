@@ -358,7 +358,8 @@ inline OwnerDetails::Shown OwnerDetails::shown() const {
 
 struct Usage {  // the result of the query Stats
   static constexpr Rule kLocks = {.text = "Locks in use.", .metric = "locks"};
-  static constexpr Rule kHolds = {.text = "Holds of locks.", .metric = "holds"};
+  static constexpr Rule kHolds = {.text = "Lock holds, one for each lock and holder.",
+                                  .metric = "holds"};
   static constexpr Rule kWaits = {.text = "Owners that wait.", .metric = "waits"};
   static constexpr Rule kOwners = {.text = "Owners of locks.", .metric = "owners"};
   static constexpr Rule kGrants = {.text = "Grants.", .metric = "grants", .counter = true};
@@ -366,9 +367,9 @@ struct Usage {  // the result of the query Stats
   static constexpr Rule kTimedOut = {
       .text = "Waits that timed out.", .metric = "timed_out", .counter = true};
   static constexpr Rule kLeasesLost = {
-      .text = "Owners whose lease ended.", .metric = "leases_lost", .counter = true};
+      .text = "Owners whose lease expired.", .metric = "leases_lost", .counter = true};
   static constexpr Rule kBroken = {
-      .text = "Holds that were broken.", .metric = "broken", .counter = true};
+      .text = "Lock holds that were revoked by break.", .metric = "broken", .counter = true};
   static constexpr Rule kDetected = {
       .text = "Deadlocks.", .metric = "deadlocks_detected", .counter = true};
   static constexpr Rule kResolved = {.text = "Deadlocks ended by refusing a wait.",

@@ -39,12 +39,13 @@ Status failure_of(const WaitStatus& status) {
       return Status(Code::kTimeout, "the lock did not become free in time");
     case WaitState::kCancelled: return Status(Reason::kWaitCancelled);
     case WaitState::kBroken:
-      return Status(Code::kLeaseLost, "a lock that the owner held and waited for was broken");
+      return Status(Code::kLeaseLost,
+                    "a lock that the owner held and waited for was revoked by break");
     case WaitState::kNone:
     case WaitState::kWaiting:
     case WaitState::kGranted: break;
   }
-  return Status(Code::kInternal, "the wait is not over");
+  return Status(Code::kInternal, "the wait has not ended yet");
 }
 
 }  // namespace
@@ -385,7 +386,9 @@ void Api::on_leader(uint64_t id, const Result<WaitStatus>& answer, const Origin&
 void Api::handle_status(uint64_t id, const WaitStatus& status, const Origin& origin, Stamp now) {
   const Waiting& waiting = *waits_.at(id);
   if (status.ticket != waiting.ticket) {
-    end(id, Status(Code::kUnknownOutcome, "the owner has repeated its request since"), origin);
+    end(id,
+        Status(Code::kUnknownOutcome, "a newer request of the same owner has replaced this one"),
+        origin);
   } else if (status.state == WaitState::kGranted) {
     const Acquired granted = {
         .granted = true, .token = status.token, .lease_end = status.lease_end};

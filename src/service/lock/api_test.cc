@@ -276,8 +276,8 @@ TEST_F(LockApiTest, each_way_a_wait_ends_has_its_own_failure) {
   write(Cancel{who("b"), {}});
   poll();
   EXPECT_EQ(b,
-            "lease_lost: the owner ended while it waited: by a cancel or close, or its lease is "
-            "over");
+            "lease_lost: the owner ended while it waited: it was cancelled or closed, or its lease "
+            "expired");
   write(Open{who("b"), Duration::seconds(60)});
   (void)wait("b", b);
   write(Cancel{who("b"), {}});
@@ -320,7 +320,7 @@ TEST_F(LockApiTest, who_asks_again_takes_the_wait_over_and_the_earlier_call_is_t
   std::string first;
   (void)wait("b", first);
   (void)wait("b", b);
-  EXPECT_EQ(first, "unknown_outcome: the owner has repeated its request since");
+  EXPECT_EQ(first, "unknown_outcome: a newer request of the same owner has replaced this one");
   EXPECT_EQ(b, "");
   release("a");
   poll();

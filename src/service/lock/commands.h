@@ -74,21 +74,20 @@ inline constexpr uint64_t kLeasePresetMillis = 30'000;
 inline constexpr Rule kOwnerLease = {
     .min = limits::kSessionTtlMillisMin,
     .max = limits::kSessionTtlMillisMax,
-    .text = "How long the owner lives without being renewed (30s).",
+    .text = "Lease of the owner: it expires after this time without a renewal (30s).",
     .example = R"("30s")",
     .preset = kLeasePresetMillis};
 inline constexpr Rule kLeaseIfMade = {
     .min = limits::kSessionTtlMillisMin,
     .max = limits::kSessionTtlMillisMax,
-    .text =
-        "How long the owner, if this creates it, lives without being renewed (30s); 0: the owner "
-        "must exist.",
+    .text = "Lease of the owner, if this request creates it (30s); 0: the owner must exist.",
     .example = R"("30s")",
     .or_zero = true,
     .preset = kLeasePresetMillis};
-inline constexpr Rule kWaitLimit = {.max = limits::kSessionTtlMillisMax,
-                                    .text = "How long to wait until it is free (not at all).",
-                                    .example = R"("5s")"};
+inline constexpr Rule kWaitLimit = {
+    .max = limits::kSessionTtlMillisMax,
+    .text = "How long to wait until the lock is free (default: do not wait).",
+    .example = R"("5s")"};
 inline constexpr Rule kInBackground = {
     .text = "Respond at once and keep waiting. The owner's 'wait' route reports the outcome.",
     .is_local = true};
@@ -161,7 +160,7 @@ struct Close {
 struct Cancel {
   using Answer = lock::Cancelled;
   static constexpr Verb kVerb = {.name = "cancel",
-                                 .text = "End the wait of an owner.",
+                                 .text = "Cancel the wait of an owner.",
                                  .rights = rights::kWrite,
                                  .http = "POST /v1/lock-owners/{owner...}/cancel",
                                  .reply = "cancelled",
@@ -208,12 +207,11 @@ struct Acquire {
                                   .example = R"([{"name":"a"},{"name":"b","mode":"shared"},)"
                                              R"({"name":"slots","permits":2,"limit":10}])",
                                   .resource = Resource::kName};
-  static constexpr Rule kTicket = {
-      .text =
-          "Continue the wait that has this ticket; if it was granted meanwhile, that is the "
-          "answer.",
-      .example = "18",
-      .since = 1};
+  static constexpr Rule kTicket = {.text =
+                                       "Continue the wait that has this ticket. If the lock was "
+                                       "granted meanwhile, return the grant.",
+                                   .example = "18",
+                                   .since = 1};
   struct Item {
     static constexpr Rule kMode = {
         .text = "exclusive (default), shared, or permits of a semaphore.",
@@ -276,7 +274,7 @@ struct Acquire {
     std::set<std::string_view> names;
     for (const Item& item : items) {
       if (items.size() > 1 && !names.insert(item.name).second) {
-        return {Code::kInvalidArgument, "an acquire must not name a lock twice"};
+        return {Code::kInvalidArgument, "a request must not name a lock twice"};
       }
     }
     return {};
@@ -349,7 +347,7 @@ struct Downgrade {
 
 // The error message for an explicit token of 0, which would otherwise release any hold.
 inline constexpr std::string_view kNoToken =
-    "no hold has the token 0; without a token, any hold is released";
+    "the token must not be 0; omit it to release the lock regardless of its token";
 
 struct Release {
   using Answer = lock::Released;
@@ -360,10 +358,10 @@ struct Release {
       .http = "POST /v1/locks/{name...}/release",
       .reply = "left",
       .details = "`left` is the number of re-entrant holds or permits that the owner still has."};
-  static constexpr Rule kCount = {.text = "How many levels or permits (1); 0: all.",
-                                  .example = "1"};
+  static constexpr Rule kCount = {
+      .text = "Number of re-entrant holds or permits to release (1); 0: all.", .example = "1"};
   static constexpr Rule kToken = {
-      .text = "Only if this is the token of the hold.", .example = "17", .no_zero = kNoToken};
+      .text = "Only if the lock is held with this token.", .example = "17", .no_zero = kNoToken};
   OwnerRef who = {};
   std::string_view name = {};
   uint64_t count = 1;  // how many re-entrant holds, or permits, to release; 0: all

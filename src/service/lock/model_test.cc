@@ -42,9 +42,9 @@ Said said_of(const Answer& answer) {
     return acquired->granted ? Said::kGranted : Said::kQueued;
   }
   const Status& status = std::get<Status>(answer);
-  return status.code() == Code::kDeadlock       ? Said::kDeadlock
-         : status.message() == "it is not free" ? Said::kBusy
-                                                : Said::kRefused;
+  return status.code() == Code::kDeadlock             ? Said::kDeadlock
+         : status.message() == "the lock is not free" ? Said::kBusy
+                                                      : Said::kRefused;
 }
 
 class Game {

@@ -51,12 +51,12 @@ struct Info {
 struct List {
   using Answer = lock::LockPage;
   static constexpr Verb kVerb = {.name = "list",
-                                 .text = "Locks in use, by name.",
+                                 .text = "List the locks in use, sorted by name.",
                                  .rights = rights::kRead,
                                  .http = "GET /v1/locks",
                                  .page = "locks"};
   static constexpr Rule kPrefix = {.max = limits::kLockNameBytesMax,
-                                   .text = "Only names that begin with this.",
+                                   .text = "Only names with this prefix.",
                                    .resource = Resource::kName};
   static constexpr Rule kAfter = {.max = limits::kLockNameBytesMax,
                                   .text = "Continue after this name."};

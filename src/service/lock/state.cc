@@ -189,9 +189,9 @@ Status State::check_item(const Acquire::Item& item, const Owner* owner, const Lo
   }
   if (lock->limit != item.limit) {
     return Status(Code::kPreconditionFailed,
-                  lock->limit == 0
-                      ? "the name is in use as a lock"
-                      : "the name is in use as a semaphore of " + std::to_string(lock->limit));
+                  lock->limit == 0 ? "the name is in use as a lock"
+                                   : "the name is in use as a semaphore with the limit " +
+                                         std::to_string(lock->limit));
   }
   const Hold* const hold = find_hold(owner, lock);
   return hold != nullptr && hold->mode == Mode::kShared && item.mode == Mode::kExclusive

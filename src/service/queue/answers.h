@@ -48,12 +48,12 @@ struct Settings {
 struct Counts {
   static constexpr Rule kWaiting = {.text = "Messages that wait for a consumer.",
                                     .metric = "waiting_messages"};
-  static constexpr Rule kDelayed = {.text = "Messages whose delay is not over.",
+  static constexpr Rule kDelayed = {.text = "Messages whose delay has not passed yet.",
                                     .metric = "delayed_messages"};
   static constexpr Rule kInFlight = {
       .text = "Messages that are delivered and not yet acknowledged.",
       .metric = "in_flight_messages"};
-  static constexpr Rule kDead = {.text = "Messages that were delivered too often.",
+  static constexpr Rule kDead = {.text = "Messages that reached the delivery limit.",
                                  .metric = "dead_messages"};
   static constexpr Rule kBytes = {.text = "Bytes of messages.", .metric = "bytes"};
   static constexpr Rule kProduced = {
@@ -69,7 +69,7 @@ struct Counts {
   static constexpr Rule kExpired = {
       .text = "Messages whose TTL expired.", .metric = "expired", .counter = true};
   static constexpr Rule kDied = {
-      .text = "Messages that were delivered too often.", .metric = "died", .counter = true};
+      .text = "Messages that reached the delivery limit.", .metric = "died", .counter = true};
   static constexpr Rule kDropped = {
       .text = "Messages that were purged, or evicted from a full queue.",
       .metric = "dropped",

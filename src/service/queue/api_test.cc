@@ -239,7 +239,7 @@ TEST_F(QueueApiTest, a_fence_guards_what_belongs_to_messages) {
   EXPECT_EQ(call(ack, {.fence = older}).status().code(), Code::kPreconditionFailed);
   EXPECT_EQ(call(ack, {.fence = newer})->done, 1u);
   EXPECT_EQ(call(Drop{"q"}, {.fence = newer}).status().message(),
-            "a fence cannot guard this command");
+            "this command does not support a fence");
   EXPECT_EQ(call(ack, {.fence = {{}, "leader", {}}}).status().message(),
             "'fence_token' must be at least 1");
   (void)consume(b, 1, kSoon, {.fence = older});

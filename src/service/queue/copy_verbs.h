@@ -64,12 +64,13 @@ struct Restore {
                                  .rights = rights::kAdmin,
                                  .word = "-"};
   // The maximum is half the range of an id, so that ids assigned after a restore cannot overflow.
-  static constexpr Rule kNumber = {.max = INT64_MAX, .text = "Its number in the backup."};
+  static constexpr Rule kNumber = {.max = INT64_MAX,
+                                   .text = "Number of the message in the backup."};
 
   struct Message {
     static constexpr Rule kDeliveries = {.text = "How often it was delivered."};
     static constexpr Rule kAge = {.text = "How long ago it was sent.", .example = R"("1h")"};
-    static constexpr Rule kDeadFor = {.text = "For a dead message, how long ago it died.",
+    static constexpr Rule kDeadFor = {.text = "For a dead message, how long it has been dead.",
                                       .example = R"("10m")"};
 
     MessageId number = {};
@@ -102,7 +103,7 @@ struct Restore {
         .min = 1, .max = limits::kNameBytesMax, .text = "The id.", .example = R"("upload-4711")"};
     static constexpr Rule kLeft = {.min = 1,
                                    .max = limits::kQueueDedupMillisMax,
-                                   .text = "How much longer it is remembered.",
+                                   .text = "How much longer the id is remembered.",
                                    .example = R"("4m")"};
     std::string_view id = {};
     MessageId number = {};

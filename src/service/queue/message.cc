@@ -23,7 +23,8 @@ Result<Receipt> Receipt::parse(std::string_view text) {
     at = is_last ? next : next + (is_receipt ? 1 : 0);
   }
   if (!is_receipt) {
-    return Status(Code::kInvalidArgument, "a receipt looks like 3-17-42, as consume returned it");
+    return Status(Code::kInvalidArgument,
+                  "a receipt must look like 3-17-42, as consume returned it");
   }
   return Receipt{QueueNumber(numbers[0]), MessageId(numbers[1]), DeliveryNumber(numbers[2])};
 }

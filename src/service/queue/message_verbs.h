@@ -25,13 +25,12 @@ inline constexpr Rule kQueueName = {.min = 1,
                                     .text = "Name of the queue: any bytes.",
                                     .example = R"("jobs")",
                                     .resource = Resource::kName};
-inline constexpr Rule kLease = {.min = 1,
-                                .max = limits::kSessionTtlMillisMax,
-                                .text =
-                                    "How long the messages belong to the consumer; 0: the "
-                                    "default of the queue.",
-                                .example = R"("30s")",
-                                .or_zero = true};
+inline constexpr Rule kLease = {
+    .min = 1,
+    .max = limits::kSessionTtlMillisMax,
+    .text = "How long the messages are leased to the consumer; 0: the default of the queue.",
+    .example = R"("30s")",
+    .or_zero = true};
 inline constexpr Rule kReceipt = {.example = R"("1-17-42")"};
 inline constexpr Rule kReceipts = {.min = 1,
                                    .max = limits::kBatchItemsMax,
@@ -141,8 +140,8 @@ struct Append {
   static constexpr Verb kVerb = {
       .name = "append",
       .text =
-          "Send messages that a writer has numbered, all or none. Messages whose numbers came "
-          "before are skipped; `known` counts them.",
+          "Send messages with sequence numbers from a writer, all or none. Messages with numbers "
+          "that were already received are skipped; `known` counts them.",
       .rights = rights::kWrite,
       .reply = "known",
       .said = "known before: {known}"};
@@ -200,8 +199,8 @@ struct Consume {
   static constexpr Verb kVerb = {
       .name = "consume",
       .text =
-          "Take messages. They belong to you for the lease: acknowledge them by their "
-          "receipts, or they are delivered again. If there is none, wait for one.",
+          "Receive messages. Acknowledge them by their receipts before the lease expires, or they "
+          "are delivered again. If the queue has no message, wait for one.",
       .rights = kToConsume,
       .http = "POST /v1/queues/{queue...}/consume",
       .reply = "messages"};
@@ -231,8 +230,8 @@ struct Ack {
   static constexpr Verb kVerb = {
       .name = "ack",
       .text =
-          "Acknowledge messages, which removes them. lease_lost if all receipts are stale; "
-          "otherwise the stale ones are listed.",
+          "Acknowledge messages, which removes them. Fails with lease_lost if all receipts are "
+          "stale; otherwise the response lists the stale ones.",
       .rights = kToConsume,
       .http = "POST /v1/queues/{queue...}/ack",
       .reply = "done",

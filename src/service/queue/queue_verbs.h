@@ -25,7 +25,7 @@ struct Configure {
   using Answer = Configured;
   static constexpr Verb kVerb = {
       .name = "configure",
-      .text = "Create a queue, or change its settings. Settings that are not given stay.",
+      .text = "Create a queue, or change its settings. Omitted settings are unchanged.",
       .rights = rights::kAdmin,
       .http = "PUT /v1/queues/{queue...}",
       .word = "set",
@@ -55,7 +55,8 @@ struct Configure {
       .example = "false",
       .word = "full",
       .choice = "refuse|drop"};
-  static constexpr Rule kPaused = {.text = "Deliver nothing (no).", .example = "false"};
+  static constexpr Rule kPaused = {.text = "Pause the delivery of messages (no).",
+                                   .example = "false"};
   static constexpr Rule kPartitions = {.min = 1,
                                        .max = limits::kPartitionsMax,
                                        .text =
@@ -145,7 +146,7 @@ struct Drop {
   using Answer = Dropped;
   static constexpr Verb kVerb = {
       .name = "drop",
-      .text = "Remove a queue; precondition_failed while it has messages.",
+      .text = "Remove a queue. Fails with precondition_failed if it has messages.",
       .rights = rights::kAdmin,
       .http = "DELETE /v1/queues/{queue...}",
       .reply = "ok",
@@ -180,7 +181,7 @@ struct RunDue {
 struct Info {
   using Answer = QueueDetails;
   static constexpr Verb kVerb = {.name = "info",
-                                 .text = "Settings and counts of a queue.",
+                                 .text = "Show the settings and counts of a queue.",
                                  .rights = rights::kRead,
                                  .http = "GET /v1/queues/{queue...}"};
 
@@ -192,12 +193,12 @@ struct Info {
 struct List {
   using Answer = QueuePage;
   static constexpr Verb kVerb = {.name = "list",
-                                 .text = "Queues by name, with their counts.",
+                                 .text = "List queues with their counts, sorted by name.",
                                  .rights = rights::kRead,
                                  .http = "GET /v1/queues",
                                  .page = "queues"};
   static constexpr Rule kPrefix = {.max = limits::kNameBytesMax,
-                                   .text = "Only names that begin with this.",
+                                   .text = "Only names with this prefix.",
                                    .resource = Resource::kName};
   static constexpr Rule kAfter = {.max = limits::kNameBytesMax,
                                   .text = "Continue after this name."};

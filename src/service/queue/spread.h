@@ -50,7 +50,7 @@ namespace quorate::service::queue {
           .paused = settings.is_paused};
 }
 [[nodiscard]] inline Status no_fence() {
-  return Status(Code::kInvalidArgument, "a fence cannot guard a queue with partitions");
+  return Status(Code::kInvalidArgument, "a queue with partitions does not support a fence");
 }
 [[nodiscard]] inline Status not_spread(std::string_view verb) {
   return Status(Code::kInvalidArgument,
@@ -582,7 +582,8 @@ struct Spread<Api>::Gathered {
   struct Part {
     std::vector<size_t> places = {};
     std::vector<Receipt> receipts = {};
-    Result<typename V::Answer> answer = Status(Code::kUnavailable, "it was not asked");
+    Result<typename V::Answer> answer =
+        Status(Code::kUnavailable, "the request was not sent to this partition");
   };
 
   void merge_part(const Part& part, Produced& total) const {
@@ -674,7 +675,7 @@ uint64_t Spread<Api>::wait(const Consume& verb, uint64_t partitions, const CallO
                            DoneOf<Consume> done) {
   if (api_.waiters().is_full()) {
     done(Result<Delivered>(
-             Status(Code::kResourceExhausted, "as many clients wait at this node as may")),
+             Status(Code::kResourceExhausted, "too many clients are waiting at this node")),
          Origin{});
     return 0;
   }

@@ -268,7 +268,7 @@ TEST(queue_verbs, queues_of_others_and_internal_verbs_are_out_of_reach) {
 TEST(queue_verbs, who_fences_may_take_the_lock) {
   const Fence fence{DomainId(), "a/leader", Token(1)};
   const Caller consumer = with(rights::kAll);
-  EXPECT_EQ(permit_fence(&consumer, fence).message(), "ada may not fence by this lock");
+  EXPECT_EQ(permit_fence(&consumer, fence).message(), "ada may not use this lock as a fence");
   EXPECT_TRUE(permit_fence(&consumer, {}).ok());
   const Caller locker{"ada", {{kLock, false, 0, "a/", rights::kWrite}}};
   EXPECT_TRUE(permit_fence(&locker, fence).ok());

@@ -116,14 +116,14 @@ struct TaskResult {
                                     .omit_default = true};
   static constexpr Rule kOutput = {
       .max = limits::kTaskOutputBytesMax,
-      .text = "Head and tail of its output, packed as the worker and its readers agree.",
+      .text = "Head and tail of its output. The worker and its clients choose the encoding.",
       .omit_default = true};
   static constexpr Rule kOutputSize = {.text = "Bytes of the whole output, which the worker keeps.",
                                        .example = "0",
                                        .omit_default = true};
   static constexpr Rule kValue = {
       .max = limits::kTaskValueBytesMax,
-      .text = "What it returned or raised, encoded as the worker and its clients agree.",
+      .text = "Its return value or exception. The worker and its clients choose the encoding.",
       .omit_default = true};
   static constexpr Rule kFinal = {.text = "The failure is permanent: do not retry (no).",
                                   .example = "false",
@@ -152,9 +152,9 @@ struct TaskResult {
   [[nodiscard]] FieldError error() const {
     return verdict != Verdict::kNone && verdict < Verdict::kCancelled
                ? FieldError()
-               : FieldError{
-                     Code::kInvalidArgument,
-                     "'verdict' of a result must be from passed to lost, as it is documented"};
+               : FieldError{Code::kInvalidArgument,
+                            "'verdict' of a result must be passed, skipped, expected_failure, "
+                            "unexpected_pass, failed, crashed, timed_out or lost"};
   }
   bool operator==(const TaskResult&) const = default;
 };
@@ -266,7 +266,7 @@ struct Sentence {
 // One reason why tasks of a run have not started, and how many tasks it applies to.
 struct Holdup {
   static constexpr Rule kStuck = {
-      .text = "No worker of the pool could run them, however long they wait."};
+      .text = "No worker of the pool can run these tasks, so waiting does not help."};
   Sentence why = {};
   bool is_stuck = false;
   uint64_t tasks = 0;
@@ -358,7 +358,7 @@ struct AttemptView {
 
 struct TaskView {
   static constexpr Rule kSequence = {
-      .text = "Number of its last change, for events; larger than that of every earlier change."};
+      .text = "Sequence number of its last change, for events. It increases with every change."};
   static constexpr Rule kWhy = {.text = "Why it waits.", .omit_default = true};
   static constexpr Rule kRetryAt = {.left = "retry_in", .omit_default = true};
   TaskNumber task = {};

@@ -235,7 +235,8 @@ Result<const Worker*> Book::find_instance(std::string_view pool, std::string_vie
     return no_such_worker();
   }
   if (!instance.none() && instance != worker->record->instance) {
-    return Status(Code::kLeaseLost, "another process has registered as this worker since");
+    return Status(Code::kLeaseLost,
+                  "another process has registered as this worker in the meantime");
   }
   return worker;
 }

@@ -23,7 +23,7 @@ namespace quorate::service::task {
 // Makes a name, which may contain any bytes, printable for use in a message.
 [[nodiscard]] std::string readable(std::string_view name);
 
-inline constexpr std::string_view kWhyDelayed = "the pause before a retry is not over";
+inline constexpr std::string_view kWhyDelayed = "the backoff before a retry has not passed yet";
 
 // Holdups: explains why tasks are waiting, and caches the explanations for one query. Of all the
 // workers of the pool, it picks the one that comes closest to being able to run the task, and

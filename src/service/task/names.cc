@@ -25,7 +25,8 @@ Result<Attempt> Attempt::parse(std::string_view text) {
     at = is_last ? next : next + (is_attempt ? 1 : 0);
   }
   if (!is_attempt || numbers[1] > UINT32_MAX) {
-    return Status(Code::kInvalidArgument, "an attempt looks like 3-17-4711, as take returned it");
+    return Status(Code::kInvalidArgument,
+                  "an attempt must look like 3-17-4711, as take returned it");
   }
   return Attempt{RunNumber(numbers[0]), TaskNumber(static_cast<uint32_t>(numbers[1])),
                  Sequence(numbers[2])};

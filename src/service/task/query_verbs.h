@@ -29,7 +29,7 @@ inline constexpr uint64_t kPageDefault = 1'000;
 struct Info {
   using Answer = RunView;
   static constexpr Verb kVerb = {.name = "info",
-                                 .text = "State and counts of a run.",
+                                 .text = "Show the state and counts of a run.",
                                  .rights = rights::kRead,
                                  .http = "GET /v1/runs/{run...}"};
 
@@ -69,14 +69,14 @@ struct List {
   using Answer = RunPage;
   enum class Which : uint8_t { kAll, kRunning, kFailed, kPassed, kCancelled };
   static constexpr Verb kVerb = {.name = "list",
-                                 .text = "Runs of all pools, the newest first.",
+                                 .text = "List the runs of all pools, newest first.",
                                  .rights = rights::kRead,
                                  .http = "GET /v1/runs"};
   static constexpr Rule kPrefix = {.max = limits::kNameBytesMax,
-                                   .text = "Only names that begin with this.",
+                                   .text = "Only names with this prefix.",
                                    .resource = Resource::kName};
   static constexpr Rule kOfPool = {
-      .max = limits::kNameBytesMax, .text = "Only of this pool.", .resource = Resource::kName};
+      .max = limits::kNameBytesMax, .text = "Only in this pool.", .resource = Resource::kName};
   static constexpr Rule kBefore = {
       .text = "Only runs created before this time, in milliseconds (created_at_ms)."};
   static constexpr Rule kWhich = {
@@ -108,7 +108,7 @@ struct Results {
   using Answer = TaskPage;
   enum class Which : uint8_t { kAll, kFailed, kFlaky, kRunning, kEnded, kWaiting };
   static constexpr Verb kVerb = {.name = "results",
-                                 .text = "Tasks of a run with their results, in their order.",
+                                 .text = "List the tasks of a run in order, with their results.",
                                  .rights = rights::kRead,
                                  .http = "GET /v1/runs/{run...}/tasks",
                                  .reply = "tasks"};
@@ -116,8 +116,8 @@ struct Results {
                                       "all, failed (not passed, skipped or cancelled), flaky, "
                                       "waiting, running or ended (all)."};
   static constexpr Rule kDetails = {
-      .text = "Also output and value, and attempts that do not count (no)."};
-  static constexpr Rule kPayloads = {.text = "Also the payload of each task (no)."};
+      .text = "Also return output, value, and attempts that do not count (no)."};
+  static constexpr Rule kPayloads = {.text = "Also return the payload of each task (no)."};
 
   std::string_view run = {};
   std::string_view pool = kDefaultPool;
@@ -146,15 +146,15 @@ struct Events {
   static constexpr Verb kVerb = {
       .name = "events",
       .text =
-          "Tasks of a run that changed after a sequence, in the order of their last changes. If "
-          "there are none, wait.",
+          "List the tasks of a run that changed after a sequence number, in the order of their "
+          "last changes. If there are none, wait.",
       .rights = rights::kRead,
       .http = "GET /v1/runs/{run...}/events",
       .reply = "tasks"};
   static constexpr Rule kAfter = {
-      .text = "The last sequence that was seen; 0: from the beginning (0)."};
+      .text = "The last sequence number that was received; 0: from the beginning (0)."};
   static constexpr Rule kOnlyEnds = {.text = "Only tasks that have ended (no)."};
-  static constexpr Rule kValues = {.text = "Also what the tasks have returned (no)."};
+  static constexpr Rule kValues = {.text = "Also include the return values of the tasks (no)."};
 
   std::string_view run = {};
   std::string_view pool = kDefaultPool;
@@ -182,12 +182,12 @@ struct Events {
 struct Workers {
   using Answer = WorkerPage;
   static constexpr Verb kVerb = {.name = "workers",
-                                 .text = "Workers of all pools, by name.",
+                                 .text = "List the workers of all pools, sorted by name.",
                                  .rights = rights::kRead,
                                  .http = "GET /v1/workers",
                                  .reply = "workers"};
   static constexpr Rule kOfPool = {
-      .max = limits::kNameBytesMax, .text = "Only of this pool.", .resource = Resource::kName};
+      .max = limits::kNameBytesMax, .text = "Only in this pool.", .resource = Resource::kName};
   static constexpr Rule kAfter = {.max = limits::kNameBytesMax,
                                   .text = "Continue after this name."};
 
@@ -218,7 +218,7 @@ struct Audit {
   using Answer = ProofPage;
   static constexpr Verb kVerb = {
       .name = "audit",
-      .text = "For each task, which attempt counts, and the log entries that prove it.",
+      .text = "Show for each task which attempt counts, and the log entries that prove it.",
       .rights = rights::kRead,
       .http = "GET /v1/runs/{run...}/audit",
       .reply = "tasks"};
@@ -246,7 +246,7 @@ struct History {
       .reply = "tests"};
   static constexpr Rule kSuite = {.min = 1,
                                   .max = limits::kNameBytesMax,
-                                  .text = "Name of the suite, as its runs have it.",
+                                  .text = "Name of the suite, as set in its runs.",
                                   .example = R"("backend")",
                                   .resource = Resource::kName};
   static constexpr Rule kFlaky = {.text = "Only tests that were flaky in their last 30 runs (no)."};

@@ -33,7 +33,7 @@ inline constexpr Rule kRunName = {.min = 1,
 // of its pool execute.
 inline constexpr Rule kPool = {.min = 1,
                                .max = limits::kNameBytesMax,
-                               .text = "The workers that share the tasks (default).",
+                               .text = "Name of the worker pool (default).",
                                .example = R"("default")",
                                .resource = Resource::kName};
 inline constexpr Rule kPosition = {.min = 1, .max = limits::kTasksOfRunMax};
@@ -42,7 +42,7 @@ inline constexpr Rule kPosition = {.min = 1, .max = limits::kTasksOfRunMax};
 // for a new run is the default shown in parentheses.
 struct Plan {
   static constexpr Rule kPriority = {
-      .max = 9, .text = "0 to 9; runs with a larger one go first (5).", .example = "5"};
+      .max = 9, .text = "0 to 9; runs with a higher priority go first (5).", .example = "5"};
   static constexpr Rule kWeight = {
       .min = 1,
       .max = 1'000,
@@ -151,8 +151,9 @@ struct Submit {
     static constexpr Rule kExpected = {
         .text = "Expected duration; the longest task starts first (from the history of the suite).",
         .example = R"("2s")"};
-    static constexpr Rule kLimit = {.text = "The worker ends it after this time; 0: never (0).",
-                                    .example = R"("5m")"};
+    static constexpr Rule kLimit = {
+        .text = "Time limit after which the worker stops the task; 0: none (0).",
+        .example = R"("5m")"};
     static constexpr Rule kOwnRetries = {
         .max = limits::kTaskRetriesMax,
         .text = "Retry it this many times (the setting of the run).",

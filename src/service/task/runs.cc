@@ -85,7 +85,7 @@ Answer Runs::run(const Submit& command, const ApplyContext& context) {
   const uint64_t there = before == nullptr ? 0 : before->record->tasks;
   const uint64_t first = command.first == 0 ? there + 1 : command.first;
   if (first > there + 1) {
-    return Status(Code::kPreconditionFailed, "tasks are missing before place " +
+    return Status(Code::kPreconditionFailed, "tasks are missing before position " +
                                                  std::to_string(first) + ": the run has " +
                                                  std::to_string(there));
   }
@@ -127,8 +127,8 @@ Status Runs::check_tasks(const Run* run, const Submit& command, uint64_t first,
   if (run != nullptr &&
       (run->record->state != RunState::kOpen || run->record->outcome != RunOutcome::kNone)) {
     return Status(Code::kPreconditionFailed,
-                  "no more tasks may come: the run was sealed, or has ended. Choose another name, "
-                  "or drop the old run first");
+                  "the run accepts no more tasks: it was sealed, or has ended. Choose another "
+                  "name, or drop the old run first");
   }
   if (first + command.tasks.size() - 1 > limits::kTasksOfRunMax) {
     return Status(Code::kQuotaExceeded, "the run has reached its limit of tasks");
@@ -157,7 +157,7 @@ Status Runs::check_tasks(const Run* run, const Submit& command, uint64_t first,
     if (count + (run == nullptr ? 0 : followers_of(*run, number)) > limits::kTaskFollowersMax) {
       return Status(Code::kQuotaExceeded, "too many tasks wait for task " +
                                               std::to_string(number.value()) +
-                                              ": put one in between");
+                                              ": let them wait for an intermediate task");
     }
   }
   const Pool* const pool = book_.find_pool(command.pool);
@@ -166,7 +166,8 @@ Status Runs::check_tasks(const Run* run, const Submit& command, uint64_t first,
   }
   const size_t shapes = pool == nullptr ? 0 : pool->shapes.size();
   if (shapes + needs.size() > limits::kTaskShapesMax) {
-    return Status(Code::kQuotaExceeded, "the tasks of the pool have too many different needs");
+    return Status(Code::kQuotaExceeded,
+                  "the tasks of the pool have too many different requirements");
   }
   return book_.has_room(bytes) ? Status::success() : full_of("bytes of tasks");
 }
@@ -231,7 +232,8 @@ Answer Runs::run(const Rerun& command, const ApplyContext& context) {
   const std::string name =
       std::string(command.run) + "-retry-" + std::to_string(book_.totals().last_run.next().value());
   if (name.size() > limits::kNameBytesMax) {
-    return Status(Code::kTooLarge, "the name of the run is too long to name a retry after it");
+    return Status(Code::kTooLarge,
+                  "the name of the run is too long to derive the name of a retry from it");
   }
   if (book_.find_run(command.pool, name) != nullptr) {
     return Status(Code::kAlreadyExists, "the name for the retry is taken: drop the run " + name);

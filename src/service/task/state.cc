@@ -177,7 +177,7 @@ namespace {
 // stored, so that their wording can change without changing the replicated state.
 std::string_view reason_of(const RunRecord& run) {
   if (run.outcome == RunOutcome::kTimedOut) {
-    return "its time limit was over";
+    return "its time limit was exceeded";
   }
   const uint64_t max = run.settings.failures_max;
   const bool failed_too_often =
@@ -189,7 +189,7 @@ std::string_view reason_of(const RunRecord& run) {
 // came from the cluster's own deadline (result_deadline() in tasks.cc).
 std::string_view message_of(const Try& last) {
   return last.verdict == Verdict::kTimedOut && last.message.empty()
-             ? "its worker did not end it in time"
+             ? "its worker did not stop it in time"
              : last.message;
 }
 

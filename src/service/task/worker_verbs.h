@@ -39,7 +39,8 @@ inline constexpr Rule kWorkerName = {
     .text = "Name of the worker, which it chooses, for example its host name.",
     .example = R"("build-3")"};
 inline constexpr Rule kInstance = {
-    .text = "As register returned it; 0: whichever process has the name (0).", .example = "4711"};
+    .text = "The instance that register returned; 0: any process with this name (0).",
+    .example = "4711"};
 inline constexpr Rule kAttempt = {.example = R"("3-17-4711")"};
 inline constexpr Rule kHeld = {
     .max = limits::kTaskHeldMax,
@@ -63,12 +64,13 @@ struct Register {
                                    .example = "17179869184"};
   static constexpr Rule kSlots = {.max = limits::kTaskNeedsMax,
                                   .text = "Other resources that tasks may need, such as GPUs."};
-  static constexpr Rule kLabels = {.max = limits::kTaskNeedsMax,
-                                   .text =
-                                       "What tasks may ask for. A worker with labels that begin "
-                                       "with task: or pickle: gets only tasks that ask for one.",
-                                   .example = R"(["linux","x86"])",
-                                   .each = &kNeedName};
+  static constexpr Rule kLabels = {
+      .max = limits::kTaskNeedsMax,
+      .text =
+          "Labels that tasks may require. A worker with labels that begin with task: or pickle: "
+          "gets only tasks that require one of those.",
+      .example = R"(["linux","x86"])",
+      .each = &kNeedName};
   static constexpr Rule kLease = {
       .min = 1'000,
       .max = 3'600'000,
@@ -115,18 +117,19 @@ struct Take {
       .rights = kToWork,
       .http = "POST /v1/workers/{worker...}/take",
       .reply = "tasks"};
-  static constexpr Rule kNumber = {
-      .text = "Grows with each take; one that arrives after a later one gets nothing.",
-      .example = "1"};
+  static constexpr Rule kNumber = {.text =
+                                       "Sequence number, which must increase with each take. A "
+                                       "take that arrives after a later one gets no tasks.",
+                                   .example = "1"};
   static constexpr Rule kLimit = {.max = limits::kTaskHeldMax,
                                   .text = "Maximum number of tasks to return; 0: none (1).",
                                   .example = "8",
                                   .word = "count"};
-  static constexpr Rule kPush = {.text =
-                                     "Do not wait. From now on, until a take without this, lease "
-                                     "tasks to the worker as soon as "
-                                     "they fit; it gets them by next (no).",
-                                 .example = "false"};
+  static constexpr Rule kPush = {
+      .text =
+          "Do not wait. Until a take without this option, tasks are leased to the worker as soon "
+          "as they fit, and it fetches them with next (no).",
+      .example = "false"};
 
   std::string_view worker = {};
   std::string_view pool = kDefaultPool;
@@ -162,14 +165,16 @@ struct Return {
   static constexpr Verb kVerb = {
       .name = "return",
       .text =
-          "Give tasks back that have not begun. It does not count as an attempt. With `unfit`, the "
-          "worker gets no more tasks of these runs.",
+          "Return tasks that have not started. This does not count as an attempt. With `unfit`, "
+          "the worker gets no more tasks of these runs.",
       .rights = kToWork,
       .http = "POST /v1/attempts/return",
       .reply = "count",
       .said = "returned {count}"};
-  static constexpr Rule kAttempts = {
-      .min = 1, .max = limits::kTaskHeldMax, .text = "As take returned them.", .each = &kAttempt};
+  static constexpr Rule kAttempts = {.min = 1,
+                                     .max = limits::kTaskHeldMax,
+                                     .text = "The attempts, as take returned them.",
+                                     .each = &kAttempt};
 
   static constexpr Rule kUnfit = {
       .text = "The worker cannot run any task of these runs, until it registers again (no).",
@@ -241,7 +246,8 @@ struct Drain {
       .http = "POST /v1/workers/{worker...}/drain",
       .reply = "running",
       .said = "{running} tasks still run there"};
-  static constexpr Rule kUndo = {.text = "Give it tasks again (no).", .example = "false"};
+  static constexpr Rule kUndo = {.text = "Let the worker receive tasks again (no).",
+                                 .example = "false"};
 
   std::string_view worker = {};
   std::string_view pool = kDefaultPool;
@@ -327,8 +333,8 @@ struct Next {
       .rights = kToWork,
       .http = "POST /v1/workers/{worker...}/next",
       .reply = "tasks"};
-  static constexpr Rule kAfter = {.text = "`last` of the newest response to take or next.",
-                                  .example = "0"};
+  static constexpr Rule kAfter = {
+      .text = "The field `last` of the latest response to take or next.", .example = "0"};
 
   std::string_view worker = {};
   std::string_view pool = kDefaultPool;

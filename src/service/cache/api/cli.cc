@@ -145,7 +145,7 @@ std::string describe(const cache::RegionInfo& region) {
           std::to_string(region.bytes_max) + " bytes, evicted by " + word_for(region.eviction) +
           "\n";
   text += region.ttl == Duration()
-              ? "values without a TTL are valid for ever\n"
+              ? "values without a TTL never expire\n"
               : "values without a TTL are valid for " + shown_span(region.ttl) + "\n";
   std::vector<std::vector<std::string>> rows = {{"NODE", "VALUES", "M", "E", "S", "I", "BYTES",
                                                  "HITS", "MISSES", "HIT RATE", "EVICTED",
@@ -212,7 +212,7 @@ Exit list(Session& session) {
   return Exit::kDone;
 }
 
-constexpr Flag kTtlFlag = {"--ttl", "DURATION", "how long it is valid (the TTL of the region)"};
+constexpr Flag kTtlFlag = {"--ttl", "DURATION", "TTL of the value (the TTL of the region)"};
 constexpr Flag kFileFlag = {"--file", "FILE", "the value; '-' is standard input"};
 constexpr Flag kPutFlags[] = {kTtlFlag, kFileFlag};
 constexpr Flag kCasFlags[] = {
@@ -221,26 +221,26 @@ constexpr Flag kCasFlags[] = {
     kFileFlag};
 constexpr Flag kLoadFlags[] = {{"--lease", "DURATION", "how long you have to store a value (10s)"}};
 constexpr Flag kStoreFlags[] = {
-    {"--load", "N", "the number that load printed"}, kTtlFlag, kFileFlag};
+    {"--load", "N", "the load token that 'cache load' printed"}, kTtlFlag, kFileFlag};
 
 const Command kCommands[] = {
     {"put", "REGION KEY [VALUE|-]",
-     "Store a value. When this ends, no node returns the old value any more.",
+     "Store a value. Once this returns, no node serves the old value.",
      "Example:\n  quorate cache put default user-7 ada --ttl 10m", kPutFlags, 2, 3, put},
     {"cas", "REGION KEY [VALUE|-]", "Store a value if the key still has the given version.",
      "Example:\n  quorate cache cas default user-8 bob --version 0", kCasFlags, 2, 3, cas},
     {"store", "REGION KEY [VALUE|-]",
      "Store a loaded value, unless the key has changed since load.",
      "Example:\n  quorate cache store default user-7 ada --load 17", kStoreFlags, 2, 3, store},
-    {"load", "REGION KEY",
-     "Print the value, or the number with which only you may store one: exit code 1.",
-     "Others who load the same key wait until you have stored a value with 'quorate cache store',\n"
-     "or until your lease is over. So only one of them asks the database. Example:\n"
+    {"load", "REGION KEY", "Print the value; on a miss, print a load token and exit with code 1.",
+     "Other clients that load the same key wait until you store a value with 'quorate cache "
+     "store',\n"
+     "or until your lease expires. So only one client queries the database. Example:\n"
      "  quorate cache load default user-7",
      kLoadFlags, 2, 2, load},
     {"get",
      "REGION KEY",
-     "Print the newest value, from the memory of the asked node if it is there.",
+     "Print the current value, from the node's memory if it is cached there.",
      "Example:\n  quorate cache get default user-7",
      {},
      2,
@@ -264,7 +264,7 @@ const Command kCommands[] = {
      put_many},
     {"ls",
      "",
-     "List the regions, with what all nodes keep and did for them.",
+     "List the regions, with their statistics summed over all nodes.",
      "Every keyspace is a region. Example:\n  quorate cache ls",
      {},
      0,
@@ -272,7 +272,7 @@ const Command kCommands[] = {
      list},
     {"info",
      "REGION",
-     "Settings of a region, and what each node keeps and did for it.",
+     "Show the settings of a region, and its statistics on each node.",
      "Example:\n  quorate cache info default",
      {},
      1,

@@ -88,7 +88,7 @@ Status put_old(RouteContext& context, const Request& request, const Responder& r
 
 constexpr Parameter kRegionName = {"region", In::kPath, "string", cache::kRegion.text};
 constexpr Parameter kKeyName = {"key", In::kPath, "string",
-                                "Any bytes, percent-encoded; slashes may stand as they are."};
+                                "Any bytes, percent-encoded; slashes need no encoding."};
 constexpr Parameter kTtlText = {"ttl", In::kQuery, "string", cache::kTtl.text};
 
 constexpr Parameter kGet[] = {kRegionName, kKeyName, kTimeoutParameter};
@@ -102,7 +102,7 @@ constexpr std::string_view kStored = R"({"version":1})";
 
 constexpr RouteRow<RouteContext> kRows[] = {
     {{Method::kGet, "/v1/caches/{region}/{key...}", kGroup,
-      "The newest value, byte for byte, from the memory of the asked node if it is there.", kGet,
+      "Return the current raw value, from the node's memory if it is cached there.", kGet,
       Body::kNone, "", "ada", Access::kKnown, "", true},
      get},
     {{Method::kPut, "/v1/caches/{region}/{key...}", kGroup,
@@ -110,16 +110,16 @@ constexpr RouteRow<RouteContext> kRows[] = {
       Body::kRaw, "ada", kStored},
      put},
     {{Method::kDelete, "/v1/caches/{region}/{key...}", kGroup,
-      "Delete a value. A key without a value is no error.", kDelete, Body::kNone, "",
+      "Delete a value. A missing value is not an error.", kDelete, Body::kNone, "",
       R"({"count":1})"},
      remove},
     {{Method::kGet, "/cache/{key...}", kGroup,
-      "As older caches have it: the value of a key of the region default.", kOldGet, Body::kNone,
+      "Compatibility route: return the value of a key in the default region.", kOldGet, Body::kNone,
       "", "ada", Access::kKnown, "", true},
      get},
-    {{Method::kPost, "/cache", kGroup,
-      "As older caches have it: store a value in the region default.", kOldPut, Body::kJson,
-      R"({"key":"user-7","value":"ada"})", kStored, Access::kKnown, R"({"ttl":"10m"})"},
+    {{Method::kPost, "/cache", kGroup, "Compatibility route: store a value in the default region.",
+      kOldPut, Body::kJson, R"({"key":"user-7","value":"ada"})", kStored, Access::kKnown,
+      R"({"ttl":"10m"})"},
      put_old},
 };
 

@@ -57,7 +57,7 @@ Status status_of(const Status& status, const RedisReply& reply) {
     return status;
   }
   if (reply.is_error) {
-    return {Code::kUnavailable, "the Redis server refuses: " + reply.items.front()};
+    return {Code::kUnavailable, "the Redis server returned an error: " + reply.items.front()};
   }
   const std::string_view said = reply.items.empty() ? std::string_view() : reply.items.front();
   if (said == "late") {
@@ -92,8 +92,9 @@ RedisLink* RedisBacking::link_of(const Region& region) {
 
 Status RedisBacking::ready(const Region& region) {
   const RedisLink* const link = link_of(region);
-  return link == nullptr ? Status(Code::kInternal, "the address of the Redis server is damaged")
-                         : link->ready();
+  return link == nullptr
+             ? Status(Code::kInternal, "the stored address of the Redis server is invalid")
+             : link->ready();
 }
 
 void RedisBacking::load(const Access& access, Loaded done) {

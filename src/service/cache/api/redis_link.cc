@@ -131,7 +131,7 @@ void RedisLink::call(const std::vector<std::string_view>& words, Done done) {
 }
 
 void RedisLink::close() {
-  fail("this node stops");
+  fail("this node is stopping");
   state_ = State::kClosed;
 }
 
@@ -149,7 +149,7 @@ void RedisLink::connect() {
                                                          connection = connection_] {
     const auto self = weak.lock();
     if (self != nullptr && self->connection_ == connection && self->state_ == State::kConnecting) {
-      self->fail("it does not answer");
+      self->fail("it does not respond");
     }
   });
   resolver->async_resolve(
@@ -272,7 +272,7 @@ void RedisLink::on_bytes(size_t size) {
   Taken taken = Taken::kPart;
   while (connection == connection_ && (taken = take_reply(rest, reply)) == Taken::kWhole) {
     if (calls_.empty()) {
-      return fail("it sent a response that nobody waits for");
+      return fail("it sent a response without a request");
     }
     Done done = std::move(calls_.front().done);
     calls_.pop_front();
@@ -282,7 +282,7 @@ void RedisLink::on_bytes(size_t size) {
     return;
   }
   if (taken == Taken::kWrong) {
-    return fail("it does not speak the protocol of Redis");
+    return fail("it does not speak the Redis protocol");
   }
   // A long reply arrives in many pieces. The buffer is moved, because copying it for each piece
   // would block the loop.
@@ -311,7 +311,7 @@ void RedisLink::watch() {
     self->is_watched_ = false;
     if (!self->calls_.empty()) {
       if (self->calls_.front().deadline <= self->world_.clock.now()) {
-        self->fail("it does not answer");
+        self->fail("it does not respond");
       } else {
         self->watch();
       }

@@ -154,7 +154,7 @@ Taken cas_many(Client& client, Arguments arguments) {
   for (size_t at = 2; at + 2 < arguments.size(); at += 3) {
     uint64_t version = 0;
     if (!read_whole(arguments[at + 2], version)) {
-      return client.refuse("ERR a version is a whole number");
+      return client.refuse("ERR the version must be a whole number");
     }
     verb.items.push_back({arguments[at], arguments[at + 1], version, {}});
     keys.push_back(arguments[at]);
@@ -171,22 +171,24 @@ constexpr uint32_t kChange = kWrite | kNoScript | kNoMulti;
 
 constexpr Row kCacheCommands[] = {
     {"cache.get", -3, kReadFlags, 2, 2, 1, "cache", kSince,
-     "The newest value, from this node's memory if it is there; and its VERSION.", get},
+     "Returns the current value, from this node's memory if it is cached; with VERSION, also its "
+     "version.",
+     get},
     {"cache.getmany", -3, kReadFlags, 2, -1, 1, "cache", kSince,
-     "The newest values of several keys.", get_many},
+     "Returns the current values of several keys.", get_many},
     {"cache.put", -4, kChange, 2, 2, 1, "cache", kSince,
-     "Stores a value, valid for TTL milliseconds if that is given.", write_one<cache::Put>},
+     "Stores a value, with an optional TTL in milliseconds.", write_one<cache::Put>},
     {"cache.cas", -4, kChange, 2, 2, 1, "cache", kSince,
-     "Stores a value if the key has this VERSION, or no value; gives 1 if it did.",
+     "Stores a value if the key has this VERSION, or no value. Returns 1 if it was stored.",
      write_one<cache::Cas>},
     {"cache.store", -5, kChange, 2, 2, 1, "cache", kSince,
-     "Stores a value with the number that cache.load gave, if the key is as it was then.",
+     "Stores a value with the load token from cache.load, unless the key has changed since.",
      write_one<cache::Store>},
     {"cache.putmany", -4, kChange, 2, -2, 2, "cache", kSince, "Stores several values.", put_many},
     {"cache.casmany", -5, kChange, 2, -3, 3, "cache", kSince,
-     "Stores each value if its key has this version, or none and the version is 0.", cas_many},
-    {"cache.delete", -3, kChange, 2, -1, 1, "cache", kSince, "Deletes values; gives their number.",
-     remove},
+     "Stores each value if its key has the given version; version 0 means no value.", cas_many},
+    {"cache.delete", -3, kChange, 2, -1, 1, "cache", kSince,
+     "Deletes values. Returns how many were deleted.", remove},
 };
 
 }  // namespace

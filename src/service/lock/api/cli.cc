@@ -23,9 +23,9 @@
 namespace quorate::cli {
 namespace {
 
-constexpr Flag kDomain = {"--domain", "N", "names of another domain are other names (0)"};
-constexpr Flag kShared = {"--shared", "", "together with others who share it"};
-constexpr Flag kPermits = {"--permits", "N/LIMIT", "N permits of a semaphore that has LIMIT"};
+constexpr Flag kDomain = {"--domain", "N", "the lock domain; each domain has its own names (0)"};
+constexpr Flag kShared = {"--shared", "", "take the lock in shared mode"};
+constexpr Flag kPermits = {"--permits", "N/LIMIT", "take N of the LIMIT permits of a semaphore"};
 constexpr Flag kOwner = {"--owner", "NAME",
                          "name of the holder (host, process and a random number)"};
 
@@ -34,21 +34,22 @@ constexpr Flag kRunFlags[] = {
     kPermits,
     {"--wait", "DURATION", "how long to wait (a day)"},
     {"--try", "", "do not wait"},
-    {"--lease", "DURATION", "how soon a silent holder loses the lock (10s)"},
-    {"--grace", "DURATION", "between TERM and KILL when the lock is lost (5s)"},
+    {"--lease", "DURATION", "lose the lock after this time without a renewal (10s)"},
+    {"--grace", "DURATION", "time between TERM and KILL when the lock is lost (5s)"},
     kOwner,
     kDomain};
 constexpr Flag kAcquireFlags[] = {kShared,
                                   kPermits,
-                                  {"--wait", "DURATION", "how long to wait (not at all)"},
-                                  {"--lease", "DURATION", "how long it is held (30s)"},
+                                  {"--wait", "DURATION", "how long to wait (default: do not wait)"},
+                                  {"--lease", "DURATION", "how long the lock is held (30s)"},
                                   kOwner,
                                   kDomain};
-constexpr Flag kUpgradeFlags[] = {{"--wait", "DURATION", "how long to wait (not at all)"}, kDomain};
-constexpr Flag kReleaseFlags[] = {{"--token", "N", "only if this is the token of the hold"},
-                                  {"--all", "", "however often it was entered"},
+constexpr Flag kUpgradeFlags[] = {{"--wait", "DURATION", "how long to wait (default: do not wait)"},
                                   kDomain};
-constexpr Flag kWatchFlags[] = {{"--count", "N", "end after this many changes"}, kDomain};
+constexpr Flag kReleaseFlags[] = {{"--token", "N", "only if the lock is held with this token"},
+                                  {"--all", "", "release all re-entrant holds"},
+                                  kDomain};
+constexpr Flag kWatchFlags[] = {{"--count", "N", "exit after this many changes"}, kDomain};
 constexpr Flag kDomainOnly[] = {kDomain};
 
 constexpr size_t kWordsMax = limits::kBatchItemsMax;
@@ -74,7 +75,7 @@ const Command kCommands[] = {
      "  quorate lock leader --try --lease 5s -- ./serve\n"
      "  quorate lock run ls -- ./tidy_up",
      kRunFlags, 2, kWordsMax, lock_run},
-    {"acquire", "NAME...", "Take a lock for the time of its lease; prints token and owner.",
+    {"acquire", "NAME...", "Take a lock until its lease expires; prints the token and the owner.",
      "For scripts: nothing renews the lease. Several locks are taken together or not at all.\n"
      "The exit code is 1 if one of them is not free.\n"
      "Examples:\n"
@@ -102,7 +103,7 @@ const Command kCommands[] = {
      kDomainOnly, 1, 1, lock_info},
     {"owner", "OWNER", "Show what an owner holds and waits for.",
      "Example:\n  quorate lock owner ci-42", kDomainOnly, 1, 1, lock_owner},
-    {"watch", "[PREFIX]", "Print locks as they change: in use and how, or free.",
+    {"watch", "[PREFIX]", "Print the state of each lock whenever it changes.",
      "A lock that is in use only for a moment may not be printed. Example:\n"
      "  quorate lock watch backups/ --json",
      kWatchFlags, 0, 1, lock_watch},

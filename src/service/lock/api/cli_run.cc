@@ -263,7 +263,7 @@ Result<uint64_t> Claim::acquire(Duration wait, const IsOver& is_over) {
     const Duration left = left_until(end);
     std::unique_lock guard(mutex_);
     if (is_withdrawn_) {
-      return Status(Code::kUnavailable, "the wait was given up");
+      return Status(Code::kUnavailable, "the wait was cancelled");
     }
     request_.verb.wait = left;
     request_.key = client::new_idempotency_key();
@@ -306,7 +306,7 @@ Result<Claim::Fate> Claim::fate_of(client::HttpClient& http, const IsOver& is_ov
   const auto owner = send(http, lock::OwnerOf{who_}, {.idempotent = true, .is_over = is_over});
   RETURN_IF_ERROR(owner);
   if (!owner->has("wait")) {
-    return Status(Code::kCorrupted, "the answer describes no owner");
+    return Status(Code::kCorrupted, "the response does not describe an owner");
   }
   if (owner->wait.state == lock::WaitState::kWaiting) {
     return Fate{.ticket = owner->wait.ticket.value()};
@@ -540,7 +540,7 @@ Result<Plan> plan_of(const Session& session) {
   const std::vector<std::string>& words = arguments.words;
   const size_t names = std::max<size_t>(arguments.split.value_or(1), 1);
   if (names >= words.size()) {
-    return Status(Code::kInvalidArgument, "there is no command behind the names");
+    return Status(Code::kInvalidArgument, "there is no command after the lock names");
   }
   const auto command = words.begin() + static_cast<std::ptrdiff_t>(names);
   const bool tries = arguments.has("--try");
@@ -652,8 +652,8 @@ void warn_of_itself(Session& session, const Plan& plan) {
                        std::find(plan.names.begin(), plan.names.end(), name) != plan.names.end();
   if (is_held && !plan.is_named && plan.wait > Duration() && !session.arguments().has("--shared")) {
     session.io().error(
-        "quorate: this runs under that lock already, and may wait for itself; to enter it again: "
-        "--owner \"$QUORATE_LOCK_OWNER\"\n");
+        "quorate: a parent command already holds this lock, so this one may wait for itself; to "
+        "re-enter the lock, pass --owner \"$QUORATE_LOCK_OWNER\"\n");
   }
 }
 
@@ -666,7 +666,7 @@ Result<bool> are_held(client::HttpClient& http, const Plan& plan, const client::
     }
     RETURN_IF_ERROR(lock);
     if (!lock->has("holders")) {
-      return Status(Code::kCorrupted, "the answer names no holders");
+      return Status(Code::kCorrupted, "the response does not list the holders");
     }
     const bool names_all = lock->holders.size() >= lock->holder_count;
     if (names_all && std::ranges::count(lock->holders, plan.owner, &lock::Holder::owner) == 0) {
@@ -714,7 +714,7 @@ Exit run_command_under(Session& session, const Signals& signals, const Plan& pla
     return session.fail(Status(Code::kUnavailable, std::strerror(errno)));
   }
   if (attend(child, *taken.keeper, plan.grace)) {
-    session.io().error("quorate: the lock was lost; the command was told to end\n");
+    session.io().error("quorate: the lock was lost; the command was sent SIGTERM\n");
     return static_cast<Exit>(kLost);
   }
   return static_cast<Exit>(child.code());

@@ -94,7 +94,7 @@ Status watch(LockContext& context, const Request& request, const Responder& resp
 // ---- the table ----------------------------------------------------------------------------------
 
 constexpr Parameter kName = {"name", In::kPath, "string",
-                             "Any bytes, percent-encoded; slashes may stand as they are."};
+                             "Any bytes, percent-encoded; slashes need no encoding."};
 constexpr Parameter kDomain = {"domain", In::kQuery, "integer", lock::kDomain.text};
 
 constexpr Parameter kOfLock[] = {kName, kDomain, kKeyParameter, kTimeoutParameter};
@@ -110,20 +110,16 @@ constexpr std::string_view kGranted =
     R"({"granted":true,"token":17,"lease_end_ms":1700000033750,"lease_left_ms":33750})";
 
 constexpr RouteRow<LockContext> kRows[] = {
-    {waiting(
-         {Method::kPost, "/v1/locks/{name...}/acquire", lock::State::kName.text,
-          "Take a lock: mode is exclusive (default), shared, or permits of a semaphore that has "
-          "limit "
-          "of them. If it is not free, the request is refused (precondition_failed); with wait, "
-          "the "
-          "response comes when the lock is granted, at most so much later (then: timeout). A wait "
-          "that "
-          "could never end is refused: deadlock, with details.cycle. An owner that is not there is "
-          "made, until it releases its last lock. A client that closes the connection gives up its "
-          "wait.",
-          kOfLock, Body::kJson,
-          R"({"owner":"worker-7","mode":"exclusive","wait":"5s","lease":"30s"})", kGranted,
-          Access::kKnown, R"({"permits":2,"limit":10,"background":false,"ticket":18})"}),
+    {waiting({Method::kPost, "/v1/locks/{name...}/acquire", lock::State::kName.text,
+              "Take a lock. mode is exclusive (default), shared, or permits for a semaphore with "
+              "limit permits in total. If the lock is not free, the request fails with "
+              "precondition_failed. With wait, the response comes when the lock is granted, or "
+              "fails with timeout after that time. A wait that would cause a deadlock fails with "
+              "deadlock and details.cycle. An unknown owner is created, and exists until it "
+              "releases its last lock. Closing the connection cancels the wait.",
+              kOfLock, Body::kJson,
+              R"({"owner":"worker-7","mode":"exclusive","wait":"5s","lease":"30s"})", kGranted,
+              Access::kKnown, R"({"permits":2,"limit":10,"background":false,"ticket":18})"}),
      acquire_one},
     {streaming({Method::kGet, "/v1/locks:watch", lock::State::kName.text,
                 "Streams the state of one lock, or of all locks with a prefix, as JSON lines or "
@@ -134,17 +130,16 @@ constexpr RouteRow<LockContext> kRows[] = {
                 R"({"type":"lock","name":"a","mode":"exclusive","holders":1,"waiters":0,)"
                 R"("owner":"worker-7","token":17})"}),
      watch},
-    {waiting(
-         {Method::kPost, "/lock", lock::State::kName.text,
-          "As older lock services have it: client_id takes resource, and waits for timeout (10s) "
-          "if it "
-          "must; its lease is 30s unless it says otherwise. mode is exclusive (default) or shared.",
-          kOfOld, Body::kJson,
-          R"({"resource":"a","client_id":"worker-7","mode":"exclusive","timeout":5})", kGranted,
-          Access::kKnown, R"({"lease":"30s"})"}),
+    {waiting({Method::kPost, "/lock", lock::State::kName.text,
+              "Compatibility route: client_id takes the lock named resource, and waits up to "
+              "timeout (10s). The default lease is 30s. mode is exclusive (default) or shared.",
+              kOfOld, Body::kJson,
+              R"({"resource":"a","client_id":"worker-7","mode":"exclusive","timeout":5})", kGranted,
+              Access::kKnown, R"({"lease":"30s"})"}),
      lock_old},
-    {{Method::kPost, "/unlock", lock::State::kName.text, "The other half of /lock.", kOfOld,
-      Body::kJson, R"({"resource":"a","client_id":"worker-7"})", R"({"left":0})", Access::kKnown,
+    {{Method::kPost, "/unlock", lock::State::kName.text,
+      "Compatibility route: release a lock that was taken with /lock.", kOfOld, Body::kJson,
+      R"({"resource":"a","client_id":"worker-7"})", R"({"left":0})", Access::kKnown,
       R"({"token":17})"},
      unlock_old},
 };

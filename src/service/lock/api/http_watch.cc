@@ -148,8 +148,7 @@ class LockWatches::LockWatch final : public verb::Watch {
     if (!memory_.hold(known_bytes_)) {
       owner_.loop_.end(
           *this, Status(Code::kResourceExhausted,
-                        "the watches of this node remember as many locks as they may; use a longer "
-                        "'prefix'"));
+                        "the watches of this node track too many locks; use a longer 'prefix'"));
       return;
     }
     owner_.loop_.charge(page->locks.size() * kKnownBytes);

@@ -174,7 +174,7 @@ void take_lock(const Place& place, const V& verb) {
   if (!*ended) {
     place.client().begin_wait([&locks, wait, place] {
       locks.give_up(wait);
-      place.fail("UNAVAILABLE the wait was given up");
+      place.fail("UNAVAILABLE the wait was cancelled");
     });
   }
 }
@@ -239,7 +239,7 @@ void start_acquire_many(Client& client, Arguments arguments, Ticket ticket) {
   const Place place = place_of(client, ticket);
   uint64_t count = 0;
   if (!read_whole(arguments[2], count) || count == 0 || count > limits::kLockItemsMax) {
-    return place.fail("ERR the number of locks is not between 1 and 64");
+    return place.fail("ERR the number of locks must be between 1 and 64");
   }
   Arguments rest = arguments.subspan(3);
   lock::Acquire acquire;
@@ -380,7 +380,7 @@ void start_call(Client& client, Arguments arguments, Ticket ticket) {
     return is_word(arguments[2], each.verb.name);
   });
   if (verb == api.verbs().end()) {
-    return place.fail("ERR locks have no such verb");
+    return place.fail("ERR no such lock operation");
   }
   std::string own = identity_of(locks.proposer());
   if (own.empty() || (arguments[1] != "any" && arguments[1] != own)) {
@@ -415,7 +415,7 @@ void start_call(Client& client, Arguments arguments, Ticket ticket) {
   if (verb->verb.waits && wait != 0 && !*ended) {
     client.begin_wait([&locks, wait, place] {
       locks.give_up(wait);
-      place.fail(Status(Code::kUnknownOutcome, "the wait was given up"));
+      place.fail(Status(Code::kUnknownOutcome, "the wait was cancelled"));
     });
   }
 }
@@ -428,35 +428,34 @@ constexpr uint32_t kReadFlags = kReadOnly | kNoScript | kNoMulti;
 
 constexpr Row kLockCommands[] = {
     {"lock.acquire", -4, kChange, 1, 1, 1, kGroup, kSince,
-     "Takes a lock, SHARED, EXCLUSIVE or PERMITS (COUNT of LIMIT), for an owner with a LEASE; "
-     "gives "
-     "its token, or null if it does not become free within WAIT.",
+     "Takes a lock, SHARED, EXCLUSIVE or PERMITS (COUNT of LIMIT), for an owner with a LEASE. "
+     "Returns its token, or null if it does not become free within WAIT.",
      start_acquire},
     {"lock.acquiremany", -5, kChange, 0, 0, 0, kGroup, kSince,
-     "Takes several locks for an owner, all or none: how many, and of each its name and mode, such "
-     "as "
-     "PERMITS COUNT 2 LIMIT 5 of a semaphore.",
+     "Takes several locks for an owner, all or none. Pass their number, then the name and mode of "
+     "each, such as PERMITS COUNT 2 LIMIT 5 for a semaphore.",
      start_acquire_many},
     {"lock.upgrade", -3, kChange, 1, 1, 1, kGroup, kSince,
-     "From shared to exclusive, before all who wait; gives the new token.", start_upgrade},
+     "Upgrades a shared lock to exclusive, ahead of all waiters. Returns the new token.",
+     start_upgrade},
     {"lock.downgrade", -3, kChange, 1, 1, 1, kGroup, kSince,
-     "From exclusive to shared; the token stays.", start_downgrade},
+     "Downgrades an exclusive lock to shared. The token is unchanged.", start_downgrade},
     {"lock.release", -3, kChange, 1, 1, 1, kGroup, kSince,
      "Releases a lock once, or COUNT permits (0: all). Returns what is still held.", start_release},
     {"lock.open", -2, kChange, 0, 0, 0, kGroup, kSince,
-     "Opens an owner, or renews it with this LEASE; gives the milliseconds that it has left.",
+     "Creates an owner, or renews it with this LEASE. Returns the remaining lease in milliseconds.",
      start_open},
     {"lock.renew", -2, kBeat, 0, 0, 0, kGroup, kSince,
-     "Says that an owner is alive; gives the milliseconds that it has left, and WITHBROKEN how "
-     "many of its locks were taken from it.",
+     "Renews the lease of an owner. Returns the remaining milliseconds and, with WITHBROKEN, how "
+     "many of its locks were revoked.",
      start_renew},
     {"lock.break", -2, kChange, 1, 1, 1, kGroup, kSince,
-     "Takes a lock from its holders, who are not asked; gives how many there were.", start_break},
-    {"lock.owner", -2, kReadFlags, 0, 0, 0, kGroup, kSince, "What an owner holds and waits for.",
-     start_owner},
+     "Revokes a lock from its holders. Returns the number of holders.", start_break},
+    {"lock.owner", -2, kReadFlags, 0, 0, 0, kGroup, kSince,
+     "Returns the locks that an owner holds and waits for.", start_owner},
     {"lock.call", 5, kChange, 0, 0, 0, kGroup, kSince,
-     "Calls any verb of locks: the identity of the cluster or 'any', the verb, the domain, and the "
-     "fields as JSON. Returns the identity and the answer.",
+     "Calls any lock operation. Takes the identity of the cluster or 'any', the operation, the "
+     "domain, and the fields as JSON. Returns the identity and the response.",
      start_call},
 };
 

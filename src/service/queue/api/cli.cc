@@ -26,15 +26,15 @@ namespace {
 constexpr Flag kFence = {"--fence", "LOCK=TOKEN",
                          "only if no later holder of the lock has used this queue"};
 constexpr Flag kFenceDomain = {"--fence-domain", "N", "the domain of the lock in --fence (0)"};
-constexpr Flag kDead = {"--dead", "", "the dead messages instead"};
+constexpr Flag kDead = {"--dead", "", "use the dead messages instead"};
 
 constexpr Flag kProduceFlags[] = {
     {"--file", "FILE", "read the message from a file; '-' is standard input"},
     {"--lines", "", "each line of standard input is a message"},
     {"--key", "KEY", "messages with the same key are delivered in order, one at a time"},
     {"--priority", "N", "0 (default) to 9; the highest is delivered first"},
-    {"--delay", "DURATION", "deliver it after this time"},
-    {"--ttl", "DURATION", "it expires after this time"},
+    {"--delay", "DURATION", "deliver the message after this delay"},
+    {"--ttl", "DURATION", "TTL of the message"},
     {"--id", "ID", "a second message with the same id is ignored"},
     kFence,
     kFenceDomain};
@@ -81,14 +81,14 @@ const Command kCommands[] = {
      queue_info},
     {"partitions",
      "NAME",
-     "Where the partitions of a queue are, and what they hold.",
-     "Set them while the queue is empty: quorate queue set jobs --partitions 4. Example:\n"
+     "Show where the partitions of a queue are, and their message counts.",
+     "Set their number while the queue is empty: quorate queue set jobs --partitions 4. Example:\n"
      "  quorate queue partitions jobs",
      {},
      1,
      1,
      queue_partitions},
-    {"peek", "NAME", "Look at messages without receiving them.",
+    {"peek", "NAME", "Show messages without consuming them.",
      "Examples:\n  quorate queue peek jobs\n  quorate queue peek jobs --dead --limit 100",
      kPeekFlags, 1, 1, queue_peek},
 };
@@ -160,8 +160,8 @@ Exit queue_produce(Session& session) {
     const bool has_more = arguments.words.size() > 1 || arguments.has("--file") ||
                           arguments.has("--id") || arguments.has("--priority");
     return has_more ? session.usage_error(
-                          "--lines takes its messages from standard input, and "
-                          "neither --id nor --priority")
+                          "--lines reads its messages from standard input, and cannot be used with "
+                          "--id or --priority")
                     : produce_lines(session);
   }
   Result<std::string> body = read_value(session, 1);
@@ -273,7 +273,7 @@ std::string describe(const std::string& name, const Received<queue::QueueDetails
                      " in flight, " + to_string(counts.dead) + " dead, " + to_string(counts.bytes) +
                      " bytes\n";
   if (queue.oldest != Stamp()) {
-    text += "the oldest came " + shown_span(queue.age_of(queue.oldest)) + " ago\n";
+    text += "the oldest message arrived " + shown_span(queue.age_of(queue.oldest)) + " ago\n";
   }
   text += "since it was created: " + to_string(counts.produced) + " produced, " +
           to_string(counts.delivered) + " delivered (" + to_string(counts.redelivered) +

@@ -106,14 +106,14 @@ constexpr Parameter kSend[] = {
     {"delay", In::kQuery, "string", Message::kDelay.text},
     {"ttl", In::kQuery, "string", Message::kTtl.text},
     {"id", In::kQuery, "string", Message::kId.text},
-    {"fence", In::kQuery, "string", "LOCK=TOKEN, as of produce."},
+    {"fence", In::kQuery, "string", "LOCK=TOKEN: a fence, as in produce."},
     {"fence_domain", In::kQuery, "integer", "The domain of the fence's lock (0)."},
     kKeyParameter,
     kTimeoutParameter};
 constexpr Parameter kSendOld[] = {kName, kKeyParameter, kTimeoutParameter};
 constexpr Parameter kTake[] = {
     kName,
-    {"wait", In::kQuery, "string", "How long to wait for one, such as 5s (0)."},
+    {"wait", In::kQuery, "string", "How long to wait for a message, such as 5s (0)."},
     kTimeoutParameter};
 
 constexpr std::string_view kGroup = "Queues";
@@ -121,18 +121,17 @@ constexpr std::string_view kSent = R"({"ids":[17],"known":0})";
 
 constexpr RouteRow<RouteContext> kRows[] = {
     {{Method::kPost, "/v1/queues/{queue...}/messages", kGroup,
-      "Send the body, byte for byte, as one message. It is on the disks of a majority when this is "
-      "answered. A queue exists from its first message on.",
+      "Send the raw body as one message. The response comes after a majority has stored it on "
+      "disk. The first message creates the queue.",
       kSend, Body::kRaw, "resize 4711", kSent},
      send},
     {{Method::kPost, "/queue/produce/{queue...}", kGroup,
-      "As older queue services have it: the body is a message.", kSendOld, Body::kRaw,
-      "resize 4711", kSent},
+      "Compatibility route: send the body as one message.", kSendOld, Body::kRaw, "resize 4711",
+      kSent},
      send},
     {waiting({Method::kGet, "/queue/consume/{queue...}", kGroup,
-              "As older queue services have it: takes one message away and returns it, or null. "
-              "What is "
-              "lost on the way to you is lost: use consume and ack if you must not lose any.",
+              "Compatibility route: remove one message and return it, or null. If the response is "
+              "lost, so is the message: use consume and ack if you must not lose any.",
               kTake, Body::kNone, "",
               R"({"message":{"id":17,"body":"resize 4711","priority":0,"deliveries":1,)"
               R"("produced_at_ms":1700000000000}})",

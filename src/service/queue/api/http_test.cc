@@ -177,7 +177,7 @@ TEST_F(QueuesOverHttp, what_is_wrong_is_said_and_changes_nothing) {
       {post("q/messages?priority=10", "x"), 400, "'messages[0].priority' must be from 0 to 9"},
       {post("q/messages?prio=1", "x"), 400, "unknown query parameter 'prio'"},
       {post("q/consume", R"({"limit":0})"), 400, "'limit' must be from 1 to 10000"},
-      {post("q/ack", R"({"receipts":["x"]})"), 400, "a receipt looks like"},
+      {post("q/ack", R"({"receipts":["x"]})"), 400, "a receipt must look like"},
       {post("q/ack", R"({"receipts":[7]})"), 400, "each of 'receipts' must be a string"},
       {post("q/ack?fence=7", R"({"receipts":["1-1-1"]})"), 400, "LOCK=TOKEN"},
       {get("/q"), 404, "no such queue"},

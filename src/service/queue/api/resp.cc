@@ -75,10 +75,10 @@ constexpr uint32_t kSend = kWrite | kNoScript | kNoMulti;
 
 constexpr Row kQueueCommands[] = {
     {"queue.produce", -3, kSend, 1, 1, 1, "queue", kSince,
-     "Sends a message, with KEY, HEADER, PRIORITY, DELAY, TTL or ID; gives its number.",
+     "Sends a message, with KEY, HEADER, PRIORITY, DELAY, TTL or ID. Returns its number.",
      start_produce},
     {"queue.producemany", -3, kSend, 1, 1, 1, "queue", kSince,
-     "Sends messages, all or none; gives their numbers.", start_produce_many},
+     "Sends messages, all or none. Returns their numbers.", start_produce_many},
 };
 
 }  // namespace

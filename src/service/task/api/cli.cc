@@ -136,60 +136,64 @@ Exit remove_run(Session& session) {
 
 constexpr Flag kPoolOnly[] = {kPoolFlag};
 constexpr Flag kListFlags[] = {
-    {"--pool", "POOL", "only of this pool"},
+    {"--pool", "POOL", "only in this pool"},
     {"--which", "WHICH", "running, failed, passed, cancelled or all (all)"},
-    {"--limit", "N", "so many at most (1000)"}};
-constexpr Flag kCancelFlags[] = {kPoolFlag, {"--reason", "TEXT", "for those who look at the run"}};
+    {"--limit", "N", "show at most this many (1000)"}};
+constexpr Flag kCancelFlags[] = {kPoolFlag,
+                                 {"--reason", "TEXT", "reason to show in the status of the run"}};
 constexpr Flag kSubmitFlags[] = {
     kPoolFlag,
     {"--cpu", "N", "processors that each command needs (1)"},
     {"--labels", "NAME,...", "only on workers that have all of these labels"},
     {"--lock", "NAME", "no two commands with the same lock run at a time"},
-    {"--time-limit", "DURATION", "end each command after this time"},
-    {"--retries", "N", "repeat a failed command so many times (0)"},
-    {"--priority", "N", "0 to 9; runs with a larger one go first (5)"},
-    {"--open", "", "more commands will follow: the run does not end with these"}};
+    {"--time-limit", "DURATION", "time limit for each command"},
+    {"--retries", "N", "retry a failed command this many times (0)"},
+    {"--priority", "N", "0 to 9; runs with a higher priority go first (5)"},
+    {"--open", "", "keep the run open, because more commands will follow"}};
 constexpr Flag kResultFlags[] = {
     kPoolFlag,
     {"--which", "WHICH", "failed, flaky, waiting, running, ended or all (all)"},
-    {"--details", "", "with the output; with --json also attempts that do not count"}};
-constexpr Flag kTestFlags[] = {kPoolFlag, {"--flaky", "", "only tests that fail now and then"}};
+    {"--details", "", "show the output; with --json also attempts that do not count"}};
+constexpr Flag kTestFlags[] = {kPoolFlag, {"--flaky", "", "only flaky tests"}};
 
 const Command kRunsCommands[] = {
-    {"ls", "[PREFIX]", "Runs, the newest first.", "Example:\n  quorate runs ls nightly", kListFlags,
-     0, 1, list_runs},
-    {"show", "RUN", "State and counts of a run, and why its tasks wait.",
+    {"ls", "[PREFIX]", "List runs, newest first.", "Example:\n  quorate runs ls nightly",
+     kListFlags, 0, 1, list_runs},
+    {"show", "RUN", "Show the state and counts of a run, and why its tasks wait.",
      "Example:\n  quorate runs show nightly-17", kPoolOnly, 1, 1, show_run},
     {"submit", "RUN [FILE|-]", "Run each line of a file as a command on some worker.",
-     "The run is there from the first command on. 'quorate worker' runs them in a shell.\n"
-     "Examples:\n  quorate runs submit convert commands.txt --retries 2\n"
+     "The first command creates the run. 'quorate worker' runs each command in a shell.\n"
+     "Examples:\n"
+     "  quorate runs submit convert commands.txt --retries 2\n"
      "  ls *.png | sed 's/.*/convert & &.jpg/' | quorate runs submit thumbnails",
      kSubmitFlags, 1, 2, run_submit},
-    {"wait", "RUN", "Wait for the end of a run; ends with 0 if all of it has passed.",
+    {"wait", "RUN", "Wait for the end of a run; exit code 0 if the run has passed.",
      "Example:\n  quorate runs wait convert && echo done", kPoolOnly, 1, 1, wait_for_run},
-    {"follow", "RUN", "Print each task as it ends, until the run does.",
-     "Ends with 0 if all of the run has passed. Example:\n  quorate runs follow convert", kPoolOnly,
-     1, 1, run_follow},
-    {"results", "RUN", "Tasks of a run, with how they ended.",
+    {"follow", "RUN", "Print each task as it ends, until the run ends.",
+     "The exit code is 0 if the run has passed. Example:\n"
+     "  quorate runs follow convert",
+     kPoolOnly, 1, 1, run_follow},
+    {"results", "RUN", "List the tasks of a run with their results.",
      "Example:\n  quorate runs results nightly-17 --which failed --details", kResultFlags, 1, 1,
      run_results},
     {"audit", "RUN", "Prove that no task was lost and none counted twice.",
      "Reads, for each task, the log entries that leased it and that counted its result.\n"
      "Example:\n  quorate runs audit nightly-17",
      kPoolOnly, 1, 1, run_audit},
-    {"tests", "SUITE", "What earlier runs have shown of the tests of a suite.",
+    {"tests", "SUITE", "Show the history of the tests of a suite.",
      "Example:\n  quorate runs tests backend --flaky", kTestFlags, 1, 1, run_tests},
-    {"cancel", "RUN [TASK...]", "Cancel a run, or some of its tasks by their places.",
+    {"cancel", "RUN [TASK...]", "Cancel a run, or some of its tasks by their numbers.",
      "Workers end the processes within a second. Examples:\n"
      "  quorate runs cancel nightly-17 --reason 'a newer commit'\n"
      "  quorate runs cancel nightly-17 3 4",
      kCancelFlags, 1, 1'001, cancel_run},
-    {"retry", "RUN TASK...", "Run tasks that have ended once more; prints the name of a new run.",
-     "The new run has copies of the tasks, and the settings of the old one, whose verdicts stay.\n"
+    {"retry", "RUN TASK...", "Run finished tasks again; prints the name of the new run.",
+     "The new run has copies of the tasks, with the same settings. The old run keeps its "
+     "verdicts.\n"
      "'quorate runs results' shows the numbers of the tasks. Example:\n"
      "  quorate runs retry nightly-17 3 4",
      kPoolOnly, 2, 1'001, retry_tasks},
-    {"rm", "RUN", "Forget a run that has ended, with its results.",
+    {"rm", "RUN", "Remove a run that has ended, with its results.",
      "Example:\n  quorate runs rm nightly-17", kPoolOnly, 1, 1, remove_run},
 };
 
@@ -475,18 +479,19 @@ Exit remove_worker(Session& session) {
 }
 
 constexpr Flag kPoolOfWorker[] = {kPoolFlag};
-constexpr Flag kPoolOfList[] = {{"--pool", "POOL", "only of this pool"}};
-constexpr Flag kDrainFlags[] = {kPoolFlag, {"--undo", "", "give it tasks again"}};
+constexpr Flag kPoolOfList[] = {{"--pool", "POOL", "only in this pool"}};
+constexpr Flag kDrainFlags[] = {kPoolFlag, {"--undo", "", "let the worker receive tasks again"}};
 
 constexpr Command kWorkersCommands[] = {
-    {"ls", "", "Workers, with what they have and do.", "Example:\n  quorate workers ls",
-     kPoolOfList, 0, 0, list_workers},
-    {"drain", "WORKER", "Give a worker no more tasks; it finishes those that it has.",
+    {"ls", "", "List workers with their resources and current load.",
+     "Example:\n  quorate workers ls", kPoolOfList, 0, 0, list_workers},
+    {"drain", "WORKER", "Give a worker no new tasks, and let it finish its current ones.",
      "Examples:\n  quorate workers drain build-3\n  quorate workers drain build-3 --undo",
      kDrainFlags, 1, 1, drain_worker},
-    {"rm", "WORKER", "Forget a worker at once: its tasks run elsewhere.",
-     "A worker that is gone is forgotten by itself after some seconds.\n"
-     "Example:\n  quorate workers rm build-3",
+    {"rm", "WORKER", "Remove a worker at once; its tasks run elsewhere.",
+     "A dead worker is removed automatically when its lease expires.\n"
+     "Example:\n"
+     "  quorate workers rm build-3",
      kPoolOfWorker, 1, 1, remove_worker},
 };
 

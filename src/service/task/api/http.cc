@@ -233,7 +233,7 @@ Result<std::string> read_id(const json::object& body, std::string_view name) {
   const Result<std::optional<std::string>> id = text_field(body, name);
   RETURN_IF_ERROR(id);
   if (!id->has_value() || (*id)->empty()) {
-    return wrong("'" + std::string(name) + "' must be a text");
+    return wrong("'" + std::string(name) + "' must be a string");
   }
   return **id;
 }
@@ -321,35 +321,35 @@ Status list_tasks(const RunStreams& parts, const Request& request, const Respond
 constexpr Parameter kOld[] = {kTimeoutParameter};
 constexpr Parameter kFollow[] = {
     {"run", In::kPath, "string", "Name of the run, which the client chooses."},
-    {"pool", In::kQuery, "string", "The workers that share the tasks (default)."},
+    {"pool", In::kQuery, "string", "Name of the worker pool (default)."},
     {"after", In::kQuery, "integer",
-     "The last sequence that was seen (0); also as the header Last-Event-ID."},
+     "The last sequence number that was received (0). Alternative: the header Last-Event-ID."},
     {"only_ends", In::kQuery, "boolean", "Only tasks that have ended (no)."},
-    {"format", In::kQuery, "string", "events or lines (what Accept says, else lines)."}};
+    {"format", In::kQuery, "string",
+     "events or lines. Default: chosen by the Accept header, otherwise lines."}};
 
 constexpr std::string_view kGroup = "Runs and workers";
 constexpr std::string_view kConfirmed = R"({"id":"worker-1","success":true})";
 
 constexpr RouteRow<const RunStreams> kRows[] = {
-    {streaming({Method::kGet, "/v1/runs/{run...}/follow", kGroup,
-                "Follow a run: each change of a task, as it happens, and at last the run itself.",
-                kFollow, Body::kNone, "",
-                R"({"task":1,"name":"parser.strings","state":"running"})"}),
+    {streaming(
+         {Method::kGet, "/v1/runs/{run...}/follow", kGroup,
+          "Follow a run: stream each change of a task as it happens, and finally the run itself.",
+          kFollow, Body::kNone, "", R"({"task":1,"name":"parser.strings","state":"running"})"}),
      follow_run},
-    {{Method::kPost, "/api/workers/register", kGroup,
-      "Register a worker, as older test coordinators have it.", kOld, Body::kRaw,
-      R"({"worker_id":"worker-1","capabilities":["cuda"]})", kConfirmed},
+    {{Method::kPost, "/api/workers/register", kGroup, "Compatibility route: register a worker.",
+      kOld, Body::kRaw, R"({"worker_id":"worker-1","capabilities":["cuda"]})", kConfirmed},
      register_worker},
     {{Method::kPost, "/api/workers/status", kGroup,
-      "Say that a worker is alive, as older test coordinators have it.", kOld, Body::kRaw,
+      "Compatibility route: send a worker's heartbeat.", kOld, Body::kRaw,
       R"({"worker_id":"worker-1","status":"running"})", kConfirmed},
      update_worker},
     {{Method::kPost, "/api/tasks/submit", kGroup,
-      "Add a task to the run \"tasks\", as older test coordinators have it.", kOld, Body::kRaw,
+      "Compatibility route: add a task to the run \"tasks\".", kOld, Body::kRaw,
       R"({"task_id":"task-1","type":"benchmark"})", kConfirmed},
      submit_task},
     {{Method::kGet, "/api/tasks", kGroup,
-      "Tasks of the run \"tasks\", as older test coordinators have it.", kOld, Body::kNone, "",
+      "Compatibility route: list the tasks of the run \"tasks\".", kOld, Body::kNone, "",
       R"({"tasks":[{"task":1,"name":"task-1","state":"waiting"}],"more":false})"},
      list_tasks},
 };

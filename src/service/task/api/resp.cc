@@ -19,7 +19,7 @@ namespace task = service::task;
 
 // With a minimum of 1, the field counts as required, and so becomes a positional argument after the
 // name. The payload may still be empty.
-constexpr verb::Rule kPayloadWord = {.min = 1, .text = "What the worker is to do."};
+constexpr verb::Rule kPayloadWord = {.min = 1, .text = "Input for the worker."};
 
 // One task and its run: the fields of task::Submit that a Redis command can express.
 struct SubmitWords {
@@ -126,15 +126,15 @@ constexpr uint32_t kChange = kWrite | kNoScript | kNoMulti | kOnceToo | kNoInlin
 
 constexpr Row kTaskCommands[] = {
     {"task.submit", -4, kChange, 1, 1, 1, "task", kSince,
-     "Adds a task to a run; gives its place there. Options: POOL, LAST, FAMILY, CPU, MEMORY, LOCK, "
-     "LABEL, ALONE, AFTER, EXPECTED, TIME_LIMIT, RETRIES.",
+     "Adds a task to a run. Returns its position in the run. Options: POOL, LAST, FAMILY, CPU, "
+     "MEMORY, LOCK, LABEL, ALONE, AFTER, EXPECTED, TIME_LIMIT, RETRIES.",
      start_submit},
     {"task.report", -3, kChange, 1, 1, 1, "task", kSince,
-     "Reports how an attempt ended: passed, failed or skipped, say; gives what became of the "
+     "Reports how an attempt ended, such as passed, failed or skipped. Returns the effect of the "
      "result. Options: DURATION, CODE, MESSAGE, OUTPUT, VALUE, FINAL, POOL.",
      start_report},
     {"task.register", -2, kChange, 1, 1, 1, "task", kSince,
-     "Registers a worker; gives its instance. Options: POOL, CPU, MEMORY, LABEL, LEASE.",
+     "Registers a worker. Returns its instance number. Options: POOL, CPU, MEMORY, LABEL, LEASE.",
      start_register},
 };
 
