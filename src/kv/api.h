@@ -69,7 +69,8 @@ template <class T>
     return std::move(*fields);
   }
   const Status* const refusal = std::get_if<Status>(&answer);
-  return refusal != nullptr ? *refusal : Status(Code::kCorrupted, "another verb's answer");
+  return refusal != nullptr ? *refusal
+                            : Status(Code::kCorrupted, "the response belongs to another operation");
 }
 
 class Api {
@@ -301,12 +302,12 @@ class Api {
   template <class Verb>
   [[nodiscard]] static Status begin(const WriteOptions& options, std::string& out) {
     if constexpr (!kMayBeFenced<Verb>) {
-      return Status(Code::kInvalidArgument, "this command takes no fence");
+      return Status(Code::kInvalidArgument, "this command does not support a fence");
     }
     RETURN_IF_ERROR(check(options.fence));
     RETURN_IF_ERROR(permit_fence(options.caller, options.fence));
     if (options.fence.domain == kCacheFences && options.routing.none()) {
-      return Status(Code::kInvalidArgument, "there is no such domain of locks");
+      return Status(Code::kInvalidArgument, "there is no such lock domain");
     }
     begin_fenced(options.fence, out);
     return Status::success();

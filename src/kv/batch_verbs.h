@@ -29,11 +29,12 @@ struct PutMany {
       .http = "POST /v1/kv:put_many",
       .said = "ok, {count} stored",
       .details =
-          "It takes one round of consensus in each group that has some of them. An item may have a "
-          "ttl or an expires_at_ms. Bytes that are not text go into key_base64 and value_base64."};
+          "It takes one round of consensus in each group that holds some of the keys. An item may "
+          "have a ttl or an expires_at_ms. Bytes that are not text go into key_base64 and "
+          "value_base64."};
   static constexpr bool kMayGrow = true;
-  static constexpr Rule kIfAllAbsent = {.text =
-                                            "Only if none of the keys exists; all in one group."};
+  static constexpr Rule kIfAllAbsent = {
+      .text = "Only if none of the keys exists. All keys must be in one group."};
   struct Item {
     std::string_view key = {};
     std::string_view value = {};
@@ -148,7 +149,7 @@ struct Compare {
 // transaction is undone if an operation violates a quota, a unique index or a size limit.
 struct Txn {
   using Answer = TxnDone;
-  static constexpr Verb kVerb = {"transact", "Do several operations at once."};
+  static constexpr Verb kVerb = {"transact", "Run several operations atomically."};
   using Op = std::variant<Get, Put, Delete, Touch, Increment, Append, SetRange>;
   KeyspaceId keyspace = {};  // the keyspace of the compares and of all operations
   std::vector<Compare> compares = {};
@@ -229,7 +230,7 @@ struct CreateIndex {
       .text = "Create an index on a field of JSON values.",
       .rights = rights::kAdmin,
       .http = "POST /v1/kv:create_index",
-      .said = "{changed?ok:ok, it was there}",
+      .said = "{changed?ok:ok, it already exists}",
       .details =
           "It is built in the background, and every write keeps it up to date. The field is a "
           "name, or several names with dots between them. A unique index needs a keyspace of one "

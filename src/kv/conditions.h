@@ -52,7 +52,7 @@ class Lifetime {
 
 // Clients give a Lifetime in the parameter "ttl". Each of these rules adds one alternative
 // parameter: "keep_ttl", "persist" or "expires_at_ms", in this order (form.h).
-inline constexpr Rule kTtlOrKeep = {.text = "Keep the expiry as it is."};
+inline constexpr Rule kTtlOrKeep = {.text = "Keep the current expiry time."};
 inline constexpr Rule kTtlOrPersist = {.text = "Remove the expiry."};
 inline constexpr Rule kTtlOrTime = {.text = "When the key expires, in milliseconds since 1970."};
 

@@ -15,7 +15,7 @@ namespace quorate::kv {
 
 inline constexpr Rule kNewValue = {.max = limits::kValueBytesMax, .example = R"("hello")"};
 inline constexpr Rule kValuePart = {.max = limits::kValueBytesMax, .example = R"(" world")"};
-inline constexpr Rule kWithPrevious = {.text = "Return the value that was there before."};
+inline constexpr Rule kWithPrevious = {.text = "Return the previous value."};
 
 struct Put {
   using Answer = Written;
@@ -158,7 +158,7 @@ struct SetRange {
                                  .rights = rights::kWrite,
                                  .http = "POST /v1/kv/{key...}/set_range",
                                  .said = "ok, version {version}",
-                                 .details = "A gap before the offset becomes zero bytes."};
+                                 .details = "A gap before the offset is filled with zero bytes."};
   static constexpr Rule kOffset = {.text = "The position of the first byte to overwrite."};
   KeyspaceId keyspace = {};
   std::string_view key = {};
@@ -197,7 +197,8 @@ struct RateLimit {
       .max = kTokensMax,
       .text = "Tokens that are added to the bucket in each period (1).",
       .example = "5"};
-  static constexpr Rule kPeriod = {.text = "1s, 1m, ... (1s).", .example = R"("1s")"};
+  static constexpr Rule kPeriod = {.text = "The refill period, such as 1s or 1m (1s).",
+                                   .example = R"("1s")"};
   static constexpr Rule kCost = {.text = "Tokens to take (1).", .example = "1"};
   KeyspaceId keyspace = {};
   std::string_view name = {};

@@ -22,11 +22,10 @@
 namespace quorate::kv {
 
 inline constexpr Rule kInKeyspace = {.max = limits::kKeyspacesMax, .resource = Resource::kScope};
-inline constexpr Rule kKeyName = {
-    .min = 1,
-    .max = limits::kKeyBytesMax,
-    .text = "Any bytes, percent-encoded; slashes may stand as they are.",
-    .resource = Resource::kName};
+inline constexpr Rule kKeyName = {.min = 1,
+                                  .max = limits::kKeyBytesMax,
+                                  .text = "Any bytes, percent-encoded; slashes need no encoding.",
+                                  .resource = Resource::kName};
 inline constexpr Rule kKeyNames = {.min = 1,
                                    .max = limits::kBatchItemsMax,
                                    .example = R"(["a","b"])",
@@ -100,10 +99,10 @@ struct Scan {
   using Response = PageResponse;
   static constexpr Verb kVerb = {
       .name = "scan",
-      .text = "List keys in order, by prefix or from start to before end.",
+      .text = "List keys in order, by prefix or by range (end is exclusive).",
       .rights = rights::kRead,
       .http = "POST /v1/kv:scan",
-      .details = "A response is one page; its field resume leads to the next one."};
+      .details = "A response is one page. Pass its field resume to get the next page."};
   // Limits a page for HTTP clients to 1 MiB, because encoding a larger one as JSON would block the
   // event loop. A page always has at least one item.
   static constexpr Rule kPageBytes = {.preset = 1 << 20, .internal = true};
@@ -256,10 +255,11 @@ struct Find {
 // The values that a Find looks for, as JSON scalars: one, or a range between two bounds. A single
 // bound only covers values of its type: numbers are not compared with text.
 struct ValueRange {
-  static constexpr Rule kFrom = {.text = "Values from this one on.", .example = "18"};
-  static constexpr Rule kAbove = {.text = "Values larger than this one."};
-  static constexpr Rule kTo = {.text = "Values up to this one."};
-  static constexpr Rule kBelow = {.text = "Values less than this one.", .example = "65"};
+  static constexpr Rule kFrom = {.text = "Lower bound of the values (inclusive).", .example = "18"};
+  static constexpr Rule kAbove = {.text = "Lower bound of the values (exclusive)."};
+  static constexpr Rule kTo = {.text = "Upper bound of the values (inclusive)."};
+  static constexpr Rule kBelow = {.text = "Upper bound of the values (exclusive).",
+                                  .example = "65"};
   std::optional<std::string_view> equals = {};
   std::optional<std::string_view> from = {};
   std::optional<std::string_view> above = {};

@@ -151,7 +151,7 @@ redis::Outcome RedisPart::read(const Run& run, redis::Arguments words, Stamp now
 
 Answer RedisPart::run_query(const Run& query, Stamp now) {
   if (query.kind == Run::Kind::kEffects) {
-    return Status(Code::kInvalidArgument, "a Run of effects cannot be sent as a query");
+    return Status(Code::kInvalidArgument, "the effects of a script cannot be sent as a query");
   }
   const RedisStore view(*this, query.keyspace, now);
   redis::Session session{
@@ -224,7 +224,7 @@ Answer RedisPart::run(const Run& command, const ApplyContext& context) {
     return refusal.saying(refusal.message() + "; the transaction was undone");
   }
   return is_speculative && interpreter_ == nullptr
-             ? Status(Code::kInvalidArgument, "this node runs no scripts")
+             ? Status(Code::kInvalidArgument, "this node cannot run scripts")
              : Status(
                    Code::kTooLarge,
                    "the transaction was stopped, took too long or changed too much; it was undone");

@@ -111,7 +111,8 @@ Status check_values(const json::object& entry) {
     const json::value* const coded = entry.if_contains(name + "_base64");
     if (coded != nullptr && (entry.contains(name) || !base64_decode(coded->get_string()))) {
       return Status(Code::kInvalidArgument,
-                    "'" + name + "_base64' must be base64, and must not come with '" + name + "'");
+                    "'" + name + "_base64' must be base64, and must not be given together with '" +
+                        name + "'");
     }
   }
   const size_t key_bytes = get_bytes(entry, "key").size();
