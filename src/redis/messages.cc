@@ -76,7 +76,7 @@ uint64_t count_receivers(Call& call, std::string_view channel) {
 
 void check_channel(std::string_view channel) {
   Call::require(channel.size() <= limits::kRedisPatternBytesMax,
-                "TOOLARGE a channel or a pattern has at most 4096 bytes");
+                "TOOLARGE a channel or a pattern must have at most 4096 bytes");
 }
 
 template <bool kIsSharded>
