@@ -19,7 +19,8 @@ constexpr size_t kSmallReplyBytes = 16 * 1024;
 
 constexpr char kScriptDenial[] = "ERR The user executing the script can't";
 constexpr char kNoRoom[] =
-    "BUSY too many replies of this node wait for clients that do not read them; try again";
+    "BUSY the reply buffers of this node are full because clients do not read their replies; try "
+    "again";
 constexpr char kCannotBlock[] =
     "ERR a command after ONCE, FENCE or READ cannot wait for data; use a non-blocking command";
 

@@ -395,7 +395,7 @@ void start_use(Client& client, Arguments arguments, Ticket ticket) {
     });
   };
   if (client.transaction().watched() != 0) {
-    return done(Status(Code::kInvalidArgument, "keys of another keyspace are watched"));
+    return done(Status(Code::kInvalidArgument, "this connection watches keys of another keyspace"));
   }
   client.scope().use(std::string(arguments[1]), std::move(done));
 }

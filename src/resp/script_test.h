@@ -87,7 +87,7 @@ class ScriptOf final : public testing::Script {
     } else if (line.verb == "failure") {
       groups.failure = line.arg(0) == "none" ? Status()
                        : line.arg(0) == "unknown"
-                           ? Status(Code::kUnknownOutcome, "no answer in time")
+                           ? Status(Code::kUnknownOutcome, "no response in time")
                            : Status(Code::kUnavailable, "no leader for the group in time");
     } else if (line.verb == "guarded") {
       rig_.context().gate = &rig_.gate;

@@ -106,7 +106,7 @@ void Table::measure(Entry& entry) {
                                          "Commands of Redis clients.", {{"command", entry.name}});
   if (entry.row->action.routing != Routing::kImmediate) {
     entry.stats.seconds = &metrics_->histogram("quorate_resp_command_seconds",
-                                               "From a command's arrival to its answer.",
+                                               "Time from the arrival of a command to its reply.",
                                                Unit::kNanos, {{"command", entry.name}});
   }
 }

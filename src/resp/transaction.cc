@@ -247,7 +247,8 @@ std::string watch_error(Client& client, Arguments keys, Route& route) {
     }
   }
   if (client.transaction().watched() + keys.size() > limits::kRespWatchedMax) {
-    return "TOOLARGE a client watches at most " + std::to_string(limits::kRespWatchedMax) + " keys";
+    return "TOOLARGE a client may watch at most " + std::to_string(limits::kRespWatchedMax) +
+           " keys";
   }
   return {};
 }

@@ -32,7 +32,7 @@ struct VerbCommand {
 namespace {
 
 constexpr std::string_view kSinceRedis = "7.0.15";
-constexpr verb::Rule kWaitRule = {.text = "Milliseconds to wait if there is nothing."};
+constexpr verb::Rule kWaitRule = {.text = "Milliseconds to wait if there is no result yet."};
 
 std::string summary_of(const VerbInfo& verb, const std::vector<FieldInfo>& fields) {
   std::string options;
@@ -136,7 +136,7 @@ void start_verb(Client& client, Arguments arguments, Ticket ticket) {
   if (verb.may_wait && !*ended) {
     client.begin_wait([&api, call, place] {
       api.give_up(call);
-      place.fail("UNAVAILABLE the wait was given up");
+      place.fail("UNAVAILABLE the wait was cancelled");
     });
   }
 }

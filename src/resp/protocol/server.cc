@@ -34,15 +34,15 @@ Server::Shared::Shared(listener::EventLoop loop, const env::Clock& clock, Server
   if (metrics != nullptr) {
     open_gauge_ = &metrics->gauge("quorate_resp_connections", "Open connections of Redis clients.");
     accepted_total_ = &metrics->counter("quorate_resp_connections_accepted_total",
-                                        "Connections of Redis clients that were taken.");
+                                        "Connections of Redis clients that were accepted.");
     refused_total_ = &metrics->counter("quorate_resp_connections_refused_total",
                                        "Connections refused because there were too many.");
     for (const CodeRow& row : code_table()) {
       if (row.http >= 500 || row.code == Code::kResourceExhausted) {
-        Counter& failed = metrics->counter("quorate_resp_failed_total",
-                                           "Commands of Redis clients that the cluster could not "
-                                           "do, or not say whether it did.",
-                                           {{"error", std::string(row.name)}});
+        Counter& failed = metrics->counter(
+            "quorate_resp_failed_total",
+            "Commands of Redis clients that failed in the cluster, or whose outcome is unknown.",
+            {{"error", std::string(row.name)}});
         failed_total.emplace_back(row.resp, &failed);
       }
     }

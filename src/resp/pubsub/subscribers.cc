@@ -179,7 +179,7 @@ std::string_view Subscribers::limit_error(const Subscriber& subscriber, Kind kin
   size_t weight = pattern_weight_;
   for (const std::string_view name : names) {
     if (name.size() > limits::kRedisPatternBytesMax) {
-      return "TOOLARGE a channel or a pattern has at most 4096 bytes";
+      return "TOOLARGE a channel or a pattern must have at most 4096 bytes";
     }
     bytes += bytes_of(name);
     weight += kind == Kind::kPattern ? weight_of(name) : 0;
@@ -414,8 +414,9 @@ void Subscribers::renew_audiences() {
   for (const kv::KeyspaceId keyspace : ended) {
     const size_t before = members_.size();
     close_audience(keyspace, nullptr);
-    report_dropped(before - members_.size(),
-                   "this node has missed messages or reaches no leader, or the keyspace is gone");
+    report_dropped(
+        before - members_.size(),
+        "this node has missed messages or cannot reach a leader, or the keyspace was dropped");
   }
 }
 

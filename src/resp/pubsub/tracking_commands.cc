@@ -77,7 +77,7 @@ std::string check_modes(const TrackingWords& words, const Tracker* before) {
 // Adds prefixes to the options. Returns an error text, or an empty string.
 std::string add_prefixes(Arguments added, Tracker::Options& options) {
   if (added.size() + options.prefixes.size() > kPrefixesMax) {
-    return "TOOLARGE a client tracks at most " + std::to_string(kPrefixesMax) + " prefixes";
+    return "TOOLARGE a client may track at most " + std::to_string(kPrefixesMax) + " prefixes";
   }
   for (size_t at = 0; at < added.size(); ++at) {
     const std::string_view prefix = added[at];
