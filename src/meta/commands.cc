@@ -15,7 +15,7 @@ std::string encode_command(const Command& command) {
 Result<Command> decode_command(std::string_view bytes) {
   Command command;
   if (!decode(bytes, command)) {
-    return Status(Code::kCorrupted, "not a command of the meta group");
+    return Status(Code::kCorrupted, "cannot decode a command of the meta group");
   }
   return command;
 }
@@ -29,7 +29,7 @@ std::string encode_query(const Query& query) {
 Result<Query> decode_query(std::string_view bytes) {
   Query query;
   if (!decode(bytes, query)) {
-    return Status(Code::kInvalidArgument, "not a query of the meta group");
+    return Status(Code::kInvalidArgument, "cannot decode a query of the meta group");
   }
   return query;
 }
@@ -46,7 +46,7 @@ Answer decode_answer(std::string_view bytes) {
   RETURN_IF_ERROR(decode_status(reader));
   Success success;
   if (!decode(reader.rest(), success)) {
-    return Status(Code::kCorrupted, "not an answer of the meta group");
+    return Status(Code::kCorrupted, "cannot decode a response of the meta group");
   }
   return success;
 }

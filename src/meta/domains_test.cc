@@ -98,7 +98,7 @@ TEST(domains, a_dead_node_is_evicted_only_if_that_is_safe) {
   const char* const nine = "a a a b b b c c c";
   EXPECT_EQ(refusal(nine, {1}), "");
   EXPECT_EQ(refusal(nine, {1, 4, 7}), "");
-  EXPECT_EQ(refusal(nine, {2}), "it is not an active node that is dead");
+  EXPECT_EQ(refusal(nine, {2}), "only an active node that is dead can be evicted");
   EXPECT_EQ(refusal(nine, {1, 2, 4, 7}), "more than a third of the nodes are dead");
   EXPECT_EQ(refusal(nine, {1, 2, 3}),
             "the other nodes have too few zones or hosts for its replicas");

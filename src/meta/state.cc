@@ -186,7 +186,7 @@ Answer State::on(const ChangeObject& command, Stamp at) {
     return Status(Code::kNotFound, command.name + " does not exist");
   }
   if (object->options != command.expected) {
-    return Status(Code::kPreconditionFailed, command.name + " was changed by somebody else");
+    return Status(Code::kPreconditionFailed, command.name + " was changed by another request");
   }
   if (command.remove) {
     return on(DeleteObject{command.kind, command.name}, at);
@@ -365,7 +365,7 @@ Status State::take_header() {
     return Status::success();  // the header's length and hash have not fully arrived yet
   }
   if (size > kHeaderBytesMax) {
-    return Status(Code::kCorrupted, "the header of the meta image is too long");
+    return Status(Code::kCorrupted, "the header of the meta group's snapshot is too long");
   }
   if (reader.left() < size) {
     return Status::success();
@@ -378,7 +378,7 @@ Status State::take_header() {
   fields("", map);
   fields("", object_id_last_);
   if (hash != hash64(bytes) || !is_known || !header.done()) {
-    return Status(Code::kCorrupted, "the header of the meta image is damaged");
+    return Status(Code::kCorrupted, "the header of the meta group's snapshot is damaged");
   }
   topology_.restore(std::move(map));
   restore_.header_taken = true;
@@ -390,7 +390,7 @@ Status State::take_header() {
 Status State::restore_end() {
   if (!restore_.header_taken) {
     clear();
-    return Status(Code::kCorrupted, "the meta image is cut short");
+    return Status(Code::kCorrupted, "the snapshot of the meta group is truncated");
   }
   Status ended = table_.restore_end();
   if (!ended.ok()) {

@@ -455,7 +455,7 @@ bool needs(const Group& group, NodeId node) {
 Status may_evict(const Map& map, NodeId id) {
   const Node* const node = map.node(id);
   if (node == nullptr || node->state != NodeState::kActive || !node->dead) {
-    return refuse(Code::kPreconditionFailed, "it is not an active node that is dead");
+    return refuse(Code::kPreconditionFailed, "only an active node that is dead can be evicted");
   }
   size_t members = 0;
   size_t dead = 0;
@@ -534,7 +534,7 @@ Status Topology::may_replace(NodeId source, NodeId target) const {
   }
   const Node* taking = map_.node(target);
   if (taking != nullptr && taking->state == NodeState::kDraining) {
-    return refuse(Code::kPreconditionFailed, text(target) + " is draining itself");
+    return refuse(Code::kPreconditionFailed, text(target) + " is being drained");
   }
   for (const Node& node : map_.nodes) {
     if (node.replaces == source && node.id != target && node.state == NodeState::kJoining) {
@@ -544,8 +544,9 @@ Status Topology::may_replace(NodeId source, NodeId target) const {
   }
   for (const Group& group : map_.groups) {
     if (group.id != kMetaGroup && contains(group.wanted, target)) {
-      return refuse(Code::kPreconditionFailed,
-                    text(target) + " has a share of its own; only a fresh node can take another's");
+      return refuse(Code::kPreconditionFailed, text(target) +
+                                                   " already has replicas of its own; only a new "
+                                                   "node without replicas can replace another one");
     }
   }
   return Status::success();
