@@ -138,7 +138,8 @@ void Caching::on_fetched(coherence::Holder::RequestId request, const Status& sta
     if (readers_.at(id).deadline > now) {
       ask(id);
     } else {
-      tell(id, outcome.ok() ? Status(Code::kTimeout, "no answer from the leader in time") : outcome,
+      tell(id,
+           outcome.ok() ? Status(Code::kTimeout, "no response from the leader in time") : outcome,
            {});
     }
   }

@@ -233,7 +233,7 @@ TEST_F(OneNode, goes_on_without_what_is_damaged_if_its_owner_accepts_the_loss) {
       stop();
       ASSERT_TRUE(start().ok());
       EXPECT_FALSE(run_until(Duration::seconds(3), leads_all));
-      EXPECT_NE(notes().find("make an empty file \"accept-loss\""), std::string::npos) << notes();
+      EXPECT_NE(notes().find("create an empty file \"accept-loss\""), std::string::npos) << notes();
     }
     stop();
     {
@@ -243,7 +243,7 @@ TEST_F(OneNode, goes_on_without_what_is_damaged_if_its_owner_accepts_the_loss) {
     }
     ASSERT_TRUE(start().ok());
     ASSERT_TRUE(run_until(Duration::seconds(2), leads_all)) << notes();
-    EXPECT_NE(notes().find("goes on without"), std::string::npos) << notes();
+    EXPECT_NE(notes().find("continues without"), std::string::npos) << notes();
     EXPECT_EQ(get("early"), "value");
     EXPECT_EQ(get("key19"), "newest");
     EXPECT_NE(get("lost"), lost);

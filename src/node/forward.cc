@@ -67,7 +67,8 @@ void put_in_doubt(Forwarded& request) {
     const Code code = status.code();
     const bool nothing_done = code == Code::kUnavailable || code == Code::kNotLeader ||
                               code == Code::kTimeout || code == Code::kResourceExhausted;
-    done(nothing_done ? Status(Code::kUnknownOutcome, "no answer from the leader in time") : status,
+    done(nothing_done ? Status(Code::kUnknownOutcome, "no response from the leader in time")
+                      : status,
          answer, origin);
   };
 }

@@ -37,10 +37,10 @@ Status Founding::begin(bool groups_unknown, Instant now) {
   }
   // Log damage may have erased a whole group, and there is no other node that could tell.
   if (groups_unknown) {
-    return Status(Code::kCorrupted,
-                  "the data directory is not marked as established, and its log has lost "
-                  "unknown groups: restore a backup, or empty the directory if it was "
-                  "never in use");
+    return Status(
+        Code::kCorrupted,
+        "the data directory is not marked as established, and its damaged log may have lost whole "
+        "groups: restore a backup, or empty the directory if it was never in use");
   }
   found();
   return Status::success();

@@ -15,7 +15,7 @@ const Status kCutOff(Code::kUnknownOutcome,
                      "the leader changed twice before the entry was committed");
 const Status kJumped(Code::kUnknownOutcome,
                      "a snapshot replaced the log before the result was known");
-const Status kProposedLate(Code::kUnknownOutcome, "no answer from the group in time");
+const Status kProposedLate(Code::kUnknownOutcome, "no response from the group in time");
 const Status kLateUnstarted(Code::kTimeout, "the command could not be proposed in time");
 const Status kGone(Code::kUnknownOutcome, "the replica was shut down before the result was known");
 

@@ -621,12 +621,12 @@ std::vector<GroupId> accept_losses(std::span<wal::RecoveredGroup> groups, Storag
         }
         wal.append(log.group, nullptr, {&empty, 1});
       }
-      storage.note(name + " goes on without its entries " + std::to_string(hole.first.value()) +
+      storage.note(name + " continues without its entries " + std::to_string(hole.first.value()) +
                    " to " + std::to_string(hole.last.value()));
     }
     if (std::exchange(log.tail_suspect, false)) {
       wal.trust(log.group);
-      storage.note(name + " goes on without what may have followed entry " +
+      storage.note(name + " continues without any entries that followed entry " +
                    std::to_string(log.last.value()));
     }
     settled.push_back(log.group);
@@ -725,11 +725,8 @@ Status Loader::load_groups(std::vector<wal::RecoveredGroup> recovered) {
   }
   if (!stuck.empty()) {
     storage_.note(
-        "a part of the log is damaged, and no other node has it. These groups do not "
-        "serve: " +
-        stuck +
-        ". Restore a backup; or, to go on without that part, make "
-        "an empty file \"" +
+        "a part of the log is damaged, and no other node has it. These groups are unavailable: " +
+        stuck + ". Restore a backup; or, to continue without that part, create an empty file \"" +
         kLossAccepted +
         "\" in the data directory and restart the "
         "node");

@@ -57,9 +57,9 @@ class SpillFiles::Area final : public state::SpillArea {
   }
 
   void on_damage(uint64_t address) override {
-    files_.damage_ = Status(Code::kCorrupted, path_of(address / kFileBytes) +
-                                                  " does not have what was written to it at " +
-                                                  std::to_string(address % kFileBytes));
+    files_.damage_ =
+        Status(Code::kCorrupted, path_of(address / kFileBytes) + " is corrupted at offset " +
+                                     std::to_string(address % kFileBytes));
   }
 
  private:

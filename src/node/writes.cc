@@ -20,8 +20,8 @@ void Writes::add(const state::Command& command, state::Done&& done, Instant dead
   if (command.level != 0 && command.level > peers_.level_of(log_.raft().config()) &&
       !MUTANT(newer_commands_need_one_node)) {
     done(Status(Code::kPreconditionFailed,
-                "not every node that holds this group runs a release that knows the command: "
-                "upgrade all of them first"),
+                "some nodes of this group run a release that does not know the command: upgrade "
+                "all of them first"),
          {}, state_.origin());
     return;
   }
