@@ -18,7 +18,7 @@ Status ApiBase::admit_options(const CallOptions& options, bool can_be_fenced, bo
   if (!options.fence.none()) {
     RETURN_IF_ERROR(permit_fence(options.caller, options.fence));
     if (!can_be_fenced) {
-      return Status(Code::kInvalidArgument, "a fence cannot guard this command");
+      return Status(Code::kInvalidArgument, "this command does not support a fence");
     }
     RETURN_IF_ERROR(check(options.fence));
   }

@@ -199,8 +199,9 @@ class Api : public ApiBase {
       }
     }
     Status* const refusal = std::get_if<Status>(&said);
-    return refusal != nullptr ? std::move(*refusal)
-                              : Status(Code::kCorrupted, "another verb's answer");
+    return refusal != nullptr
+               ? std::move(*refusal)
+               : Status(Code::kCorrupted, "the response belongs to another operation");
   }
 
   template <class V>
@@ -421,7 +422,7 @@ template <class M>
 template <class V>
 uint64_t Api<M>::wait(const V& verb, const CallOptions& options, DoneOf<V> done) {
   if (waiters().is_full()) {
-    fail_call(done, Status(Code::kResourceExhausted, "as many clients wait at this node as may"));
+    fail_call(done, Status(Code::kResourceExhausted, "too many clients are waiting at this node"));
     return 0;
   }
   return waiters().add(wait_at(home_of(verb), keep(verb, options, std::move(done)),

@@ -510,7 +510,7 @@ template <class Answer>
   FromBytes(reader, words_of(bytes)).take_variant(answer);
   const auto code_of = [](const auto& chosen) { return refusal_of(chosen).code(); };
   if (!reader.done() || std::visit(code_of, answer) != status.code()) {
-    return Status(Code::kCorrupted, "the bytes of an answer do not decode");
+    return Status(Code::kCorrupted, "cannot decode the response");
   }
   return answer;
 }

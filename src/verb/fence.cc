@@ -57,7 +57,8 @@ Result<FenceMark> pass(const Fence& fence, const FenceMark& before, Stamp at) {
     return Status(Code::kPreconditionFailed,
                   "fenced off: the token " + std::to_string(fence.token.value()) +
                       " of the lock '" + shown(fence.lock) + "' is older than " +
-                      std::to_string(before.greatest.value()) + ", which has come since");
+                      std::to_string(before.greatest.value()) +
+                      ", which a later holder has already used");
   }
   const Stamp end = at + kFenceKept;
   if (is_kept && fence.token == before.greatest && end - before.end < kEndStep) {

@@ -53,7 +53,8 @@ TEST(fence, refuses_whoever_is_older_than_somebody_who_came) {
 TEST(fence, names_both_tokens) {
   const Status refusal = pass(with(6), {Token(7), kNow + kWeek}, kNow).status();
   EXPECT_EQ(refusal.message(),
-            "fenced off: the token 6 of the lock 'report' is older than 7, which has come since");
+            "fenced off: the token 6 of the lock 'report' is older than 7, which a later holder "
+            "has already used");
 }
 
 TEST(fence, names_a_lock_and_a_token) {

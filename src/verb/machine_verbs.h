@@ -17,7 +17,7 @@ template <class Verbs>
 [[nodiscard]] Result<Verbs> decode_verb(std::string_view bytes) {
   Verbs verb;
   if (!read_value(bytes, verb)) {
-    return Status(Code::kCorrupted, "the bytes are no verb that this release knows");
+    return Status(Code::kCorrupted, "cannot decode the operation: this release does not know it");
   }
   RETURN_IF_ERROR(check(verb));
   return verb;

@@ -20,7 +20,8 @@ Status permit_fence(const Caller* caller, const Fence& fence) {
   const Caller::Place place{static_cast<uint8_t>(kFenceIssuer), fence.domain.value()};
   return caller->may(rights::kWrite, place, fence.lock)
              ? Status::success()
-             : Status(Code::kPermissionDenied, caller->name() + " may not fence by this lock");
+             : Status(Code::kPermissionDenied,
+                      caller->name() + " may not use this lock as a fence");
 }
 
 }  // namespace quorate::verb
