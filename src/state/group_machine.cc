@@ -284,7 +284,7 @@ Status GroupMachine::apply_in_service(const BatchCommand& command, const ApplyCo
   if (running_.is_known) {
     return Status::success();
   }
-  return is_known_ ? Status(Code::kInvalidArgument, "not a command")
+  return is_known_ ? Status(Code::kInvalidArgument, "cannot decode the command")
                    : Status(Code::kCorrupted, "this release does not know one of its commands");
 }
 
@@ -484,7 +484,7 @@ Status GroupMachine::restore_piece(std::string_view piece) {
 // be split across pieces, so its bytes are collected in restore_.pending.
 Status GroupMachine::restore_header(std::string_view& piece) {
   if (restore_.ended) {
-    return restore_fail("bytes after the end of a group's image");
+    return restore_fail("the snapshot of a group has trailing bytes");
   }
   std::string& pending = restore_.pending;
   const uint8_t tag = static_cast<uint8_t>(pending.empty() ? piece.front() : pending.front());
@@ -501,7 +501,7 @@ Status GroupMachine::restore_header(std::string_view& piece) {
   if (!restore_.magic_seen) {
     restore_.magic_seen = true;
     if (!header.starts_with(kMagic)) {
-      return restore_fail("not the image of a group");
+      return restore_fail("the data is not the snapshot of a group");
     }
     level_ = static_cast<uint8_t>(header.back());
     if (level_ > registry_.level()) {
@@ -519,10 +519,10 @@ Status GroupMachine::restore_header(std::string_view& piece) {
     return Status::success();
   }
   if (tag < restore_.part) {
-    return restore_fail("the parts of a group's image are out of order");
+    return restore_fail("the parts of a group's snapshot are out of order");
   }
   if (tag >= kServicesMax) {
-    return restore_fail("an image has a part for a service that is not here");
+    return restore_fail("the snapshot has a part for a service that this group does not have");
   }
   restore_.part = tag;
   restore_.frame_left = reader.u32();
@@ -531,7 +531,7 @@ Status GroupMachine::restore_header(std::string_view& piece) {
   }
   Hosted* const machine = own(static_cast<ServiceId>(tag));
   if (machine == nullptr) {
-    return restore_fail("an image has a part for a service that is not here");
+    return restore_fail("the snapshot has a part for a service that this group does not have");
   }
   if ((restore_.parts_seen & 1u << tag) == 0) {
     restore_.parts_seen |= 1u << tag;
@@ -550,7 +550,7 @@ Status GroupMachine::restore_part(uint8_t part, std::string_view bytes) {
 
 Status GroupMachine::restore_end() {
   if (!restore_.ended) {
-    return restore_fail("the image of a group is cut short");
+    return restore_fail("the snapshot of a group is truncated");
   }
   Status status = MUTANT(forgotten_dedup_in_snapshot) ? Status::success() : sessions_.restore_end();
   for (size_t number = 1; number < kServicesMax; ++number) {
@@ -564,7 +564,7 @@ Status GroupMachine::restore_end() {
     return restore_fail(status.message());
   }
   if (restore_.digest != digest() && !MUTANT(forgotten_dedup_in_snapshot)) {
-    return restore_fail("the image of a group does not match its digest");
+    return restore_fail("the snapshot of a group does not match its digest");
   }
   restore_ = {};
   return Status::success();

@@ -30,7 +30,8 @@ Status decode_status(Reader& reader) {
   const uint8_t first = reader.u8();
   if (first == kOkWithWords) {
     reader.bytes();
-    return reader.ok() ? Status::success() : Status(Code::kCorrupted, "an encoded answer is cut");
+    return reader.ok() ? Status::success()
+                       : Status(Code::kCorrupted, "the encoded response is truncated");
   }
   if (first == static_cast<uint8_t>(Code::kOk) && reader.ok()) {
     return Status::success();
@@ -41,7 +42,7 @@ Status decode_status(Reader& reader) {
   std::string_view message = reader.bytes();
   if (!reader.ok() || code.value_or(Code::kOk) == Code::kOk || has_reason != (number != 0) ||
       number >= reason_table().size()) {
-    return Status(Code::kCorrupted, "not an encoded answer");
+    return Status(Code::kCorrupted, "cannot decode the response");
   }
   const auto reason = static_cast<Reason>(number);
   if (message.empty()) {

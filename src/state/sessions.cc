@@ -89,7 +89,7 @@ Sessions::Verdict refuse(Code code, std::string message) {
 Sessions::Verdict repeat(Reader kept, std::string& answer) {
   if (kept.u8() == kTooLong) {
     return refuse(Code::kUnknownOutcome,
-                  "this was done before, but its response was too long to be kept");
+                  "the request was already executed, but its response was too long to be stored");
   }
   answer.append(kept.rest());
   return {Sessions::Gate::kRepeat, Status::success()};
@@ -173,7 +173,8 @@ Sessions::Verdict Sessions::admit_slot(const BatchCommand& command, std::string&
     return {};
   }
   if (!slot_answers_.find(command.session, use, answer)) {
-    return refuse(Code::kUnknownOutcome, "this was done before, but its response is not kept");
+    return refuse(Code::kUnknownOutcome,
+                  "the request was already executed, but its response is not stored");
   }
   return {Gate::kRepeat, Status::success()};
 }
@@ -280,7 +281,8 @@ void Sessions::apply(std::string_view body, const ApplyContext& context, std::st
   command.through = reader.stamp();
   command.records_max = reader.varint();
   if (!reader.done()) {
-    encode_status(Status(Code::kInvalidArgument, "not a command of the node"), answer);
+    encode_status(Status(Code::kInvalidArgument, "cannot decode an internal command of the node"),
+                  answer);
     return;
   }
   expire(command, context);

@@ -281,7 +281,7 @@ void Table::restore_begin(size_t header_bytes) {
 
 Status Table::restore_piece(std::string_view piece, RestoreObserver* observer) {
   if (restore_.ended) {
-    return piece.empty() ? Status::success() : restore_fail("bytes after the end of a table");
+    return piece.empty() ? Status::success() : restore_fail("a table has trailing bytes");
   }
   restore_.observer = observer;
   restore_.pending.append(piece);
@@ -371,7 +371,7 @@ bool Table::restore_one(Reader& reader, Status& failure) {
 
 Status Table::restore_end() {
   if (!restore_.ended) {
-    return restore_fail("a table is cut short");
+    return restore_fail("a table is truncated");
   }
   restore_ = {};
   return Status::success();
