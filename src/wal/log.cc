@@ -96,7 +96,7 @@ size_t item_size(std::string_view bytes) {
 
 // Reads and decodes the item at file offset `at`, which lies in one of a directory's two copies.
 Status read_item(env::File& file, uint64_t at, uint32_t seed, Item& item) {
-  const Status bad = {Code::kCorrupted, "an entry's place in the log cannot be read"};
+  const Status bad = {Code::kCorrupted, "the log directory item of an entry cannot be read"};
   std::string bytes(kItemGuessBytes, '\0');
   const auto read = [&] { return file.read(at, bytes); };
   auto got = read_persistently(read);
@@ -149,7 +149,7 @@ Result<Wal::Opened> Wal::open(env::Disk& disk, env::Clock& clock, env::Timer& ti
     RETURN_IF_ERROR(read_marked(*log, group.marked, opened.groups.back()));
   }
   if (may_come_back(*recovered, options, opened.groups)) {
-    std::string why = "the disk refuses to read a part of the log that no other node has:";
+    std::string why = "the disk cannot read a part of the log that no other node has:";
     for (const std::string& note : opened.notes) {
       why += " " + note + ";";
     }
@@ -761,7 +761,7 @@ Log::Where Log::where_is(uint64_t batch) {
 }
 
 Status Log::load_item(const Where& where, const Run& run, Item& item) {
-  const Status bad = {Code::kCorrupted, "an entry's place in the log cannot be read"};
+  const Status bad = {Code::kCorrupted, "the log directory item of an entry cannot be read"};
   if (where.batch != nullptr) {
     return where.batch->read_item(run.item, item) > 0 ? Status::success() : bad;
   }
@@ -835,7 +835,7 @@ Status Log::read_run(PinnedGroup& group, std::pair<Index, Index> range, size_t& 
                      std::vector<Record>& out) {
   const Run run = group.log.runs()[group.log.run_of(range.first)];
   if (run.hole()) {
-    return {Code::kCorrupted, "a hole in the log"};
+    return {Code::kCorrupted, "the entry is in a damaged part of the log"};
   }
   const Where where = where_is(run.batch);
   Item item;

@@ -390,7 +390,7 @@ Result<SegmentBytes*> Recovery::load(size_t i) {
   RETURN_IF_ERROR(bytes);
   if (bytes->unreadable_bytes > 0) {
     out_.unreadable = true;
-    note_damage("the disk refuses " + std::to_string(bytes->unreadable_bytes) + " bytes of " +
+    note_damage("the disk cannot read " + std::to_string(bytes->unreadable_bytes) + " bytes of " +
                 files_[i].name);
   }
   file_ = std::move(file).value();
@@ -451,7 +451,7 @@ Status Recovery::find_evidence() {
 Status Recovery::check_unborn() {
   constexpr size_t kOpeningBytes = 4096;
   if (out_.unreadable) {
-    return {Code::kUnavailable, "the disk refuses to read the log's segments"};
+    return {Code::kUnavailable, "the disk cannot read the log's segments"};
   }
   for (size_t i = 0; i < files_.size(); ++i) {
     const auto bytes = load(i);
@@ -553,20 +553,20 @@ Status Recovery::replay_segment(size_t i) {
     }
     if (found->header.number > expected_) {
       if (expected_ > durable_) {
-        end_at(i, "batch " + std::to_string(expected_) + " was never synced and is not whole");
+        end_at(i, "batch " + std::to_string(expected_) + " was never synced and is incomplete");
         break;
       }
       lose(found->header.number - 1, files_[i].name);
       segment.places.resize(expected_ - segment.first_batch);
     }
     if (!recover_batch(loaded_, *found, segment)) {
-      end_at(i, "batch " + std::to_string(expected_) + " was never synced and is not whole");
+      end_at(i, "batch " + std::to_string(expected_) + " was never synced and is incomplete");
     }
   }
   // A crash never shortens a file whose size was synced. So a file that is shorter than its headers
   // say is damaged, even if its last remaining batch looks like an ordinary torn write.
   if (loaded_.bytes.size() < ahead) {
-    note_damage(files_[i].name + " is shorter than it was made");
+    note_damage(files_[i].name + " is shorter than its allocated size");
     replay_.lose_batches(expected_);
     out_.groups_unknown = true;
   }

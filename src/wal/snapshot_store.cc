@@ -706,7 +706,7 @@ Status GrowingSnapshot::resume(const GoodPart& good) {
   const Result<size_t> read = file_->read(at_, pending_);
   RETURN_IF_ERROR(read);
   return *read == pending_.size() ? Status::success()
-                                  : Status(Code::kCorrupted, "a part of a snapshot was cut off");
+                                  : Status(Code::kCorrupted, "a part of a snapshot is truncated");
 }
 
 void GrowingSnapshot::frame(std::string_view body) {
