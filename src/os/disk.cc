@@ -32,11 +32,12 @@ constexpr char kLockName[] = "lock";
 // Rejects a path that could lead outside the root directory.
 Status check_path(const std::string& path) {
   if (path.empty() || path.front() == '/' || path.find('\0') != std::string::npos) {
-    return Status(Code::kInvalidArgument, "path '" + path + "' does not lie below the root");
+    return Status(Code::kInvalidArgument,
+                  "path '" + path + "' must be relative to the root directory");
   }
   const std::string framed = "/" + path + "/";
   if (framed.find("/../") != std::string::npos) {
-    return Status(Code::kInvalidArgument, "path '" + path + "' leaves the root");
+    return Status(Code::kInvalidArgument, "path '" + path + "' leads outside the root directory");
   }
   return {};
 }
