@@ -41,7 +41,8 @@ Poller::~Poller() = default;
 Result<std::shared_ptr<Poller>> Poller::open(asio::io_context& loop) {
   const int descriptor = ::epoll_create1(EPOLL_CLOEXEC);
   if (descriptor < 0) {
-    return Status(Code::kUnavailable, std::string("no epoll set: ") + std::strerror(errno));
+    return Status(Code::kUnavailable,
+                  std::string("cannot create an epoll instance: ") + std::strerror(errno));
   }
   std::shared_ptr<Poller> poller(new Poller(loop, descriptor));
   poller->listen();
