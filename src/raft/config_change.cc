@@ -285,7 +285,7 @@ Result<ConfigChange> decode_config_change(std::string_view bytes) {
     (void)decode_config(in);
   }
   if (!in.done()) {
-    return Status(Code::kCorrupted, "not a configuration change");
+    return Status(Code::kCorrupted, "cannot decode the configuration change");
   }
   return change;
 }

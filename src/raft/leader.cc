@@ -452,7 +452,7 @@ const Progress* Node::Core::find_peer(NodeId node) const {
 Status Node::Core::may_propose(size_t bytes) const {
   const auto* leader = std::get_if<Leader>(&role);
   if (leader == nullptr) {
-    return {Code::kNotLeader, "this replica does not lead"};
+    return {Code::kNotLeader, "this replica is not the leader"};
   }
   if (!leader->transfer.target.none()) {
     return {Code::kResourceExhausted, "a leadership transfer is in progress"};
@@ -470,7 +470,7 @@ Status Node::Core::may_propose(size_t bytes) const {
 Result<Index> Node::Core::propose(EntryKind kind, Stamp at, Buffer payload) {
   RETURN_IF_ERROR(may_propose(payload.size()));
   if (kind == EntryKind::kConfig) {
-    return Status(Code::kInvalidArgument, "a configuration is proposed by propose_config");
+    return Status(Code::kInvalidArgument, "a configuration must be proposed with propose_config");
   }
   append_own(kind, at, std::move(payload));
   return log.last();

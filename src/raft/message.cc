@@ -380,7 +380,7 @@ Result<Message> decode_message(const Buffer& frame) {
   const uint8_t kind = in.u8();
   const uint64_t bits = in.varint();
   if (!begin(kind, message.body) || bits > kAllFields) {
-    return Status(Code::kCorrupted, "not a raft message");
+    return Status(Code::kCorrupted, "cannot decode the raft message");
   }
   FieldReader reader(static_cast<uint32_t>(bits), in, frame);
   reader(kTerm, message.term);

@@ -942,7 +942,7 @@ void Node::Core::step_down_if_removed() {
 Status Node::Core::transfer_leadership(NodeId target) {
   auto* leader = std::get_if<Leader>(&role);
   if (leader == nullptr) {
-    return {Code::kNotLeader, "this replica does not lead"};
+    return {Code::kNotLeader, "this replica is not the leader"};
   }
   if (target == options.id || target == leader->transfer.target) {
     return Status::success();
