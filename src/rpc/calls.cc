@@ -77,7 +77,7 @@ void Calls::call(NodeId peer, std::string_view request, Duration timeout, Done d
   });
   const env::TimerId timer = timer_.start(clock_.now() + timeout, [this, key] {
     ++counters_.unknown;
-    end(key, Status(Code::kUnknownOutcome, "no answer in time"), {});
+    end(key, Status(Code::kUnknownOutcome, "no response in time"), {});
   });
   pending_.emplace(key, Pending{frame, timer, std::move(done)});
   // If the request filled its frame, add() has already tried to send that frame. If it was dropped,
@@ -106,7 +106,9 @@ void Calls::on_request(NodeId from, std::string_view bytes) {
   size_t& serving = serving_[from];
   if (serving >= limits::kServedCallsMax || !handler_) {
     ++counters_.refused;
-    write_answer(from, id, Status(Code::kResourceExhausted, "too many requests are open"), {});
+    write_answer(
+        from, id,
+        Status(Code::kResourceExhausted, "the other node has too many requests in progress"), {});
     return;
   }
   ++serving;
@@ -229,7 +231,8 @@ void Calls::end(const Key& key, const Status& status, std::string_view answer) {
 
 void Calls::write_answer(NodeId peer, uint64_t id, const Status& status, std::string_view body) {
   if (status.ok() && body.size() > kItemBytesMax - kCallHeaderBytes) {
-    const Status too_large(Code::kTooLarge, "served, but the answer does not fit into a frame");
+    const Status too_large(Code::kTooLarge,
+                           "the request was executed, but its response does not fit into a frame");
     return write_answer(peer, id, too_large, {});
   }
   outbox_.add(peer, GroupId(), ItemKind::kAnswer, [&](std::string& out) {
