@@ -291,7 +291,7 @@ Status HomeStore::refusal(GroupId group, const HomeRequest& request, Place place
   }
   if (request.is_dirty() && check(group, request, now) == Readiness::kUnsavable) {
     return Status(Code::kPreconditionFailed,
-                  "the region takes no new values while it cannot save those that it has: " +
+                  "the region accepts no new values while it cannot save its unsaved ones: " +
                       rooms_.at(request.region).refusal);
   }
   return Status::success();
