@@ -295,7 +295,7 @@ std::string repeated_json_name(std::string_view text) {
       return std::string(last);
     }
   }
-  return "in two ways of writing it";
+  return "(one name, escaped in two ways)";
 }
 
 }  // namespace quorate
