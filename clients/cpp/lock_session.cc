@@ -205,8 +205,9 @@ Result<std::unique_ptr<LockSession>> LockSession::State::open(std::unique_ptr<St
 // Opens the owner. If the caller chose its name, it may already exist, so its lease is looked up
 // first: opening it again must not shorten the lease of another session.
 Status LockSession::State::begin() {
-  const Status taken(Code::kAlreadyExists, "another session goes by the name '" + options.owner +
-                                               "', or did and its lease has not expired; see join");
+  const Status taken(Code::kAlreadyExists,
+                     "another session uses the name '" + options.owner +
+                         "', or used it and its lease has not expired; see join");
   Duration lease = options.lease;
   if (is_named) {
     const Result<Duration> theirs = backend->lease();

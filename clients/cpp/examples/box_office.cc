@@ -34,13 +34,14 @@ int main(int count, char** arguments) {
 
   std::unique_ptr<Watch> display = example::must(here->watch("seat:"), "watch");
   example::check(sell(*here, show, "12A", "ada"), "the first gets the seat");
-  example::check(sell(*here, show, "12A", "ada"), "who asks again is told the same");
+  example::check(sell(*here, show, "12A", "ada"), "a retry gets the same response");
   example::check(!sell(*there, show, "12A", "eve"), "nobody else gets it");
   example::check(sell(*there, show, "12B", "eve"), "another one is free");
   example::check(example::must(here->get("sold"), "the till").value == "2", "two were sold");
 
   const Change first = example::must(display->next().wait(), "a sale");
-  example::check(first.key == "seat:12A" && first.value == "ada", "the first sale is heard of");
+  example::check(first.key == "seat:12A" && first.value == "ada",
+                 "the watch reports the first sale");
   display = example::must(there->watch("seat:", first.cursor), "watch elsewhere");
   example::check(example::must(display->next().wait(), "a sale").value == "eve", "then the second");
 

@@ -27,7 +27,7 @@ T must(quorate::Result<T> result, const char* what) {
 
 inline void check(bool holds, const char* what) {
   if (!holds) {
-    std::cerr << "not as it should be: " << what << "\n";
+    std::cerr << "check failed: " << what << "\n";
     std::exit(1);
   }
 }

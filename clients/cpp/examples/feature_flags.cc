@@ -51,10 +51,11 @@ int main(int count, char** arguments) {
   example::check(!there.is_on("new-checkout"), "a flag that was never set is off");
   const Flags::Seen seen = here.get_latest("new-checkout");
   example::check(here.set("new-checkout", true, seen), "turned on");
-  example::check(!there.set("new-checkout", false, seen), "what one saw is not what there is now");
+  example::check(!there.set("new-checkout", false, seen),
+                 "a write based on a stale read is rejected");
   example::check(there.get_latest("new-checkout").on, "a linearizable read sees it at once");
   for (int tries = 0; !there.is_on("new-checkout"); ++tries) {
-    example::check(tries < 10'000, "the copy hears of it soon");
+    example::check(tries < 10'000, "the local copy is updated soon");
     std::this_thread::sleep_for(std::chrono::milliseconds(1));
   }
   example::check(there.set("new-checkout", false, there.get_latest("new-checkout")), "turned off");

@@ -43,7 +43,7 @@ Task<int64_t> clerk(Ledger& ledger, int number) {
                                         {"INCR", ledger.account(turn + number + 1)},
                                         {"INCR", ledger.moves()}}};
     const auto moved = co_await ledger.client.txn(move);
-    example::check(moved.ok(), "a move is done in the end, whoever dies");
+    example::check(moved.ok(), "every move completes, even if a node dies");
     ++done;
   }
   co_return done;
@@ -114,9 +114,10 @@ int main(int count, char** arguments) {
   }
   const std::string counted = example::must(client->entry(ledger.moves()).wait(), "entry").value;
   example::check(counted == std::to_string(moves), "each move was done once");
-  example::check(sum_of(ledger) == kAccounts * kEach, "no coin came or went");
+  example::check(sum_of(ledger) == kAccounts * kEach, "the total number of coins is unchanged");
   example::must(client->remove(ledger.moves()).wait(), "remove");
-  example::check(example::must(heard.wait(), "the listener") == moves, "each was heard of once");
+  example::check(example::must(heard.wait(), "the listener") == moves,
+                 "the watch reported each move once");
   std::cout << "ledger: ok, " << moves << " moves\n";
   return 0;
 }

@@ -112,7 +112,7 @@ void a_late_write_is_refused(const example::Cluster& cluster) {
   const auto session = session_at(*cluster[2]);
   const Held held = example::must(session->acquire(name), "acquire");
   example::check(store.write(held.token()), "the next holder writes");
-  example::check(!store.write(old), "who comes late is refused");
+  example::check(!store.write(old), "a stale holder is rejected");
 }
 
 }  // namespace

@@ -172,8 +172,8 @@ class LockSession:
         """Opens the owner, and returns True if another session had already opened it. It is looked
         up first, because opening it again would change its lease."""
         lease_ms = milliseconds(self.lease)
-        taken = AlreadyExists(f"another session goes by the name {self.owner!r}, or did and its "
-                              "lease is not over; see join")
+        taken = AlreadyExists(f"another session uses the name {self.owner!r}, or used it and its "
+                              "lease has not expired; see join")
         if named:
             try:
                 theirs = self._get(self._owner_path(""))["lease_ms"]

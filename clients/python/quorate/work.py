@@ -52,7 +52,7 @@ class Needs(TypedDict, total=False):
 
 class Plan(TypedDict, total=False):
     """The settings of a run. Times are in seconds."""
-    priority: int                  # 0 to 9; runs with a larger one go first (5)
+    priority: int                  # 0 to 9; runs with a higher priority go first (5)
     weight: int                    # share of the workers among runs of one priority (10)
     failures_max: int              # cancel the run after this many failed tasks
     time_limit: float              # cancel the run after this time
