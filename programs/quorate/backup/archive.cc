@@ -120,7 +120,7 @@ Result<Revisions> read_archived(const std::string& path) {
     return Status::success();
   }));
   if (!revisions.has_value()) {
-    return Status(Code::kCorrupted, path + " is cut off");
+    return Status(Code::kCorrupted, path + " is truncated");
   }
   return *revisions;
 }
@@ -147,7 +147,7 @@ Result<Contents> read_contents(const std::string& path) {
     take_block(**block, number, *body, contents);
   }
   if (!ended || file->is_of_changes() || contents.complete.size() != contents.begins.size()) {
-    return Status(Code::kCorrupted, path + " does not come to its end");
+    return Status(Code::kCorrupted, path + " is incomplete: its end is missing");
   }
   return contents;
 }
@@ -312,7 +312,7 @@ Status read_changes(const std::string& path, const SeeBlock& see) {
     }
     const std::optional<json::object> body = checked_body(**block);
     if (!body.has_value()) {
-      return Status(Code::kCorrupted, path + " has a block of an unknown shape");
+      return Status(Code::kCorrupted, path + " has a block in an unknown format");
     }
     RETURN_IF_ERROR(see((*block)->kind, *body));
   }

@@ -163,8 +163,9 @@ Exit verify_archive(Session& session, const std::string& path) {
     return session.fail(archive.status());
   }
   std::vector<uint64_t> begins;
-  Status problem =
-      archive->bases().empty() ? Status(Code::kNotFound, "no base is in " + path) : Status();
+  Status problem = archive->bases().empty()
+                       ? Status(Code::kNotFound, "no base backup found in " + path)
+                       : Status();
   for (const Archive::Base& base : archive->bases()) {
     const Result<Contents> contents = read_contents(base.path);
     problem = contents.ok() ? problem : contents.status();
@@ -196,26 +197,26 @@ Exit verify(Session& session) {
 // ---- the table ---------------------------------------------------------------------------------
 
 constexpr Flag kCreateFlags[] = {
-    {"--survivor", "", "copy what one node has, after most of the others were lost for good"}};
+    {"--survivor", "", "copy the data of one node after a majority was lost for good"}};
 constexpr Flag kFollowFlags[] = {
-    {"--once", "", "end when the archive is up to date"},
-    {"--base-every", "TIME", "how often to start a new base, from which a restore reads (24h)"},
+    {"--once", "", "exit when the archive is up to date"},
+    {"--base-every", "TIME", "how often to start a new base backup (24h)"},
     {"--keep", "TIME", "remove what is not needed to restore the last TIME"}};
 constexpr Flag kRestoreFlags[] = {
-    {"--at", "TIME|REVISION", "restore this moment of an archive (the newest)"},
+    {"--at", "TIME|REVISION", "restore an archive to this point in time (the newest)"},
     {"--keyspace", "NAME", "restore only this keyspace"},
-    {"--prefix", "PREFIX", "restore only keys that begin with this, if they do not exist"},
-    {"--shift-ends", "", "give keys and messages that expire the time that they had left"},
+    {"--prefix", "PREFIX", "restore only missing keys with this prefix"},
+    {"--shift-ends", "", "restore keys and messages with the TTL that they had left"},
     {"--no-queues", "", "leave out queues; an archive has them as of its last base"},
-    {"--force", "", "also into a cluster that has keys, and over their values"}};
+    {"--force", "", "restore into a non-empty cluster, overwriting its values"}};
 
 const Command kCommands[] = {
-    {"create", "FILE", "Write all keys, queues and settings to one file, while the cluster serves.",
+    {"create", "FILE", "Write all keys, queues and settings to one file, while the cluster runs.",
      "Each group is copied as it was at one moment. A queue is copied with the messages that were\n"
      "in it during the whole copy. The file appears when it is complete.\n"
-     "If FILE has a dot or a slash, you can leave out 'create'. Example:\n  quorate backup "
-     "monday.qb\n"
-     "If a majority of the nodes was lost for good, save what a node has that is left:\n"
+     "If FILE has a dot or a slash, you can leave out 'create'. Example:\n"
+     "  quorate backup monday.qb\n"
+     "If a majority of the nodes was lost for good, save the data of a surviving node:\n"
      "  quorate backup rescue.qb --survivor --node 10.0.0.1:8001",
      kCreateFlags, 1, 1, with_local_path<create>},
     {"follow", "DIR", "Keep an archive: a backup, and every change since then.",
@@ -235,14 +236,15 @@ const Command kCommands[] = {
      1,
      with_local_path<verify>},
     {"restore", "FILE|DIR", "Restore a backup, or a moment of an archive, into an empty cluster.",
-     "The cluster can have any size. Versions and revisions start again at 1. What consumers had\n"
-     "is delivered again. Users, tokens, caches and stream jobs that exist are not changed.\n"
+     "The cluster can have any size. Versions and revisions start again at 1. Unacknowledged "
+     "messages\n"
+     "are delivered again. Existing users, tokens, caches and stream jobs are not changed.\n"
      "Stream jobs do not run until you call 'quorate stream resume'.\n"
      "'quorate restore FILE' is the same. Examples:\n"
      "  quorate restore monday.qb --node 10.0.0.1:8001\n"
      "  quorate restore /var/backups/quorate --at 2026-01-31T10:00:00Z\n"
      "  quorate restore /var/backups/quorate --at 3:120 --keyspace orders\n"
-     "Keys that somebody deleted, in a cluster that is in use:\n"
+     "To recover deleted keys in a cluster that is in use:\n"
      "  quorate restore /var/backups/quorate --at 2026-01-31T10:00:00Z --prefix user:7",
      kRestoreFlags, 1, 1, with_local_path<restore>},
 };

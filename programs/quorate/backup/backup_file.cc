@@ -121,7 +121,7 @@ Result<BackupReader> BackupReader::open(const std::string& path) {
   const size_t read = std::fread(bytes, 1, sizeof(bytes), file.get());
   const std::string_view magic(bytes, read);
   if (magic != kBackupMagic && magic != kChangeMagic) {
-    return Status(Code::kCorrupted, path + " is no backup");
+    return Status(Code::kCorrupted, path + " is not a backup");
   }
   BackupReader reader(std::move(file), path, magic == kChangeMagic);
   RETURN_IF_ERROR(reader.check_format());
@@ -149,7 +149,7 @@ Status BackupReader::check_format() {
 }
 
 Status BackupReader::damaged(uint64_t at) const {
-  return Status(Code::kCorrupted, path_ + " is damaged or cut off at byte " + std::to_string(at));
+  return Status(Code::kCorrupted, path_ + " is damaged or truncated at byte " + std::to_string(at));
 }
 
 Result<std::optional<Block>> BackupReader::next() {

@@ -30,7 +30,7 @@ Result<json::object> ask(Session& session, client::Call call) {
   RETURN_IF_ERROR(answer);
   json::value body = parse_json(answer->body);
   if (!body.is_object()) {
-    return Status(Code::kInternal, "the answer is no JSON object");
+    return Status(Code::kInternal, "the response is not a JSON object");
   }
   return std::move(body.get_object());
 }

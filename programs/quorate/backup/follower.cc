@@ -57,7 +57,7 @@ Status Follower::run(const bool volatile& stop) {
       continue;
     }
     if (std::exchange(told, false)) {
-      say("following", "the cluster answers again");
+      say("following", "the cluster responds again");
     }
     if (is_done(idle)) {
       break;
@@ -158,7 +158,7 @@ Status Follower::take_up() {
   // Changes that follow a gap cannot be restored until there is a new base.
   if (const Status whole = has_base_ ? Plan::make(options_.directory, {}).status() : Status();
       whole.code() == Code::kCorrupted) {
-    say("damaged", whole.message() + ". A new base is made");
+    say("damaged", whole.message() + ". Starting a new base backup");
     has_base_ = false;
   }
   say("following", has_base_ ? options_.directory + " goes on" : options_.directory + " begins");
@@ -327,9 +327,9 @@ Result<bool> Follower::poll(uint64_t group) {
   const Result<json::object> trail =
       ask(session_, {.method = "POST", .target = "/v1/kv:trail", .body = json::serialize(query)});
   if (trail.status().code() == Code::kPreconditionFailed) {
-    say("behind", "group " + std::to_string(group) + " has forgotten what came after revision " +
+    say("behind", "group " + std::to_string(group) + " no longer has the changes after revision " +
                       std::to_string(positions_.at(group)) +
-                      ": a new base is made, and what was between cannot be restored");
+                      ": starting a new base backup; the time in between cannot be restored");
     RETURN_IF_ERROR(write_times());
     positions_.erase(group);
     times_.erase(group);
@@ -340,10 +340,11 @@ Result<bool> Follower::poll(uint64_t group) {
     return true;
   }
   if (trail.status().code() == Code::kInvalidArgument) {
-    return Status(Code::kPreconditionFailed,
-                  "group " + std::to_string(group) + " has not reached revision " +
-                      std::to_string(positions_.at(group)) +
-                      ": the cluster lost what this archive has, or is another one");
+    return Status(
+        Code::kPreconditionFailed,
+        "group " + std::to_string(group) + " has not reached revision " +
+            std::to_string(positions_.at(group)) +
+            ": the cluster has lost data that this archive has, or it is a different cluster");
   }
   RETURN_IF_ERROR(trail);
   const bool moved = get_number(*trail, "through") > positions_.at(group);
@@ -356,7 +357,7 @@ Status Follower::take_changes(uint64_t group, const json::object& trail) {
   const uint64_t through = get_number(trail, "through");
   const json::array& changes = get_list(trail, "changes");
   if (!std::all_of(changes.begin(), changes.end(), [](const auto& it) { return it.is_object(); })) {
-    return Status(Code::kInternal, "the answer is no list of changes");
+    return Status(Code::kInternal, "the response is not a list of changes");
   }
   const bool is_all = through == get_number(trail, "revision");
   ASSERT(through >= position);

@@ -45,7 +45,7 @@ Result<RestorePoint> placed(RestorePoint point, uint64_t groups) {
   if (groups != 1) {
     return Status(Code::kInvalidArgument,
                   "--at: each of " + std::to_string(groups) +
-                      " groups has revisions of its own; say GROUP:REVISION, or a time");
+                      " groups has its own revisions; give GROUP:REVISION, or a time");
   }
   point.revisions = {{1, alone->second}};
   return point;
@@ -66,7 +66,8 @@ Result<Plan> Plan::make(const std::string& path, const Wishes& wishes) {
   Result<RestorePoint> point = wishes.point;
   if (!std::filesystem::is_directory(path)) {
     if (!wishes.point.is_newest()) {
-      return Status(Code::kInvalidArgument, "--at is for archives: " + path + " is one backup");
+      return Status(Code::kInvalidArgument,
+                    "--at is for archives: " + path + " is a single backup");
     }
     Result<Contents> contents = read_contents(path);
     RETURN_IF_ERROR(contents);
@@ -88,9 +89,10 @@ Result<Plan> Plan::make(const std::string& path, const Wishes& wishes) {
   for (const auto& [group, revision] : plan.base_.complete) {
     const bool is_named = point->revisions.empty() || point->revisions.contains(group);
     if (!is_named) {
-      return Status(Code::kInvalidArgument,
-                    "--at says nothing of group " + std::to_string(group) +
-                        "; name every group, or a keyspace that lives in those named");
+      return Status(
+          Code::kInvalidArgument,
+          "--at has no revision for group " + std::to_string(group) +
+              "; name every group, or choose a keyspace that is stored only in the named groups");
     }
   }
   return plan;
@@ -115,8 +117,8 @@ Status Plan::choose_base(const Archive& archive, const RestorePoint& wanted) {
   }
   RETURN_IF_ERROR(damage);
   return Status(Code::kPreconditionFailed,
-                begins.empty() ? "there is no base in this archive"
-                               : "the archive begins later: its oldest base is of " + begins);
+                begins.empty() ? "this archive has no base backup"
+                               : "the archive begins later: its oldest base is from " + begins);
 }
 
 Status Plan::take_base(Contents contents) {
@@ -295,7 +297,7 @@ Status Plan::check_reached(const RestorePoint& point, const Status& damage) cons
       continue;
     }
     const auto gap = gaps_.find(group);
-    std::string text = "the archive knows group " + std::to_string(group) + " up to " +
+    std::string text = "the archive covers group " + std::to_string(group) + " up to " +
                        time_text(time_of(group)) + ", revision " + std::to_string(seen_.at(group));
     text += gap == gaps_.end() ? "" : "; " + gap->second;
     text += damage.ok() ? "" : "; " + damage.message();
@@ -312,7 +314,7 @@ Status Plan::choose_keyspace(const std::string& name, const RestorePoint& point)
       only_ = id;
       for (const uint64_t group : base_.places[id]) {
         if (!point.revisions.empty() && !point.revisions.contains(group)) {
-          return Status(Code::kInvalidArgument, "--at says nothing of group " +
+          return Status(Code::kInvalidArgument, "--at has no revision for group " +
                                                     std::to_string(group) + ", where keys of '" +
                                                     name + "' are");
         }

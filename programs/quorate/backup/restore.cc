@@ -281,8 +281,8 @@ class Batch {
 Status not_empty(const std::string& what) {
   return Status(Code::kPreconditionFailed,
                 what +
-                    " is not empty. To get some keys back, name them by --prefix; --force "
-                    "writes the old values over those of all keys");
+                    " is not empty. To recover some keys, select them with --prefix; --force "
+                    "overwrites the values of all keys in the backup");
 }
 
 Status check_fresh(Session& session, const std::optional<std::string>& keyspace) {

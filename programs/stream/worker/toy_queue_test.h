@@ -90,7 +90,7 @@ class ToyQueue {
       return word.starts_with("QUEUE.") || word.starts_with("STREAM.");
     });
     if (is_fenced && partitions_ > 1) {
-      return "-ERR a fence cannot guard a queue with partitions\r\n";
+      return "-ERR a queue with partitions does not support a fence\r\n";
     }
     if (is_fenced && has_later_attempt) {
       return "-PRECONDITION fenced off\r\n";
