@@ -360,7 +360,7 @@ def test_damage_is_named_and_what_needs_it_is_not_restored(source, directory, tm
             assert refused.returncode == 1 and b"are missing" in refused.stderr, refused
     assert restored(f"{directory}/early", archive, "--at", early)["default"] == {"a": ("2", True)}
     middle.unlink()
-    assert b"A new base is made" in run(source, "backup", "follow", str(archive), "--once").stdout
+    assert b"Starting a new base" in run(source, "backup", "follow", str(archive), "--once").stdout
     assert restored(f"{directory}/again", archive)["default"] == {"a": ("3", True)}
 
 

@@ -71,7 +71,7 @@ def test_the_command_of_lock_sessions_takes_declared_verbs_of_its_own_cluster(cl
         assert said == identity and answer[:3] == [b"granted", 1, b"token"]
         assert node.client().insist("GET", "/v1/locks/x?domain=7").ok
         for words, error in [(("0" * 16, "acquire", 7, claim), "another cluster"),
-                             ((identity, "heartbeat", 7, "{}"), "no such verb"),
+                             ((identity, "heartbeat", 7, "{}"), "no such lock operation"),
                              ((identity, "acquire", "seven", claim), "domain"),
                              ((identity, "acquire", 7, "{"), "JSON"),
                              ((identity, "acquire", 7, claim.replace('"a"', '"b"')), "not free")]:

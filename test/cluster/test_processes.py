@@ -167,7 +167,7 @@ def test_there_are_fewer_processes_only_after_one_was_removed(directory):
             assert node.stop() == 0
             start(processes)
             wait_for(3)
-        assert node.log_text().count("it was removed, and does not run") == 1
+        assert node.log_text().count("was removed from the cluster, so it is not started") == 1
         assert node.stop() == 0
         shutil.rmtree(node.data / "process-3")
         start(4)

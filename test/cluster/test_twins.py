@@ -38,7 +38,7 @@ def test_a_copied_node_stays_outside_and_says_why_until_the_first_has_ended(clus
                 assert not acknowledges(second, "k")
                 assert not second.ready()
                 time.sleep(0.1)
-            reason = "node 2 runs already, as another process at 127.0.0.1:"
+            reason = "node 2 is already running as another process at 127.0.0.1:"
             assert reason in second.status()["ready_why"]
             assert f'why="{reason}' in second.log_text()
             load.wait_acknowledged(20)

@@ -162,7 +162,8 @@ def test_who_asks_again_at_another_node_takes_the_wait_over(shared):
     shared.wait(lambda: "" if Client(first.http).get("/v1/locks/again").json()["waiters"] else "-")
     calls[1].start()
     calls[0].join(SOON)
-    assert answers[second].json()["error"]["message"] == "the owner has repeated its request since"
+    assert answers[second].json()["error"]["message"] == (
+        "a newer request of the same owner has replaced this one")
     assert post(first, "/v1/locks/again/release", {"owner": "a"}).ok
     calls[1].join(SOON)
     assert answers[third].json()["granted"]
@@ -448,7 +449,7 @@ def test_what_is_held_has_the_token_of_its_upgrade(shared):
 
 def test_a_name_that_somebody_goes_by_is_not_taken_twice_but_on_purpose(shared):
     with session(shared, owner="py/worker", lease=30) as a, a.acquire("py/mine") as held:
-        with pytest.raises(quorate.AlreadyExists, match="goes by the name"):
+        with pytest.raises(quorate.AlreadyExists, match="uses the name"):
             session(shared, owner="py/worker")
         with session(shared, owner="py/worker", lease=1, join=True) as b:
             assert b.acquire("py/mine").token == held.token

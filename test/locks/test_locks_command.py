@@ -90,7 +90,7 @@ def test_who_does_not_get_the_lock_does_not_run(shared):
     assert taken.returncode == 0, taken
     refused = quorate_lock(shared, "cli/busy", "--try", "--", "echo", "ran")
     assert (refused.returncode, refused.stdout) == (1, "")
-    assert refused.stderr.endswith("it is not free; held by me\n"), refused
+    assert refused.stderr.endswith("the lock is not free; held by me\n"), refused
     begun = time.monotonic()
     refused = quorate_lock(shared, "cli/busy", "--wait", "700ms", "--", "echo", "ran")
     assert (refused.returncode, refused.stdout) == (1, ""), refused.stderr
@@ -197,7 +197,7 @@ def test_a_command_is_told_to_end_when_its_lock_is_broken(shared):
     script = f"{inner} -- sh -c '{breaks}; sleep 60'; echo $?; sleep 3; echo on"
     outer = quorate_lock(shared, "cli/around", "--lease", "6s", "--", "sh", "-c", script)
     assert (outer.returncode, outer.stdout) == (0, "taken from 1 holder\n5\non\n"), outer
-    assert "the lock was lost; the command was told to end" in outer.stderr
+    assert "the lock was lost; the command was sent SIGTERM" in outer.stderr
 
 
 def test_a_command_runs_under_several_locks_or_not_at_all(shared):
@@ -231,7 +231,7 @@ def test_a_lock_is_upgraded_and_downgraded_by_hand(shared):
         assert quorate_lock(shared, "acquire", "cli/up", "--shared", "--owner",
                             owner).returncode == 0
     refused = quorate_lock(shared, "upgrade", "cli/up", "ada")
-    assert refused.returncode == 1 and "it is not free" in refused.stderr, refused
+    assert refused.returncode == 1 and "the lock is not free" in refused.stderr, refused
     assert quorate_lock(shared, "release", "cli/up", "bob").returncode == 0
     raised = quorate_lock(shared, "upgrade", "cli/up", "ada", "--wait", "5s").stdout
     assert re.fullmatch(r"token \d+\n", raised)
@@ -239,7 +239,7 @@ def test_a_lock_is_upgraded_and_downgraded_by_hand(shared):
     assert quorate_lock(shared, "downgrade", "cli/up", "ada").stdout == raised
     assert quorate_lock(shared, "cli/up", "--shared", "--try", "--", "true").returncode == 0
     refused = quorate_lock(shared, "release", "cli/up", "ada", "--token", "0")
-    assert refused.returncode != 0 and "no hold has the token 0" in refused.stderr, refused
+    assert refused.returncode != 0 and "the token must not be 0" in refused.stderr, refused
     assert quorate_lock(shared, "release", "cli/up", "ada").returncode == 0
 
 

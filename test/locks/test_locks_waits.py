@@ -54,7 +54,7 @@ def test_what_is_never_granted_is_refused_at_once_though_a_node_is_gone(cluster)
     with quorate.LockSession(nodes[1:], lease=60) as holder:
         holder.acquire_permits("pool", limit=5)
         code, said = end_of(lock("pool", "--permits", "1/4", "--", "true", nodes=nodes))
-        assert code == 1 and "semaphore of 5" in said, said
+        assert code == 1 and "semaphore with the limit 5" in said, said
 
 
 class LateAnswers(Proxy):

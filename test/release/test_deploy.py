@@ -94,7 +94,7 @@ def test_the_example_of_a_configuration_is_right(tmp_path):
     (certs / "node-1.key").unlink()
     done = check({}, "--config", str(config))
     assert done.returncode == 2
-    assert "root.token may be read by others" in done.stderr
+    assert "root.token is accessible to other users" in done.stderr
     assert "node-1.key" in done.stderr
 
 
