@@ -1,4 +1,5 @@
-# One standard, one set of warnings, all of them errors; sanitizers and coverage by preset.
+# The options of the compiler. Warnings are not errors here, because each new compiler has new ones;
+# ./dev ci fails if there is any.
 set(CMAKE_CXX_STANDARD 20)
 set(CMAKE_CXX_STANDARD_REQUIRED ON)
 set(CMAKE_CXX_EXTENSIONS OFF)
@@ -17,10 +18,11 @@ set(QUORATE_WARM $<$<CONFIG:Release>:-O1>)
 set(QUORATE_COLD $<$<CONFIG:Release>:-Og> $<$<CONFIG:Release>:-g0>)
 # ./dev build optimized builds hot and warm code twice: to record a profile, and then with it.
 set(QUORATE_PROFILE "" CACHE STRING "record or use")
+option(QUORATE_HARDEN "use the hardening flags of Debian, as packages do" OFF)
 option(QUORATE_COVERAGE "instrument for gcov" OFF)
 option(QUORATE_MUTANTS "build the deliberate bugs of the mutation table (never ship this)" OFF)
 
-add_compile_options(-Wall -Wextra -Werror -Wshadow -Wnon-virtual-dtor -Woverloaded-virtual
+add_compile_options(-Wall -Wextra -Wshadow -Wnon-virtual-dtor -Woverloaded-virtual
                     -Wold-style-cast -Wcast-qual -Wcast-align=strict -Winvalid-pch
                     -fno-omit-frame-pointer)
 # GCC 12 reports these on correct std::string and std::optional code; the sanitizers watch instead.
@@ -39,6 +41,13 @@ elseif(QUORATE_SANITIZE STREQUAL "thread")
   # Asio has fences, which the thread sanitizer does not follow; its locks say the same.
   add_compile_options(-fsanitize=thread -Wno-tsan)
   add_link_options(-fsanitize=thread)
+endif()
+if(QUORATE_HARDEN)
+  # What dpkg-buildflags prints for hardening=+all, and the stack probes that Debian 13 has added.
+  # Debian's compilers make position-independent programs by default.
+  add_compile_options(-fstack-protector-strong -fstack-clash-protection
+                      -Wformat -Werror=format-security -U_FORTIFY_SOURCE -D_FORTIFY_SOURCE=2)
+  add_link_options(-Wl,-z,relro -Wl,-z,now)
 endif()
 if(QUORATE_COVERAGE)
   add_compile_options(--coverage)

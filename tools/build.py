@@ -19,6 +19,7 @@ import time
 
 ROOT = pathlib.Path(__file__).resolve().parent.parent
 MARK = "ninja finished: "
+WARNING = re.compile(r":\d+: warning: ")
 # The estimated cost of an object file is this constant plus the size of the project files that it
 # includes.
 OBJECT_BYTES = 64_000
@@ -159,6 +160,7 @@ def plan(folder, targets, turn):
 class Progress:
     def __init__(self, title, costs, now):
         self.title = title
+        self.warnings = 0
         self.pending = dict(costs)
         self.total = sum(costs.values())
         self.count = len(costs)
@@ -180,6 +182,7 @@ class Progress:
             if self.pending.pop(line, None):
                 self.advanced = now
         elif line is not None and not line.startswith(("ninja: Entering", "ninja: no work")):
+            self.warnings += bool(WARNING.search(line))
             self.clear()
             print(line, file=sys.stderr, flush=True)
         if self.count and self.is_terminal:
@@ -211,6 +214,11 @@ def build(arguments):
             progress.clear()
         if progress.count:
             say(f"built {progress.title} in {in_words(time.monotonic() - progress.begin)}")
+    # This replaces -Werror, with which the gate could not share cached objects with other builds.
+    # ccache repeats the warnings of a cached compilation.
+    if progress.warnings and os.environ.get("QUORATE_WARNINGS_FAIL"):
+        return "dev: the compiler has printed warnings, which fail the gate"
+    return None
 
 
 def main():

@@ -21,6 +21,7 @@ COMPILER = """
 echo $$ >"$TREE/$1.pid"
 while [ -e "$TREE/$1.hold" ]; do sleep 0.05; done
 if [ -e "$TREE/$1.broken" ]; then echo "a.cc:1: error: broken"; exit 1; fi
+if [ -e "$TREE/$1.doubtful" ]; then echo "a.cc:1:1: warning: doubtful"; fi
 echo "built $1" >>"$TREE/calls"
 cp "$TREE/bin/program" "$1"
 """
@@ -248,6 +249,14 @@ class Gate(Tree):
             "4 passed, 3 failed"]))
         self.assertEqual(self.read("calls").count("quorate test ctest"), 1)
         self.assertIn("quorate-sim --gate --first 1 ", self.read("calls"))
+
+    def test_a_warning_fails_only_the_gate(self):
+        self.write("quorate.doubtful")
+        self.assertEqual(self.call("./dev", "build")[0], 0)
+        (self.root / "build/release/quorate").unlink()
+        code, output = self.call("./dev", "ci")
+        self.assertEqual(code, 1)
+        self.assertIn("the compiler has printed warnings", output)
 
     def test_no_test_runs_after_a_failed_build(self):
         self.write("quorate-sim.broken")
