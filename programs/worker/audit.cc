@@ -20,7 +20,8 @@ using runner::PastResult;
 
 constexpr size_t kListedMax = 20;
 
-// Invalid text yields task 0, which does not exist in any run.
+// Parses an attempt ID such as "3-17-4711". Invalid text yields an attempt of task 0. Tasks are
+// numbered from 1, so such an attempt matches no record of the cluster.
 verbs::Attempt parse_attempt(std::string_view text) {
   const Result<verbs::Attempt> attempt = verbs::Attempt::parse(text);
   return attempt.ok() ? *attempt : verbs::Attempt();
@@ -86,8 +87,8 @@ std::vector<std::string> check_audit(const verbs::ProofPage& audit,
     if (proof.verdict == verbs::Verdict::kNone || proof.counted.none()) {
       violations.push_back(task + " has no result");
     }
-    // Both are sequence numbers of the cluster, so a result must have a higher one than its
-    // attempt.
+    // `token` is the cluster's sequence number from when the attempt was leased, and `counted` the
+    // one from when its result was accepted. The result must therefore have the higher number.
     if (!proof.token.none() && proof.token >= proof.counted) {
       violations.push_back(task + " has a result from before its attempt");
     }

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// quorate test audit: verifies from the cluster's records that a run lost no test and counted none
-// twice.
+// Implements `quorate test audit`, which uses the cluster's records of a finished test run to
+// verify that no test was lost and no result was counted twice.
 #pragma once
 
 #include <string>
@@ -14,12 +14,13 @@
 namespace quorate::cli {
 
 [[nodiscard]] Result<TestExit> show_audit(const runner::Store& store, const TestOptions& options);
-// quorate test output: prints the complete output of a test. The report keeps only its beginning
-// and end.
+// Implements `quorate test output`, which fetches the complete output of a test from the worker
+// that ran it. The saved report has only the beginning and the end of that output.
 [[nodiscard]] Result<TestExit> show_output(const runner::Store& store, const TestOptions& options);
 
-// Returns one line per violation, or nothing if the run is consistent. `results` is the client's
-// report, and is empty if that report is not on this machine.
+// Checks the cluster's audit records of a test run, and compares them with `results`, the report
+// that the client saved. `results` is empty if that report is not on this machine. Returns one line
+// per violation, or an empty list if everything is consistent.
 [[nodiscard]] std::vector<std::string> check_audit(const tasks::verbs::ProofPage& audit,
                                                    const std::vector<runner::PastResult>& results);
 

@@ -24,7 +24,8 @@ struct BundleFile {
 };
 
 struct Bundle {
-  std::vector<std::string> roots;  // directories that appear at the same paths on the worker
+  // The top-level directories of the files. The worker mounts its copies at the same paths.
+  std::vector<std::string> roots;
   std::vector<BundleFile> files;
 };
 

@@ -23,7 +23,8 @@ constexpr Duration kTransitTimeMax = Duration::seconds(5);
 constexpr uint64_t kPageItems = 10'000;
 constexpr size_t kReasonBytesMax = 200;
 
-// runner::Outcome has the same order as the verdicts kPassed to kLost, offset by one.
+// runner::Outcome lists the same cases in the same order as Verdict::kPassed to Verdict::kLost.
+// Verdict also has kNone at 0, so the two functions below convert by adding or subtracting one.
 static_assert(static_cast<size_t>(Verdict::kLost) == runner::kOutcomes);
 Verdict verdict_of(runner::Outcome outcome) {
   return static_cast<Verdict>(static_cast<uint8_t>(outcome) + 1);
@@ -43,7 +44,8 @@ std::optional<Duration> unless_zero(Duration duration) {
   return duration == Duration() ? std::nullopt : std::optional(duration);
 }
 
-// A corrupt line of the journal yields the attempt 0-0-0, which matches none in the cluster.
+// Parses an attempt ID. An invalid ID, as from a corrupt line of the worker's journal, yields the
+// attempt 0-0-0. That is harmless, because the cluster has no such attempt.
 verbs::Attempt attempt_named(const std::string& word) {
   const Result<verbs::Attempt> attempt = verbs::Attempt::parse(word);
   return attempt.ok() ? *attempt : verbs::Attempt();
@@ -162,7 +164,8 @@ TaskUpdate update_of(const verbs::TaskView& task) {
   }
   for (const verbs::AttemptView& other : task.others) {
     const std::optional<runner::Report> report = report_from(other.result);
-    // An attempt that was lost with its worker says nothing about the test.
+    // Keep the earlier attempts in which the test itself failed. An attempt whose worker was lost,
+    // or whose result came too late to count (`superseded`), is no failure of the test.
     if (report && is_failure(report->outcome) && report->outcome != runner::Outcome::kLost &&
         !other.superseded) {
       update.failures.push_back({*report, 0, Instant() - (task.started_at - other.started_at),
@@ -177,8 +180,8 @@ Calls::Calls(const client::Options& options, std::function<bool()> is_over)
       client_(with_timeouts(options, kTryTimeout)),
       is_over_(std::move(is_over)) {}
 
-// All requests except Take and Register can be retried without an idempotency key, because the
-// service detects duplicates.
+// Sends a request, and by default retries it freely, because the task service detects duplicates
+// itself. Only Take and Register are not idempotent; their callers pass a different `how`.
 template <class V>
 client::Answered<V> Calls::ask(const V& verb, client::Call how) {
   how.is_over = is_over_;
@@ -196,7 +199,8 @@ client::Answered<V> Calls::wait(const V& verb, Duration wait) {
   }
   const client::Call how = {.idempotent = true, .reads = true, .waits = true, .is_over = is_over_};
   client::Answered<V> said = client::ask(*waiting_, verb, how, client::waiting_for(wait));
-  if (!said.ok()) {  // this node may have stopped without closing its connections
+  // The node may hang without closing its connections, so the next poll starts with another node.
+  if (!said.ok()) {
     waiting_.reset();
     std::rotate(options_.nodes.begin(), options_.nodes.begin() + 1, options_.nodes.end());
   }
@@ -219,7 +223,8 @@ Result<uint64_t> Calls::register_worker(const WorkerOffer& offer) {
 
 Result<Taken> Calls::lease_tasks(const WorkerOffer& offer, uint64_t instance, uint64_t number,
                                  const std::vector<std::string>& held, Want want) {
-  constexpr uint64_t kTasksMax = 256;  // fits in one response, even with the largest payloads
+  // This many tasks fit into one response, even with the largest payloads.
+  constexpr uint64_t kTasksMax = 256;
   return leases_of(ask(verbs::Take{.worker = offer.name,
                                    .pool = offer.pool,
                                    .instance = Sequence(instance),
@@ -366,7 +371,7 @@ Result<verbs::ProofPage> Calls::audit(const NewRun& run) {
 Status Calls::history(const std::string& pool, const std::string& suite, bool flaky,
                       const SeeTest& see) {
   std::string after;
-  do {  // an empty page is not necessarily the last one
+  do {  // The loop follows the cursor `next`, because an empty page need not be the last one.
     const auto page = ask(verbs::History{suite, pool, flaky, after, kPageItems});
     RETURN_IF_ERROR(page);
     std::ranges::for_each(page->tests, see);

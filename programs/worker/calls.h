@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Calls: a client for the HTTP API of the task service, used by both test clients and workers.
+// Calls: a client for the HTTP API of the task service, used by both test clients and workers. A
+// "run" is a named set of tasks that a client submits. An "attempt" is one execution of a task.
 //
 // Every call blocks and is retried on other nodes as long as that is safe. An error therefore means
 // that the cluster rejected the call or did not respond within the timeout. Not thread-safe.
@@ -42,7 +43,7 @@ struct WorkerOffer {
 };
 
 struct Lease {
-  std::string attempt;  // attempt ID, such as "3-17-4711"
+  std::string attempt;  // The attempt ID has the form RUN-TASK-TOKEN, such as "3-17-4711".
   std::string name;
   std::string payload;
   uint64_t tries = 0;  // number of earlier attempts
@@ -51,8 +52,9 @@ struct Lease {
 
 struct Taken {
   std::vector<Lease> leases;
-  std::map<std::string, std::string> shared;  // by run number (first part of an attempt ID)
-  uint64_t last = 0;                          // cursor to pass to next()
+  // The settings that all tasks of a run share (JSON, see payload.h), keyed by run number.
+  std::map<std::string, std::string> shared;
+  uint64_t last = 0;  // cursor to pass to next()
 };
 
 struct TaskResult {
@@ -61,9 +63,11 @@ struct TaskResult {
   Duration duration = {};
   uint32_t code = 0;
   std::string message = {};
-  std::string output = {};  // see pack() in result_text.h
+  std::string output = {};  // possibly compressed and truncated; see pack() in result_text.h
   uint64_t output_size = 0;
-  std::string whole_records = {};  // see pack_records(); kept on the worker only
+  // The complete per-test results, if they did not fit into `output` (see pack_records()). They are
+  // not sent to the cluster; the client fetches them directly from the worker.
+  std::string whole_records = {};
 };
 
 struct NewTask {
@@ -101,7 +105,8 @@ struct RunEvents {
   bool has_ended = false;
 };
 
-// Convert to and from the wire type. The value that declared() returns points into `result`.
+// These functions convert a result to and from the type that the task service's API uses. The value
+// that declared() returns holds string views into `result`, which must outlive it.
 [[nodiscard]] verbs::TaskResult declared(const TaskResult& result);
 [[nodiscard]] TaskResult owned(const verbs::TaskResult& result);
 // Converts the cluster's view of a task to the type that runner::Tracker consumes.
@@ -109,34 +114,43 @@ struct RunEvents {
 
 class Calls {
  public:
-  // `is_over` is polled while a call waits. If it returns true, the call is aborted.
+  // `is_over` lets the owner abort a blocking call, for example on Ctrl-C. It is polled while a
+  // call waits, and the call fails as soon as it returns true.
   explicit Calls(const client::Options& options, std::function<bool()> is_over = {});
 
   // ---- workers ----
-  [[nodiscard]] Result<uint64_t> register_worker(const WorkerOffer& offer);  // returns the instance
-  // lease_tasks() reconciles the worker's list of attempts (`held`) with the cluster's and leases
-  // more tasks. See service/task/worker_verbs.h for the protocol.
+  // Registers the worker and returns an instance number, which identifies this registration in
+  // later calls.
+  [[nodiscard]] Result<uint64_t> register_worker(const WorkerOffer& offer);
+  // Want says whether lease_tasks() asks for more tasks. In either case, the call sends the
+  // attempts that the worker has (`held`), so that the cluster can take back leases that never
+  // arrived. See service/task/worker_verbs.h for the protocol.
   enum class Want : uint8_t {
     kNone,
-    kAll,  // also subscribes to tasks that fit later; next() returns those
+    // Leases as many tasks as the worker has room for. The cluster also assigns more tasks as room
+    // becomes free, and next() returns those.
+    kAll,
   };
   [[nodiscard]] Result<Taken> lease_tasks(const WorkerOffer& offer, uint64_t instance,
                                           uint64_t number, const std::vector<std::string>& held,
                                           Want want);
-  // Long-polls for new tasks for up to `wait`. `after` is `last` of the latest response.
+  // Long-polls for newly assigned tasks for up to `wait`. `after` is the cursor Taken::last from
+  // the previous call of lease_tasks() or next().
   [[nodiscard]] Result<Taken> next(const WorkerOffer& offer, uint64_t instance, uint64_t after,
                                    Duration wait);
   [[nodiscard]] Result<verbs::Beaten> beat(const WorkerOffer& offer, uint64_t instance,
                                            const std::vector<std::string>& held);
   [[nodiscard]] Status report(const std::string& pool, const std::vector<TaskResult>& results);
-  // Releases attempts that have not started. A non-empty `why_unfit` says why the worker cannot run
-  // any task of these runs; the cluster then assigns it no more of them.
+  // Returns leased attempts to the cluster without a result, so that they can be assigned again. A
+  // non-empty `why_unfit` says why this worker cannot run any task of the runs that these attempts
+  // belong to. The cluster then assigns it no more tasks of those runs.
   [[nodiscard]] Status give_back(const std::string& pool, const std::vector<std::string>& attempts,
                                  const std::string& why_unfit);
   [[nodiscard]] Status leave(const WorkerOffer& offer);
 
   // ---- clients ----
-  // `first` is the 1-based position of tasks[0] in the run, which makes the call idempotent.
+  // Adds tasks to a run. `first` is the 1-based position of tasks[0] in the run, so the cluster can
+  // recognize a repeated call. `is_last` says that no more tasks will follow.
   [[nodiscard]] Status submit(const NewRun& run, uint64_t first, const std::vector<NewTask>& tasks,
                               bool is_last);
   // Sets the time limit after which the cluster cancels the run, measured from its creation.
@@ -169,7 +183,8 @@ class Calls {
 
   client::Options options_;
   client::HttpClient client_;
-  std::unique_ptr<client::HttpClient> waiting_;  // for long polls of up to `waited_`
+  // A separate client for long polls. Its timeouts allow for a wait of up to `waited_`.
+  std::unique_ptr<client::HttpClient> waiting_;
   Duration waited_;
   const std::function<bool()> is_over_;
 };

@@ -78,8 +78,9 @@ class Drive {
     return std::nullopt;
   }
 
-  // Schedules tests again whose pytest process was lost before its session finished: their teardown
-  // might still have failed. Returns true if any were scheduled.
+  // If a pytest process died before its session finished, its passed tests are unconfirmed: the
+  // teardown of their fixtures might still have failed. This function schedules those tests again,
+  // and returns true if it scheduled any.
   bool repeat_unconfirmed() {
     if (!controller_ || exit_ != TestExit::kPassed || exit_of(run_) != TestExit::kPassed) {
       return false;
@@ -115,7 +116,8 @@ class Drive {
     machine.signals = &signals_;
     machine.pytest.workers = run_.slots();
     machine.pytest.whole = options_.whole;
-    // With retries, a failure may not be final.
+    // pytest must not count failures for --fail-fast if retries are on: a failed test may pass
+    // later.
     machine.pytest.failures_max = run_.has_retries() ? 0 : run_.failures_max();
     machine.pytest.folder = options_.folder;
     machine.pytest.run = std::to_string(getpid()) + "-" + std::to_string(began_.nanos());
@@ -147,7 +149,8 @@ class Drive {
   }
 
   void handle_event(const Event& event) {
-    // Process 0 marks events of a pytest process that belong to no test file.
+    // `process` is 0 for events that a pytest process sends while it runs no test file, such as the
+    // list of files. Those events are handled here, and all others by run_.
     if (event.process != 0) {
       run_.handle(event);
     } else if (event.type == Event::Type::kFiles && !has_files_) {

@@ -27,7 +27,7 @@ struct DriveOptions {
   std::string folder;  // for temporary files of the run
   // Set for pytest, whose tests are collected by the same processes that run them.
   std::optional<runner::Command> pytest;
-  bool whole = false;    // every pytest process imports all files first
+  bool whole = false;    // each pytest process imports all test files before it runs a test
   bool divides = false;  // the tests of a file may run in different processes
   // Adds the files that pytest has found to the run.
   std::function<void(const std::vector<std::string>&)> on_files;
@@ -37,7 +37,9 @@ struct Driven {
   TestExit exit = TestExit::kPassed;
   Instant began;
   Duration duration;
-  bool has_ended = false;  // the run finished normally; `exit` comes from exit_of()
+  // True if the run was not cut short by a signal, the deadline or an error. `exit` then reflects
+  // the results of the tests (see exit_of()).
+  bool has_ended = false;
 };
 
 // Returns the exit code of a run that was not interrupted.

@@ -51,8 +51,9 @@ Result<std::string> read_given_input() {
                 "--stdin passes at most 128 KiB: put the input into a file that the worker sees");
 }
 
-// Returns true if input was redirected to this process and has not been read, as in `date | quorate
-// exec`. Input shared with the parent, such as a list that a shell loop reads, does not count.
+// Returns true if data is waiting on a standard input that was redirected for this process, as in
+// `date | quorate exec`. The caller then warns that --stdin is missing. Input that is shared with
+// the parent process, such as a list that a shell loop reads, does not count.
 bool has_unread_input() {
   struct stat own = {};
   struct stat callers = {};
@@ -75,15 +76,18 @@ using runner::TaskUpdate;
 constexpr int kTimedOut = 124;  // as in timeout(1)
 constexpr int kNotRun = 125;    // the command did not run, or its outcome is unknown
 constexpr int kBySignal = 128;
-constexpr Duration kKeepCommand = Duration::seconds(600);  // retention of the finished run
+// The cluster keeps the record of a finished command for this long.
+constexpr Duration kKeepCommand = Duration::seconds(600);
 constexpr Duration kWaitForCommand = Duration::seconds(5);
 constexpr Duration kOutageMax = Duration::seconds(60);  // longest cluster outage that is tolerated
 // After waiting this long for a worker, the client prints what it is waiting for.
 constexpr Duration kSilence = Duration::seconds(1);
 constexpr Duration kShortPoll = Duration::millis(10);
-// The first poll waits this long for completion only, which saves round trips for short commands.
+// The first poll waits up to this long for the command to end, and ignores other state changes. A
+// short command therefore needs only one poll.
 constexpr Duration kShort = Duration::millis(30);
-// The cluster cancels the command if the client has not renewed it for this long.
+// The cluster cancels the command if this process has not extended the command's deadline for this
+// long, for example because it was killed. The deadline is extended every kRenewCommand.
 constexpr Duration kClusterAbsenceMax = Duration::seconds(300);
 constexpr Duration kRenewCommand = Duration::seconds(60);
 // Timeout for the request that cancels the command.
@@ -119,8 +123,8 @@ struct Remote {
   std::optional<Duration> wait;  // maximum time to wait for a worker
 };
 
-// A thread that handles signals and renews the run's time limit. The first signal cancels the
-// command; the second one exits this process immediately.
+// A thread that handles signals and periodically extends the command's deadline in the cluster. The
+// first signal cancels the command; a second signal exits this process immediately.
 class Watcher {
  public:
   Watcher(const client::Options& options, const tasks::NewRun& run) : run_(run) {
@@ -212,13 +216,15 @@ class Conversation {
     if (!submitted.ok()) {
       return fail(submitted.message());
     }
-    if (watcher_.signal() != 0) {  // the signal arrived before the run existed
+    // A signal arrived during the submission. The watcher's cancel request may have reached the
+    // cluster before the command did, so cancel again.
+    if (watcher_.signal() != 0) {
       (void)calls_.cancel(remote_.run, "interrupted").ok();
     }
     Instant heard_at = began_;
     for (uint64_t after = 0;;) {
-      // While there is output to read, poll the cluster only briefly to see if the command still
-      // runs.
+      // The output comes from the worker and the state from the cluster, both on this thread. While
+      // there may be output to read, use a short poll so that the output is not delayed.
       const bool is_running = newest_.state == TaskUpdate::State::kRunning;
       const bool is_reading = is_running && (attempt_ != newest_.attempt || can_read());
       const bool is_first = !std::exchange(has_asked_, true);
@@ -247,7 +253,8 @@ class Conversation {
         return end();
       }
       if (newest_.state == TaskUpdate::State::kRunning) {
-        // Connect to the worker only after a poll without changes: a short command may end first.
+        // Stream the output only once a poll has reported no change. A short command usually ends
+        // before that, and end() then fetches its output, if it has any.
         if (events->tasks.empty()) {
           copy_output();
         }
@@ -268,8 +275,8 @@ class Conversation {
  private:
   using Read = tasks::LiveOutput::Read;
 
-  // Retries on an unknown outcome. That is safe, because a task is identified by its position in
-  // the run and so is added only once.
+  // Submits the command, and retries if the outcome is unknown. The command cannot run twice
+  // because of that: the cluster identifies the task by its position (1) and ignores a duplicate.
   [[nodiscard]] Status submit() {
     for (;;) {
       Status status = calls_.submit(remote_.run, 1, {remote_.task}, true);
@@ -287,7 +294,8 @@ class Conversation {
     return kNotRun;
   }
 
-  // Returns the time that remains to wait for the first worker.
+  // Returns how much of the --wait timeout remains. Without --wait, or once a worker has started
+  // the command, there is no timeout, and the function returns a large constant.
   [[nodiscard]] Duration left() const {
     return remote_.wait && newest_.attempt.empty()
                ? std::max(Duration(), began_ + *remote_.wait - Machine::now())
@@ -338,9 +346,12 @@ class Conversation {
   }
 
   int end() {
-    if (newest_.output_size > 0) {  // the command may have ended before we saw it running
+    // Fetch any output that was not streamed yet: the command may have ended before we saw it run.
+    if (newest_.output_size > 0) {
       uint64_t shown = 0;
-      do {  // the worker disconnects a slow reader (a pager) but keeps the output, so reconnect
+      // The worker disconnects a reader that is too slow, for example because our output goes to a
+      // pager. It keeps the output, so reconnect for as long as that makes progress.
+      do {
         shown = live_.size(newest_.attempt);
         copy_output();
       } while (read_ == Read::kSilent && live_.size(newest_.attempt) > shown);

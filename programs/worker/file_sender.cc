@@ -84,8 +84,9 @@ namespace {
 
 constexpr std::string_view kContents = "contents ";
 constexpr std::string_view kEnded = "ended ";
-// A short timeout detects dead workers when connecting. Fixture teardown can take much longer, so
-// the response is awaited kWaitsForSessions times.
+// Timeout for the request that ends a worker's pytest sessions. It is short so that connecting to a
+// dead worker fails quickly. Fixture teardown can take much longer, so the client waits for the
+// response up to kWaitsForSessions times this long.
 constexpr Duration kForSessions = Duration::seconds(5);
 constexpr int kWaitsForSessions = 8;
 constexpr Duration kForFiles = Duration::seconds(30);
@@ -93,7 +94,8 @@ constexpr size_t kMessageBytes = 4 * 1024 * 1024;
 constexpr int kTriesMax = 20;
 constexpr Duration kPause = Duration::millis(300);
 constexpr Duration kResendInterval = Duration::seconds(5);
-// A worker may copy a large project before it responds.
+// Timeout for upload requests. It is long because the worker copies the whole project before it
+// responds to the last request.
 constexpr Duration kWorkerTimeout = Duration::seconds(120);
 
 }  // namespace
@@ -124,7 +126,9 @@ SessionEnds FileSender::end_sessions() {
     const std::lock_guard lock(mutex_);
     addresses = known_;
   }
-  std::vector<KeyedStream> workers;  // ask all first, so that they tear down in parallel
+  // Send the request to all workers before reading any response, so that they tear down their
+  // sessions in parallel.
+  std::vector<KeyedStream> workers;
   for (const std::string& address : addresses) {
     Result<KeyedStream> worker = KeyedStream::connect(address, run_, key_, kForSessions, &hangup_);
     if (worker.ok() && worker->send("end")) {
@@ -187,7 +191,8 @@ bool FileSender::ends_within(Duration time) {
 
 void FileSender::serve_one(const std::string& address, const std::string& run) {
   Status status = send(address, run);
-  // The worker learns the key from the task's payload, which it may not have read yet.
+  // The first tries may fail: the worker accepts our TLS connection only after it has read the
+  // run's key, which it receives from the cluster together with its first task.
   for (int tries = 1; !status.ok() && tries < kTriesMax && !ends_within(kPause); ++tries) {
     status = send(address, run);
   }

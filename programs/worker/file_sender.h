@@ -41,32 +41,35 @@ class Collector {
 };
 
 struct SessionEnds {
-  std::vector<std::string> logs;    // one for each pytest process, for the controller
+  // The session log of each pytest process, to be passed to PytestController::add_log().
+  std::vector<std::string> logs;
   std::vector<std::string> errors;  // one for each worker whose session teardown failed
 };
 
-// Uses one thread per worker, so that an unresponsive worker does not delay the others.
+// Uploads the project's files to the workers that need them. It uses one thread per worker, so that
+// an unresponsive worker does not delay the others.
 class FileSender {
  public:
   // `list` builds the file list. It is called when the first worker needs the files, and again
   // after a failed transfer. `key` is the secret key of the run.
   FileSender(std::string key, std::function<Result<Bundle>()> list)
       : key_(std::move(key)), list_(std::move(list)) {}
-  // Does not wait for workers.
+  // Aborts all transfers in progress, so an unresponsive worker does not block the destructor.
   ~FileSender();
   FileSender(const FileSender&) = delete;
   FileSender& operator=(const FileSender&) = delete;
 
-  // Starts serving the worker at `address`, which has leased `attempt`. Repeated calls are
-  // harmless.
+  // Starts a thread that offers the files to the worker at `address`, unless that worker already
+  // has one. `attempt` is any attempt ID that the worker has leased; it supplies the run number.
   void serve(const std::string& address, const std::string& attempt);
-  // Ends the pytest processes of the run on all its workers.
+  // Asks all workers to end the pytest processes of this run, and returns their logs and errors.
   [[nodiscard]] SessionEnds end_sessions();
   // Downloads files from every worker that received the project.
   void collect(Collector& collector);
   // Returns the errors that occurred since the last call.
   [[nodiscard]] std::vector<std::string> take_problems();
-  // Returns an error if `list` rejected the project's files. Retrying does not help then.
+  // Returns the error of the `list` callback if it rejected the project's files, for example
+  // because the user must first decide about git-ignored files. Retrying does not help then.
   [[nodiscard]] Status refusal();
 
  private:
@@ -77,7 +80,8 @@ class FileSender {
   [[nodiscard]] Status send_contents(const KeyedStream& worker, const Files& files,
                                      std::set<std::string> missing);
   [[nodiscard]] Files files();
-  // Discards the cached list, unless another thread has already replaced it.
+  // Discards the cached file list `files`, so that the next transfer lists the files again. Does
+  // nothing if another thread has already replaced that list.
   void forget(const Files& files);
   // Sleeps for `time`. Returns true, possibly early, if the sender is being destroyed.
   [[nodiscard]] bool ends_within(Duration time);

@@ -41,8 +41,9 @@ namespace quorate::cli {
 struct FleetUpdates {
   std::vector<runner::TaskUpdate> tasks;
   std::optional<std::vector<runner::WorkerState>> workers;
-  std::string unfit;           // error lines of workers that cannot run this run's tasks
-  bool has_no_worker = false;  // every worker of the pool is unfit
+  // Messages for the user about workers that reported that they cannot run these tests.
+  std::string unfit;
+  bool has_no_worker = false;  // no worker of the pool is able to run these tests
   bool has_ended = false;
   Status failure;  // set if the cluster could not be polled
 };
@@ -62,7 +63,8 @@ class RunFollower {
 
   // Starts the threads once the run exists in the cluster. Further calls do nothing.
   void begin();
-  // Marks a task whose output encodes the results of several tests.
+  // Marks a task that runs several tests. Their individual results are encoded in the task's
+  // output, which the follower must therefore fetch even if the task passes.
   // REQUIRES: the task has not been submitted yet.
   void expect_many_results(runner::TaskPosition task);
   // Adds the state of the workers to the updates. A background thread calls this periodically.
@@ -92,7 +94,8 @@ class RunFollower {
   std::vector<std::thread> threads_;
 };
 
-// The cluster cancels a run if its client has not renewed it for this long.
+// The cluster cancels a test run if its client has not extended the run's deadline for this long.
+// That cleans up after a client that was killed.
 inline constexpr Duration kAbsenceMax = Duration::seconds(600);
 
 using runner::Machine;
@@ -105,7 +108,8 @@ constexpr auto kWorkerPollInterval = std::chrono::seconds(1);
 constexpr Duration kRenewal = Duration::seconds(60);
 constexpr Duration kForText = Duration::seconds(5);
 
-// Fetches a text that was too long for the cluster from a worker. Returns "" if that fails.
+// Fetches the text `name` directly from the worker at `address`. Workers keep texts that exceed the
+// cluster's size limits, such as long result lists. Returns "" if the fetch fails.
 std::string fetch_text(const std::string& address, const std::string& run, const std::string& key,
                        std::string_view name) {
   const Result<tasks::KeyedStream> worker =
@@ -198,8 +202,8 @@ void RunFollower::follow_tasks() {
   }
 }
 
-// Events carry no output. Fetches it for the tasks that need it: failed or flaky ones, and those
-// whose output encodes several results.
+// The cluster's events do not include a task's output. This function adds it to `update` where it
+// is needed: for failed or flaky tasks, and for tasks whose output encodes several test results.
 void RunFollower::complete(tasks::Calls& calls, TaskUpdate& update, const std::string& address) {
   if (update.state != TaskUpdate::State::kEnded || !update.report) {
     return;
@@ -214,11 +218,12 @@ void RunFollower::complete(tasks::Calls& calls, TaskUpdate& update, const std::s
   }
   Result<TaskUpdate> details = calls.details(run_, update.task);
   if (!details.ok() || !details->report) {
-    return;  // the verdict is still valid without its details
+    return;  // `update` still has the correct outcome, only without the output
   }
   update = std::move(*details);
   if (has_many_results) {
-    // If the records were truncated to fit into the cluster, the worker has the complete ones.
+    // The cluster limits the size of a result. If the worker had to shorten the list of test
+    // results for that reason, fetch the complete list directly from the worker.
     const std::string whole =
         tasks::is_partial(update.report->output)
             ? fetch_text(address, tasks::run_of(update.attempt), key_, update.attempt)
@@ -293,7 +298,7 @@ using runner::Machine;
 constexpr size_t kTasksPerCall = 1'000;
 constexpr size_t kBytesPerCall = 4 * 1024 * 1024;
 constexpr Duration kKeep = Duration::seconds(24 * 3'600);
-// Long enough for a leader election.
+// The minimum timeout for calls to the cluster. It is long enough to outlast a leader election.
 constexpr Duration kClusterTimeout = Duration::seconds(60);
 constexpr Duration kWarnAfter = Duration::seconds(1);
 // Time to wait for the results of cancelled tests.
@@ -491,13 +496,15 @@ class FleetDrive {
     display_.open();
   }
 
-  // Loads test durations from the cluster's history, for tests that have not run on this machine.
+  // Loads the durations that the cluster has recorded for these tests. submit() uses them as the
+  // expected duration of tests for which this machine has no history.
   void learn_times() {
     const auto learn = [this](const auto& test) { times_[std::string(test.name)] = test.expected; };
     (void)calls_.history(run_.pool, run_.suite, false, learn).ok();
   }
 
-  // Plans a rerun. The test names are already known, so pytest does not have to collect them.
+  // Returns the pytest tasks for a rerun of selected tests. Their names are known from the earlier
+  // run, so pytest does not have to collect them.
   [[nodiscard]] std::vector<FleetTask> chosen_tests() const {
     std::vector<FleetTask> all;
     for (const std::string& name : *options_.test.only) {
@@ -513,7 +520,8 @@ class FleetDrive {
 
   // ---- submission -------------------------------------------------------------------------------
 
-  // A pytest run stays open for further submissions, because tests may have to be repeated.
+  // Submits tasks in batches. For pytest, the last batch is not marked as final, because tests may
+  // have to be submitted again; run_pytest() sends the final, empty batch.
   void submit(std::vector<FleetTask> tasks, bool are_repeated = false) {
     const bool is_last = !options_.pytest;
     std::vector<tasks::NewTask> batch;
@@ -593,8 +601,9 @@ class FleetDrive {
            Machine::now() >= give_up_at_;
   }
 
-  // Runs until every pytest result is confirmed by a finished session. Tests whose process was lost
-  // before its session ended are submitted again, at most kRepetitionsMax times.
+  // Runs the pytest tasks until every result is confirmed. A result is confirmed once the pytest
+  // process that produced it has finished its session, because fixture teardown can still fail.
+  // Unconfirmed tests are submitted again, at most kRepetitionsMax times.
   void run_pytest() {
     for (int repetitions = 0;; ++repetitions) {
       while (!is_over() && (!has_submitted_all_ || tracker_.has_open_tasks())) {
@@ -750,7 +759,8 @@ class FleetDrive {
     }
   }
 
-  // Fetches the files for --collect, and the errors of workers that became unfit at the very end.
+  // Finishes the run on the workers. It prints the errors of workers that have reported since the
+  // last poll that they cannot run the tests, and downloads the files requested with --collect.
   void end_workers() {
     if (exit_ != TestExit::kPassed || next_position_ == 1) {
       return;
@@ -799,7 +809,8 @@ class FleetDrive {
   const tasks::Marker marker_;
   const Instant began_;
   Display display_;
-  runner::Signals signals_;  // precedes all threads, which inherit its signal mask
+  // Declared before the members that start threads, so that those threads inherit its signal mask.
+  runner::Signals signals_;
   const runner::Descriptor wake_;
   std::optional<PytestController> controller_;
   std::unique_ptr<PytestLister> lister_;
@@ -807,7 +818,8 @@ class FleetDrive {
   tasks::Calls calls_;
   tasks::NewRun run_;
   std::map<std::string, Duration> times_;
-  std::vector<FleetTask> files_of_pytest_;  // kept for resubmission
+  // The submitted pytest tasks, kept in case their tests must be repeated.
+  std::vector<FleetTask> files_of_pytest_;
   tasks::FileSender files_{key_, [this] { return list_files(); }};
   std::unique_ptr<RunFollower> follower_;
   uint64_t next_position_ = 1;

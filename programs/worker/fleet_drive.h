@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// FleetDrive: runs tests on the workers of a cluster and shows their progress on the terminal.
+// FleetDrive: runs tests on the workers of a cluster (the "fleet") and shows their progress on the
+// terminal.
 //
 // The cluster does the scheduling: it assigns tests to workers, retries them elsewhere and counts
 // each result once. This process submits the tests, displays progress and writes the reports. If it
@@ -24,7 +25,8 @@ struct FleetOptions {
   const TestOptions& test;
   const runner::Store& store;
   std::string folder;  // for temporary files of the run
-  // Exactly one is set: the list of tests, or the pytest command that collects them.
+  // Exactly one of the next two fields is set: `found` is the list of tests to run, and `pytest` is
+  // the command with which pytest discovers the tests itself.
   const runner::Found* found = nullptr;
   std::optional<runner::Command> pytest = {};
   Project project = {};

@@ -15,7 +15,8 @@ using runner::Found;
 using runner::Test;
 using runner::TestId;
 
-// The cluster's limit for the name of a family or a lock.
+// The cluster's limit for the name of a lock or of a family (tasks that can share a process, such
+// as the tests of one GoogleTest program).
 constexpr size_t kNameBytesMax = 255;
 
 std::string short_name(const std::string& name) {
@@ -53,7 +54,8 @@ class Planner {
 
   FleetPlan plan() {
     FleetPlan plan;
-    std::vector<runner::TaskPosition> positions(groups_.size());  // zero: not a task
+    // The 1-based position of each group's task in the plan. Zero if the group has no task (yet).
+    std::vector<runner::TaskPosition> positions(groups_.size());
     for (const size_t group : in_order()) {
       const Test& first = found_.tests[groups_[group].front()];
       const bool is_single = groups_[group].size() == 1;
@@ -90,8 +92,9 @@ class Planner {
     return others;
   }
 
-  // Sorts the groups topologically. DEPENDS only specifies an order, so a cycle between groups is
-  // not an error: it is broken at the group with the lowest number.
+  // Sorts the groups of tests topologically. Merging tests into groups can create a cycle. That is
+  // no error, because CTest's DEPENDS only asks for an order: when no group is ready, the remaining
+  // group with the lowest number goes next.
   [[nodiscard]] std::vector<size_t> in_order() const {
     std::vector<size_t> open(groups_.size());
     std::vector<std::vector<size_t>> followers(groups_.size());
@@ -155,7 +158,9 @@ class Planner {
     FleetTask task;
     task.task.name = test.name;
     task.task.expected = test.expected;
-    task.task.retries = 0;  // the worker retries, so that it can identify flaky tests
+    // The worker retries the suite instead of the cluster, because only the worker sees the results
+    // of the individual tests and can tell which of them are flaky.
+    task.task.retries = 0;
     add_needs(test, task.task);
     task.task.payload = to_json(payload);
     task.has_many_results = true;
@@ -207,7 +212,8 @@ class Planner {
       payload.resources = std::max(payload.resources, resources, [](const auto& a, const auto& b) {
         return a.size() < b.size();
       });
-      // Renumber the dependencies within the group. Those on other groups become task dependencies.
+      // Dependencies within this task become indexes into payload.group. Dependencies on other
+      // tests are dropped here; plan() turns them into dependencies between tasks.
       for (auto* list : {&test.after, &test.needs, &test.cleans_up}) {
         std::erase_if(*list, [&](TestId other) { return !numbers.contains(other); });
         for (TestId& other : *list) {
@@ -219,7 +225,9 @@ class Planner {
     }
     payload.slots = static_cast<uint32_t>(task.task.cpu);
     payload.retries = options_.retries;
-    task.task.retries = 0;  // the worker retries single tests while the fixtures exist
+    // The cluster must not retry the whole task. The worker retries only the failed tests, while
+    // their fixtures are still set up.
+    task.task.retries = 0;
     task.task.name = task.tests.front() + " and " + std::to_string(ids.size() - 1) + " more";
     task.task.expected = expected / static_cast<int64_t>(task.task.cpu);
     task.task.payload = to_json(payload);
@@ -269,7 +277,8 @@ FleetTask plan_pytest_file(const std::string& file, const TestOptions& options, 
   payload.is_listed = is_listed;
   payload.retries = options.retries;
   FleetTask task;
-  task.task.retries = 0;  // the worker retries single tests
+  // The cluster must not retry the whole file; the worker retries only the failed tests.
+  task.task.retries = 0;
   task.task.name = file;
   task.task.payload = to_json(payload);
   task.task.family = short_name(file);
@@ -281,7 +290,8 @@ std::vector<FleetTask> tasks_with(const std::vector<FleetTask>& tasks,
                                   const std::vector<std::string>& tests) {
   std::set<std::string> wanted(tests.begin(), tests.end());
   for (const std::string& test : tests) {
-    wanted.insert(test.substr(0, test.find("::")));  // a whole-file task may not list its tests
+    // Also match by file name: a task that runs a whole file may not know the names of its tests.
+    wanted.insert(test.substr(0, test.find("::")));
   }
   std::vector<FleetTask> found;
   std::copy_if(tasks.begin(), tasks.end(), std::back_inserter(found), [&](const FleetTask& task) {

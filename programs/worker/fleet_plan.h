@@ -18,7 +18,8 @@ namespace quorate::cli {
 
 struct FleetTask {
   tasks::NewTask task;
-  std::vector<std::string> tests;  // empty if only the worker discovers the tests
+  // The names of the task's tests. Empty if they become known only when the worker runs the task.
+  std::vector<std::string> tests;
   bool has_many_results = false;
 };
 
@@ -28,17 +29,20 @@ struct FleetPlan {
   std::vector<std::pair<std::string, runner::Report>> refused;
 };
 
-// `cpu_max` is the CPU count of the largest worker. The requirements of tests are capped at it.
+// Returns the tasks for the tests in `found`. `cpu_max` is the CPU count of the largest worker. No
+// task requests more CPUs than that, because no worker could run it.
 [[nodiscard]] FleetPlan plan_tasks(const runner::Found& found, const TestOptions& options,
                                    uint32_t cpu_max);
 
-// Returns one task per test of a pytest file. Tests of the same group never run concurrently.
+// Returns one task per test of a pytest file. groups[i] is the group of tests[i], or empty. A group
+// name becomes a lock of the task, so tests of the same group never run concurrently.
 [[nodiscard]] std::vector<FleetTask> plan_pytest(const std::string& file,
                                                  const std::vector<std::string>& tests,
                                                  const std::vector<std::string>& groups,
                                                  const TestOptions& options);
-// Returns one task for a whole file, whose tests the worker collects. `is_listed` means that the
-// client was able to import the file.
+// Returns one task for a whole pytest file; the worker collects the file's tests. `is_listed` means
+// that the client imported the file successfully. If the import then fails on a worker, that worker
+// is considered broken, not the test.
 [[nodiscard]] FleetTask plan_pytest_file(const std::string& file, const TestOptions& options,
                                          bool is_listed);
 // Returns the pytest tasks that run any of `tests`.

@@ -47,7 +47,8 @@ bool enter_new_namespace() {
   return mount(nullptr, "/", nullptr, MS_REC | MS_PRIVATE, nullptr) == 0;
 }
 
-// Makes a directory entry visible in `copy`: by a bind mount, or by copying a symbolic link.
+// Makes the file or directory `entry` appear under the same name in the directory `copy`. A
+// symbolic link is copied; anything else is bind-mounted.
 bool show(const fs::path& entry, const fs::path& copy) {
   std::error_code error;
   const fs::path target = copy / entry.filename();
@@ -63,8 +64,9 @@ bool show(const fs::path& entry, const fs::path& copy) {
   return show_at(entry, target) || errno == EACCES;  // inaccessible entries are skipped
 }
 
-// Mounts `place`. An unprivileged user may be unable to create the mount point, so the nearest
-// existing ancestor is replaced by a tmpfs that mirrors its entries, and the path is created there.
+// Bind-mounts place.contents at place.path. If that path does not exist, an unprivileged user may
+// be unable to create it. So the nearest existing ancestor is covered with a writable tmpfs that
+// mirrors the ancestor's entries, and the mount point is created in that tmpfs.
 bool cover(const Place& place, const std::string& scratch) {
   std::error_code error;
   if (fs::is_directory(place.path, error)) {
@@ -75,9 +77,11 @@ bool cover(const Place& place, const std::string& scratch) {
     parent = parent.parent_path();
   }
   fs::create_directories(scratch, error);
+  // `scratch` may lie below `parent`. The tmpfs is made unbindable so that the recursive bind
+  // mounts below do not mount it into itself.
   if (mount("quorate", scratch.c_str(), "tmpfs", 0, "mode=755") != 0 ||
       mount(nullptr, scratch.c_str(), nullptr, MS_UNBINDABLE, nullptr) != 0) {
-    return false;  // unbindable, so that the mirror does not contain itself
+    return false;
   }
   for (const fs::directory_entry& entry : fs::directory_iterator(parent, error)) {
     if (!show(entry.path(), scratch)) {
@@ -140,7 +144,8 @@ Result<std::vector<runner::Descriptor>> make_view(const std::vector<Place>& plac
     const bool is_new = fstat(made.get(), &there) == 0 &&
                         stat(("/proc/self/ns/" + std::string(name)).c_str(), &here) == 0 &&
                         there.st_ino != here.st_ino;
-    if (is_new) {  // a process cannot re-enter its own user namespace
+    // Skip a namespace that the child shares with us: entering one's own user namespace fails.
+    if (is_new) {
       namespaces.push_back(std::move(made));
     }
   }
@@ -190,7 +195,8 @@ bool write_at(const std::string& path, uint64_t offset, std::string_view bytes) 
   const ssize_t count =
       !file.is_open() ? -1
                       : pwrite(file.get(), bytes.data(), bytes.size(), static_cast<off_t>(offset));
-  errno = count < 0 ? errno : ENOSPC;  // a short write means that the disk is full
+  // errno matters only on failure. A short write sets none, and means that the disk is full.
+  errno = count < 0 ? errno : ENOSPC;
   return count == static_cast<ssize_t>(bytes.size());
 }
 
@@ -202,7 +208,8 @@ Status nobody_waits() { return wrong("no task of this run is waiting for files")
 Inputs::Inputs(std::string folder, uint64_t bytes_max)
     : contents_(folder + "/contents"), trees_(folder + "/runs"), bytes_max_(bytes_max) {
   std::error_code error;
-  fs::remove_all(trees_, error);  // left by an earlier process, whose tasks are gone
+  // Remove the copies that an earlier worker process left behind; its tasks no longer run.
+  fs::remove_all(trees_, error);
   fs::create_directories(contents_, error);
   fs::create_directories(trees_, error);
   remove_oldest(contents_, bytes_max_);
@@ -217,7 +224,8 @@ Inputs::Found Inputs::find(const std::string& run, const std::string& key) {
   const Instant now = Machine::now();
   const auto [place, is_new] = runs_.try_emplace(run);
   Run& found = place->second;
-  if (!is_new && found.key != key) {  // same run number, but from a different cluster
+  // A different key means that another cluster used this run number before. Discard those files.
+  if (!is_new && found.key != key) {
     std::error_code error;
     fs::remove_all(tree_of(run), error);
     found = Run();
@@ -332,7 +340,8 @@ std::string Inputs::read(const std::string& run, const std::string& path, uint64
   return bytes;
 }
 
-// Records activity of the client. Returns true if a task is waiting for the run's files.
+// Records that the run's client has just sent something, which restarts the upload timeout. Returns
+// false if the run is unknown or is not waiting for files.
 bool Inputs::hear(const std::string& name) {
   const std::lock_guard lock(mutex_);
   const auto found = runs_.find(name);
@@ -398,7 +407,7 @@ Status Inputs::take_piece(const std::string& name, const tasks::Piece& piece) {
   std::map<std::string, uint64_t>& all = uploads_[name].missing;
   const auto missing = all.find(std::string(piece.digest));
   if (missing == all.end()) {
-    return Status::success();  // a duplicate
+    return Status::success();  // this file is already complete, or was never requested
   }
   const std::string part = path_of(piece.digest) + "." + name;
   std::error_code error;
@@ -407,7 +416,8 @@ Status Inputs::take_piece(const std::string& name, const tasks::Piece& piece) {
     fs::remove(part, error);
     uploads_.erase(name);
     const Status full(Code::kUnavailable, "cannot store the files of the run: " + why);
-    set_view(name, full);  // otherwise its tasks would wait forever
+    // Mark the run's files as failed, so that its tasks stop waiting for the upload.
+    set_view(name, full);
     return full;
   }
   if (piece.offset + piece.bytes.size() < missing->second) {
@@ -442,7 +452,8 @@ Status Inputs::refuse_changed(const std::string& name, std::string_view digest) 
   return changed;
 }
 
-// Builds the run's directory tree and its view.
+// Copies the run's files from the cache into its own directory tree, and creates the mount
+// namespace in which they appear at the client's paths.
 // REQUIRES: receiving_ is held, and all contents are in the cache.
 void Inputs::finish(const std::string& name, const tasks::Bundle& bundle) {
   const Status copied = copy_files(name, bundle);
@@ -461,7 +472,8 @@ void Inputs::finish(const std::string& name, const tasks::Bundle& bundle) {
     }
   }
   uploads_.erase(name);
-  std::set<std::string> used;  // must not be evicted: other uploads need them
+  // Trim the cache, but keep the contents that unfinished uploads of other runs rely on.
+  std::set<std::string> used;
   for (const auto& [run, upload] : uploads_) {
     for (const tasks::BundleFile& file : upload.bundle.files) {
       used.insert(file.digest);

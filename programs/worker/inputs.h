@@ -31,16 +31,19 @@ struct Place {
   std::string contents;  // the real directory
 };
 
-// Creates a view and returns its namespaces in the order in which a process must enter them. They
-// exist as long as a descriptor or a process refers to them. `scratch` is an unused path prefix.
+// Creates a view, which is a mount namespace in which `places` are mounted. Returns descriptors for
+// its user namespace (if one was needed) and its mount namespace, in the order in which a process
+// must enter them. The namespaces exist as long as a descriptor or a process refers to them.
+// `scratch` is an unused path prefix for temporary mount points.
 [[nodiscard]] Result<std::vector<runner::Descriptor>> make_view(const std::vector<Place>& places,
                                                                 const std::string& scratch);
 
-// Translates an absolute path in the view to the real path outside it.
+// Translates an absolute path as tests see it, inside the mount namespace with `places`, to the
+// path of the same file as the worker process sees it.
 [[nodiscard]] std::string own_path(const std::vector<Place>& places, const std::string& path);
 
-// Returns the command prefix that enters the view. It must be followed by the working directory and
-// then the command.
+// Returns the start of an nsenter command line that runs a command inside `namespaces`. The caller
+// must append the working directory and then the command.
 [[nodiscard]] std::vector<std::string> words_to_enter(
     const std::vector<runner::Descriptor>& namespaces);
 
@@ -59,16 +62,19 @@ class Inputs {
     std::vector<Place> places = {};
     bool is_set_up = false;
   };
-  // Returns the state of a run's files. The first call allows the client to upload them. A run of
-  // another cluster may have the same number, and is distinguished by its key.
+  // Returns the state of the files for the test run with the number `run`. The first call registers
+  // the run and its key; uploads are rejected before that. If the number is known with a different
+  // key, it came from another cluster, and the old files are discarded.
   [[nodiscard]] Found find(const std::string& run, const std::string& key);
-  // Records that the setup command has succeeded in the run's current files.
+  // Records that the project's setup command (such as `npm ci`) has succeeded in this run's copy of
+  // the files, so that it does not run again for later tasks.
   void confirm_setup(const std::string& run);
   // Removes the files of runs that have been idle for a while. `busy` lists the runs that have
   // tasks.
   void forget_unused(const std::set<std::string>& busy);
 
-  // Returns "" if no task has asked for the files of this run.
+  // Returns the secret key with which the run's client authenticates, or "" if find() has not
+  // registered the run.
   [[nodiscard]] std::string key_of(const std::string& run) const;
   // Returns true if a task is waiting for the run's files. Also counts as a use of the run, so that
   // its files are kept while the client polls.
@@ -77,8 +83,8 @@ class Inputs {
   [[nodiscard]] Result<std::vector<std::string>> take_list(const std::string& run,
                                                            std::string_view text);
   [[nodiscard]] Status take_contents(const std::string& run, std::string_view pieces);
-  // Returns the files below `folder` that match a glob and are new or differ from the uploaded
-  // ones.
+  // Returns the files that the run's tests produced, for --collect: those below `folder` that match
+  // a glob and are new or differ from the uploaded version.
   [[nodiscard]] Result<tasks::Bundle> find_made(const std::string& run, const std::string& folder,
                                                 const std::vector<std::string>& globs) const;
   // Returns a chunk of one of the run's files, or "" at the end of the file or on error.
@@ -91,7 +97,7 @@ class Inputs {
     State state = State::kMissing;
     std::string error = {};
     std::vector<runner::Descriptor> namespaces = {};
-    int changes = 0;  // number of digest mismatches during uploads
+    int changes = 0;  // how often an uploaded file did not match its digest
     Instant heard_at = {};
     Instant used_at = {};
     std::vector<Place> places = {};
@@ -100,7 +106,8 @@ class Inputs {
   };
   struct Upload {
     tasks::Bundle bundle = {};
-    std::map<std::string, uint64_t> missing = {};  // sizes, by digest
+    // The size of each file that has not been uploaded yet, keyed by digest.
+    std::map<std::string, uint64_t> missing = {};
   };
 
   [[nodiscard]] std::string path_of(std::string_view digest) const;
@@ -110,7 +117,8 @@ class Inputs {
   [[nodiscard]] Status take_piece(const std::string& run, const tasks::Piece& piece);
   [[nodiscard]] Status refuse_changed(const std::string& name, std::string_view digest);
   void finish(const std::string& name, const tasks::Bundle& bundle);
-  // Marks the run as ready, or as failed if `view` is an error.
+  // Stores the namespaces in which the run's files are mounted, and marks the files as ready. If
+  // `view` is an error, marks them as failed instead.
   void set_view(const std::string& name, Result<std::vector<runner::Descriptor>> view);
   [[nodiscard]] Status copy_files(const std::string& name, const tasks::Bundle& bundle) const;
 

@@ -63,7 +63,8 @@ std::optional<runner::Process> Job::next_process() {
   return process;
 }
 
-// Follows the same rule as Run::end_command(): the command passes only if a report says so.
+// Handles an event of a job that is a single command. As in Run::end_command(), the command passes
+// only if a kResult event says so; a process that ends without one counts as a failure.
 void Job::handle_command(const runner::Event& event) {
   if (event.type == runner::Event::Type::kResult && !report_) {
     report_ = event.report;
@@ -89,7 +90,8 @@ void Job::handle(const runner::Event& event) {
   }
   const bool is_error =
       event.type == runner::Event::Type::kResult && is_failure(event.report.outcome);
-  // If a file that the client could import fails to load here, this machine is to blame.
+  // If a test file fails to load here although the client could import it, this machine is broken
+  // (it may lack a package). That is recorded in defect_ instead of as a test failure.
   const bool is_of_listed_file = std::any_of(tasks_.begin(), tasks_.end(), [&](const Task& task) {
     return task.payload.is_listed && task.payload.file == event.name;
   });
@@ -167,7 +169,9 @@ runner::Command Job::complete(runner::Command command) const {
 
 runner::Command Job::command_of(const Task& task) const {
   runner::Command command = task.payload.command;
-  if (command.adapter.empty()) {  // a suite keeps its own limit, which applies per retry
+  // A plain command gets the task's time limit. A suite of a tool with an adapter (go, cargo, ...)
+  // keeps the limit from its payload, which applies to each retry separately.
+  if (command.adapter.empty()) {
     command.time_limit = task.lease.time_limit;
   }
   return command.words.empty() ? command : complete(std::move(command));
@@ -339,7 +343,8 @@ TaskResult Job::whole_result(const Task& task, Instant now) const {
     report.message = std::to_string(failed) + " of " + std::to_string(records.size()) +
                      " tests failed; the first one is " + report.message;
   }
-  // An empty suite is no error here. The client checks that the whole run has at least one test.
+  // A suite (one invocation of a tool such as `go test`) may contain no tests and still pass. The
+  // client checks that all suites together have at least one test.
   const runner::Conclusion conclusion = runner::conclude(*run_);
   const bool has_passed = conclusion == runner::Conclusion::kPassed ||
                           (conclusion == runner::Conclusion::kEmpty && run_->has_suites());

@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 // Job: a batch of leased tasks, from their payloads to the results that the worker reports.
 //
-// Tasks with the same token form one job. The cluster expects them to run sequentially.
+// Tasks that the cluster leased together have the same token, the last part of the attempt ID
+// RUN-TASK-TOKEN. They form one job, and the cluster expects them to run sequentially.
 //
 // A job with a single command, as from `quorate exec`, is one process whose report is the result.
 // Any other job uses a runner::Run, the planner that `quorate test` uses on a single machine. A
@@ -34,16 +35,19 @@ class Job {
   // Returns nullopt if no process can start now.
   [[nodiscard]] std::optional<runner::Process> next_process();
   void handle(const runner::Event& event);
-  // Returns the finished processes whose descendants are no longer needed by any test.
+  // Returns the IDs of exited processes whose background children may now be killed. A fixture's
+  // setup may start a server, for example, which must live until the tests that use it have ended.
   [[nodiscard]] std::vector<uint32_t> take_released();
 
-  // Drops an attempt that the cluster has cancelled. Returns true if that leaves no attempt open.
+  // Drops an attempt that the cluster has cancelled, so that no result is produced for it. Returns
+  // true if it was the job's last unfinished attempt; the caller then stops the job's processes.
   bool forget(const std::string& attempt);
   [[nodiscard]] std::vector<std::string> forgotten() const;
   // Starts no more processes. The caller stops those that are running.
   void interrupt();
-  // Returns the tool's error if this machine cannot run any task of the run. The job then produces
-  // no more results, and give_up() returns the attempts that must run elsewhere.
+  // Returns an error report if this machine turned out to be unable to run the tests, for example
+  // because pytest does not start. The caller then calls give_up(), which returns the unfinished
+  // attempts so that other workers can run them.
   [[nodiscard]] const std::optional<runner::Report>& defect() const { return defect_; }
   [[nodiscard]] std::vector<std::string> give_up();
   // Fails all tasks of the job with the message `why`.
@@ -53,7 +57,7 @@ class Job {
   // that the job's processes have written.
   [[nodiscard]] std::vector<tasks::TaskResult> take_results(Instant now, uint64_t output_size);
 
-  // The run number and the token, such as "3-4711".
+  // Returns the job's ID, which consists of the run number and the lease token, such as "3-4711".
   [[nodiscard]] const std::string& batch() const { return batch_; }
   [[nodiscard]] std::string run_number() const { return batch_.substr(0, batch_.find('-')); }
   [[nodiscard]] const tasks::Shared& shared() const { return shared_; }
@@ -64,8 +68,9 @@ class Job {
   struct Task {
     tasks::Lease lease;
     tasks::Payload payload;
-    std::string error;                       // why the task cannot run, if not empty
-    std::optional<runner::RecordId> record;  // unset for pytest and for groups
+    std::string error;  // why the task cannot run, if not empty
+    // The index of the test's record in run_. Unset for pytest tasks and for groups of tests.
+    std::optional<runner::RecordId> record;
     bool is_reported = false;
     bool is_forgotten = false;
   };
@@ -91,12 +96,12 @@ class Job {
   std::optional<runner::Report> defect_;
   Instant began_;
 
-  // These are used if the job is one command.
+  // The next three fields are used only if the job is a single command.
   std::optional<runner::Process> command_;  // reset when the process starts
   bool is_running_ = false;
   std::optional<runner::Report> report_;  // final once the process has exited
 
-  // These are used for any other job.
+  // The next two fields are used for all other jobs. `programs_` lists their GoogleTest programs.
   std::unique_ptr<runner::Run> run_;
   std::vector<runner::Command> programs_;
 };

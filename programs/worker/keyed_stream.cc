@@ -16,7 +16,8 @@ namespace quorate::tasks {
 namespace {
 
 constexpr size_t kSizeBytes = 4;
-constexpr size_t kFrameBytesMax = 64 * 1024 * 1024;  // enough to list several 100,000 files
+// Large enough for the file list of a project with several hundred thousand files.
+constexpr size_t kFrameBytesMax = 64 * 1024 * 1024;
 // OpenSSL's PSK callbacks require a cipher suite with SHA-256.
 constexpr const char* kCipher = "TLS_AES_128_GCM_SHA256";
 
@@ -145,7 +146,8 @@ Result<KeyedStream> KeyedStream::connect(const std::string& address, const std::
   RETURN_IF_ERROR(made);
   const std::shared_ptr<SSL_CTX> context = make_context(TLS_client_method());
   SSL_CTX_set_psk_client_callback(context.get(), kTellKey);
-  // no CA is loaded, so certificates are rejected
+  // Verification is on but no CA is loaded, so any certificate is rejected. A server can therefore
+  // authenticate only with the pre-shared key.
   SSL_CTX_set_verify(context.get(), SSL_VERIFY_PEER, nullptr);
   KeyedStream stream(std::move(made->socket), context.get());
   stream.hangup_ = std::move(made->hangup);
@@ -225,7 +227,9 @@ Status KeyedStream::read(char* bytes, size_t size) const {
 }
 
 bool KeyedStream::has_gone() const {
-  char byte = 0;  // pending data can only be the TLS close_notify
+  // No message is expected, so readable data can only be TLS's close_notify alert. Both data and
+  // end of file therefore mean that the peer has closed the connection.
+  char byte = 0;
   return recv(socket_.get(), &byte, 1, MSG_PEEK | MSG_DONTWAIT) >= 0;
 }
 

@@ -47,7 +47,7 @@ class Hangup {
 
  private:
   friend class KeyedStream;
-  // Registers the socket until the returned handle is destroyed.
+  // Registers a socket for hang_up() to shut down, until the returned handle is destroyed.
   [[nodiscard]] std::shared_ptr<void> add(int socket);
 
   std::mutex mutex_;  // guards everything below
@@ -57,9 +57,9 @@ class Hangup {
 
 class KeyedStream {
  public:
-  // Connects to the worker at `address` (host:port), which looks up the key by the run number
-  // `run`. Every blocking call ends after `timeout`, or through `hangup`, which must outlive the
-  // connection.
+  // Connects to the worker at `address` (host:port). The run number `run` is sent as the PSK
+  // identity, by which the worker looks up its copy of `key`. Each blocking call fails after
+  // `timeout`, or when another thread calls hangup->hang_up(). `hangup` must outlive the stream.
   [[nodiscard]] static Result<KeyedStream> connect(const std::string& address,
                                                    const std::string& run, const std::string& key,
                                                    Duration timeout, Hangup* hangup = nullptr);
@@ -84,7 +84,9 @@ class KeyedStream {
 
   std::string run_;
   runner::Descriptor socket_;
-  std::shared_ptr<void> hangup_;  // must be destroyed before the socket is closed
+  // Registers socket_ with a Hangup. Declared after socket_ so that it is destroyed first;
+  // otherwise hang_up() could shut down a descriptor number that has been reused.
+  std::shared_ptr<void> hangup_;
   std::unique_ptr<SSL, Free> tls_;
 };
 

@@ -152,7 +152,9 @@ using tasks::TaskResult;
 namespace {
 
 constexpr Duration kTakeWait = Duration::seconds(20);
-constexpr Duration kBeatWithTasks = Duration::millis(500);  // bounds the delay of a cancellation
+// The heartbeat interval while tasks run. Cancellations arrive in heartbeat responses, so this
+// bounds their delay.
+constexpr Duration kBeatWithTasks = Duration::millis(500);
 constexpr int kBeatsPerLease = 3;
 constexpr Duration kPause = Duration::millis(200);  // after a call that failed
 constexpr size_t kReportMax = 1'000;
@@ -286,7 +288,8 @@ void Link::drain() {
 
 void Link::leave() {
   client::Options options = options_;
-  options.timeout = Duration::seconds(2);  // best effort: otherwise the lease expires
+  // Leaving is best effort. If the call fails, the cluster drops the worker when its lease expires.
+  options.timeout = Duration::seconds(2);
   (void)Calls(options).leave(offer_).ok();
 }
 
@@ -295,7 +298,8 @@ void Link::pause(Duration duration) {
   changed_.wait_for(lock, in_nanos(duration), [this] { return ends_; });
 }
 
-// Registers unless another thread has already replaced the instance `known`. Registrations are
+// Registers the worker and stores the new instance number. `known` is the number that the caller
+// found invalid; if instance_ differs, another thread has registered already. Registrations are
 // serialized, because two concurrent ones would evict each other like two workers with the same
 // name.
 Status Link::register_again(Calls& calls, uint64_t known) {
@@ -313,9 +317,10 @@ Status Link::register_again(Calls& calls, uint64_t known) {
   return Status::success();
 }
 
-// Called when the lease is lost. With recent heartbeats, that can only mean that another process
-// has registered under the same name. A single occurrence may stem from an earlier process of this
-// worker, so the worker gives up and returns true only after kReplacedMax in a row.
+// Called when the cluster reports that this worker's lease is lost. If a heartbeat succeeded
+// recently, the lease cannot have expired, so another process must have registered under the same
+// name. A single occurrence may stem from an earlier process of this worker. After kReplacedMax
+// occurrences in quick succession, the function sets failure_ and returns true.
 bool Link::was_replaced() {
   const std::lock_guard lock(mutex_);
   const Instant now = runner::Machine::now();
@@ -366,7 +371,9 @@ void Link::take_all() {
   });
   uint64_t number = 0;
   uint64_t instance = 0;
-  std::optional<uint64_t> last;  // cursor for next(); unset: reconcile with lease_tasks()
+  // The cursor for next(). While it is unset, the loop calls lease_tasks() instead, which also
+  // synchronizes the list of held attempts with the cluster.
+  std::optional<uint64_t> last;
   while (true) {
     {
       const std::lock_guard lock(mutex_);
@@ -381,7 +388,9 @@ void Link::take_all() {
              : calls.lease_tasks(offer_, instance, ++number, held(), Calls::Want::kAll);
     if (!taken.ok()) {
       last.reset();
-      // A lost response is harmless: the next lease_tasks() releases the tasks that never arrived.
+      // If the outcome is unknown, the cluster may have leased tasks that never arrived here. Retry
+      // at once: lease_tasks() lists the attempts that we hold, and the cluster takes back the
+      // rest.
       if (taken.status().code() != Code::kUnknownOutcome &&
           !handle_trouble(calls, instance, taken.status())) {
         pause(kPause);
@@ -389,7 +398,7 @@ void Link::take_all() {
       continue;
     }
     (void)handle_trouble(calls, instance, Status());
-    // After a long poll without tasks, reconcile again.
+    // If a long poll returned no tasks, clear the cursor so that lease_tasks() is called next.
     last = last && taken->leases.empty() ? std::nullopt : std::optional(taken->last);
     accept(std::move(*taken));
   }
@@ -427,9 +436,10 @@ void Link::take_no_more(uint64_t number) {
   }
 }
 
-// Processes the cancellations in a heartbeat response. The lease of an unknown attempt may still be
-// in flight, so such an attempt is remembered in stopped_ and confirmed right away. REQUIRES:
-// mutex_ is held, and `held` is sorted.
+// Processes the cancellations in a heartbeat response. If a cancelled attempt is unknown here, the
+// response with its lease may still be in flight. It is then added to stopped_, so that it never
+// starts, and is reported as stopped right away.
+// REQUIRES: mutex_ is held, and `held` is sorted.
 void Link::take_orders(const tasks::verbs::Beaten& beaten, const std::vector<std::string>& held) {
   std::vector<std::string> unknown;
   for (const tasks::verbs::Attempt& order : beaten.stop) {
@@ -466,8 +476,9 @@ void Link::beat_all() {
     if (beaten.ok()) {
       take_orders(*beaten, held);
     }
-    // With tasks, heartbeats are more frequent so that cancellations arrive quickly. The first task
-    // does not trigger one immediately, because most tasks are short.
+    // While the worker has tasks, it sends heartbeats more often so that cancellations arrive
+    // quickly. A task that arrives at an idle worker switches to the short interval, but triggers
+    // no immediate heartbeat, because most tasks end before one is needed.
     if (held_.empty()) {
       changed_.wait_for(lock, in_nanos(usual), [&] { return ends_ || !held_.empty(); });
     }
@@ -533,7 +544,8 @@ void Link::send(Calls& calls, const std::vector<TaskResult>& results) {
     }
     status = calls.report(offer_.pool, results);
   }
-  if (!status.ok() && results.size() > 1) {  // send them singly to isolate the rejected one
+  // The cluster rejected the batch. Send each result separately, so that only the bad one is lost.
+  if (!status.ok() && results.size() > 1) {
     for (const TaskResult& result : results) {
       send(calls, {result});
     }

@@ -60,7 +60,8 @@ class Journal {
   std::string path_;
   runner::Descriptor file_;
   uint64_t size_ = 0;
-  std::map<std::string, std::string> open_;  // result JSON by attempt; empty while it runs
+  // The unacknowledged attempts. The value is the result as JSON, or empty while the attempt runs.
+  std::map<std::string, std::string> open_;
 };
 
 struct LinkUpdates {
@@ -86,7 +87,8 @@ class Link {
   // Confirms that the processes of cancelled attempts have exited. The cluster does not release
   // their locks before that.
   void confirm_stop(const std::vector<std::string>& attempts);
-  // Returns attempts to the cluster because this machine cannot run any task of their runs.
+  // Returns attempts to the cluster because this machine cannot run them. The cluster then assigns
+  // this worker no other task of the same runs either.
   void refuse(const std::vector<std::string>& attempts, const std::string& why);
 
   // Stops leasing new tasks.
@@ -132,8 +134,9 @@ class Link {
   std::condition_variable has_results_;  // signalled on results, refusals and shutdown
   Journal journal_;
   LinkUpdates updates_;
-  std::set<std::string> held_;     // attempts that are leased and not yet acknowledged
-  std::set<std::string> stopped_;  // cancelled before their lease arrived; must not start
+  std::set<std::string> held_;  // attempts that are leased and not yet acknowledged
+  // Attempts that the cluster cancelled before their lease arrived here. They must not start.
+  std::set<std::string> stopped_;
   std::deque<tasks::TaskResult> results_;
   std::deque<Refusal> refusals_;
   uint64_t instance_ = 0;

@@ -14,9 +14,9 @@ constexpr Duration kSilenceMax = Duration::seconds(3);
 constexpr std::string_view kCutBegin = "\n[... ";
 constexpr std::string_view kCutEnd = " bytes left out ...]\n";
 
-// Finds the marker line that replaces the middle of an output. The output itself may contain
-// similar lines, so the marker is identified by its count of missing bytes. If the output was
-// truncated twice, no count matches and the first marker is used.
+// Finds the line "[... N bytes left out ...]" that replaces the middle of a long output. The output
+// itself may contain similar lines, so this looks for the one whose N matches the original `size`.
+// If the output was truncated twice, no N matches, and the first such line is returned.
 std::string_view find_cut(std::string_view kept, uint64_t size) {
   std::string_view first;
   for (size_t at = kept.find(kCutBegin); at < kept.size(); at = kept.find(kCutBegin, at + 1)) {
@@ -86,7 +86,9 @@ LiveOutput::Read LiveOutput::read(const std::string& address, const std::string&
   }
   const Result<KeyedStream> worker =
       KeyedStream::connect(address, run_of(attempt), key_, kSilenceMax);
-  if (!worker.ok()) {  // the worker forgets the key when it removes the output
+  // kNotFound means that the worker is up but does not know the run's key. It forgets the key when
+  // it removes the run's output.
+  if (!worker.ok()) {
     return worker.status().code() == Code::kNotFound ? Read::kNotThere : Read::kUnreachable;
   }
   if (!worker->send("output " + attempt + " " + std::to_string(position_))) {

@@ -27,7 +27,8 @@ class Frames {
 
 class LiveOutput {
  public:
-  // `key` is Shared::key of the run. `has_frames` must equal Payload::separates_errors.
+  // `key` is the run's secret key (Shared::key). `has_frames` says that the output is split into
+  // stdout and stderr frames, and must equal Payload::separates_errors of the task.
   LiveOutput(std::string key, bool has_frames, runner::OnOutput on_output)
       : key_(std::move(key)),
         has_frames_(has_frames),
@@ -66,7 +67,8 @@ struct Rest {
   std::string text;      // contains a marker line where bytes are missing
   uint64_t missing = 0;  // bytes
 };
-// `kept` is the cluster's copy of an output of `size` bytes. A long output lacks its middle.
+// Returns a task's output from byte `from` on. `kept` is the cluster's copy, in which a marker line
+// replaces the middle of a long output. `size` is the size of the original output.
 [[nodiscard]] Rest rest_of_output(std::string_view kept, uint64_t size, uint64_t from);
 
 }  // namespace quorate::tasks

@@ -41,7 +41,7 @@ constexpr Flag kFlags[] = {
     {"--help", "", "this text"},
 };
 
-// The spellings of other test runners.
+// Flags of other test runners (ctest, pytest) that are accepted as aliases of our own flags.
 constexpr std::pair<std::string_view, std::string_view> kAliases[] = {
     {"-j", "--slots"},
     {"-n", "--slots"},
@@ -157,8 +157,8 @@ bool is_last_failed(const std::string& word) {
   return word == "--last-failed" || word == "--lf" || word == "--rerun-failed";
 }
 
-// Recognizes "-j4". Go's long flags also have a single dash ("-json"), so for go the rest must be
-// digits.
+// Returns true for a short flag with an attached value, such as "-j4". Go's long flags also have a
+// single dash ("-json"), so for `go test` the value must consist of digits.
 bool is_short_with_value(const std::string& tool, const std::string& word) {
   return (word.starts_with("-j") || word.starts_with("-n")) && word.size() > 2 &&
          (tool != "go" || word.find_first_not_of("0123456789", 2) == std::string::npos);
@@ -188,7 +188,9 @@ Result<TestOptions> parse_test_options(const std::string& tool,
   for (size_t at = 0; at < words.size(); ++at) {
     const std::string& word = words[at];
     if (word == "--") {
-      at += tool == "cargo" ? 0 : 1;  // cargo passes what follows to its test programs
+      // Everything after "--" goes to the tool. cargo also gets the "--" itself, which tells it to
+      // pass the remaining arguments on to its test programs.
+      at += tool == "cargo" ? 0 : 1;
       options.words.insert(options.words.end(), words.begin() + static_cast<long>(at), words.end());
       break;
     }
@@ -250,7 +252,8 @@ Result<client::Options> cluster_of_run(TestOptions options, const runner::PastRu
 std::string cluster_suite(const std::string& suite) {
   std::error_code error;
   const fs::path here = fs::current_path(error);
-  // "ctest /home/me/web/build" and "ctest /src/web/build" are the same tests.
+  // Make the build tree's path relative, so that two checkouts such as "ctest /home/me/web/build"
+  // and "ctest /src/web/build" get the same name, "web: ctest build".
   const size_t space = suite.find(' ');
   std::string name = here.filename().string() + ": " + suite.substr(0, space);
   if (space != std::string::npos) {

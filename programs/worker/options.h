@@ -33,7 +33,8 @@ struct TestOptions {
   bool last_failed = false;
   // If set, only these tests run. Used for reruns; there is no flag for it.
   std::optional<std::vector<std::string>> only;
-  std::vector<runner::PastResult> earlier;  // results of the run that this one continues
+  // For `quorate test rerun`: the results of the interrupted run that this run completes.
+  std::vector<runner::PastResult> earlier;
   bool alone = false;
   bool lazy = false;
   bool divides = false;
@@ -42,8 +43,8 @@ struct TestOptions {
   std::string junit;
   std::string json;
   std::string html;
-  std::vector<std::string> collect;  // globs
-  std::string nodes;                 // addresses of the cluster that runs the tests
+  std::vector<std::string> collect;  // --collect: globs of the files to download from workers
+  std::string nodes;                 // --node: addresses of the cluster that runs the tests
   std::string pool = "default";
   bool local = false;  // run on this machine even if QUORATE_NODES is set
 };
@@ -56,7 +57,8 @@ struct TestOptions {
 [[nodiscard]] std::string nodes_of(const TestOptions& options);
 // Returns the client options for that cluster, or nullopt for a local run.
 [[nodiscard]] Result<std::optional<client::Options>> cluster_of(const TestOptions& options);
-// Returns the cluster of an earlier run, unless --node overrides it. Fails if neither is known.
+// Returns the client options for the cluster that executed the earlier test run `run`. --node
+// overrides the recorded addresses. Fails if no cluster is known.
 [[nodiscard]] Result<client::Options> cluster_of_run(TestOptions options,
                                                      const runner::PastRun& run);
 // Returns the name under which the cluster stores the history of a suite. It does not depend on

@@ -24,7 +24,7 @@ namespace quorate::worker {
 namespace {
 
 constexpr auto kExitTimeout = std::chrono::seconds(30);
-// Bounds the number of sessions. A killed client never ends its session.
+// A client that is killed never ends its session, so the oldest is evicted at this limit.
 constexpr size_t kSessionsMax = 1'000;
 // The logs of a session must fit into one message of a KeyedStream.
 constexpr size_t kSessionLogBytesMax = 60 * 1024 * 1024;
@@ -40,7 +40,8 @@ void Sessions::begin(const std::string& run, const std::string& key, int wake) {
         [](const auto& a, const auto& b) { return a.second.number < b.second.number; }));
   }
   Session& session = sessions_[run];
-  if (session.key != key) {  // same run number, but from a different cluster
+  // A different key means that another cluster used this run number before. Discard that session.
+  if (session.key != key) {
     session = {};
   }
   session.key = key;
@@ -85,7 +86,8 @@ std::string Sessions::extract_text(const std::string& run, const std::string& na
   return text ? std::move(text.mapped()) : "";
 }
 
-// Killed clients never fetch their logs and texts, so those of the oldest sessions are evicted.
+// Drops the logs and texts of the oldest sessions while the total exceeds kAllLogBytesMax. They
+// would otherwise accumulate, because a client that was killed never fetches them.
 void Sessions::make_room() {
   std::map<uint64_t, Session*, std::greater<>> newest_first;
   for (auto& [name, session] : sessions_) {
@@ -380,7 +382,8 @@ Result<std::string> OutputServer::respond(const std::string& run, std::string_vi
   if (request == "end") {
     return "ended " + sessions_.end(run);
   }
-  return std::string(inputs_.is_wanted(run) ? "yes" : "no");  // "wanted"
+  // The only remaining request is "wanted", which asks if this worker needs the run's files.
+  return std::string(inputs_.is_wanted(run) ? "yes" : "no");
 }
 
 // `request` is an attempt ID and an offset: "3-17-4711 0". A client may only read the output of the
@@ -407,8 +410,8 @@ void OutputServer::send_output(const tasks::KeyedStream& client, std::string_vie
       return;
     }
   }
-  // The empty message tells the reader that the output is complete. A task that has written nothing
-  // has no file, which also counts as complete.
+  // An empty message tells the client that the output is complete. It is also sent if the task
+  // ended without writing anything, in which case there is no file and `piece` is unset.
   if (is_whole || (!piece && from == begin)) {
     (void)client.send("");
   }

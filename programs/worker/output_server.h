@@ -36,12 +36,14 @@ class Sessions {
   // `run` is the run number. `wake` is an eventfd, signalled when a client asks to end the session.
   void begin(const std::string& run, const std::string& key, int wake);
   void add_error(const std::string& run, const std::string& text);
-  // Stores a text until the client fetches it. An oversized text is dropped.
+  // Stores `text` under `name` until the run's client fetches it. An oversized text is dropped.
   void keep(const std::string& run, const std::string& name, std::string text);
-  // A log that exceeds the limit is dropped. The client detects that it is missing.
+  // Stores the log that a pytest process sent at the end of its session. A log that exceeds the
+  // size limit is dropped, and the client then treats that process's tests as unconfirmed.
   void add_log(const std::string& run, const std::string& log);
   [[nodiscard]] bool must_end(const std::string& run) const;
-  // Completes end() for all runs except those in `living`, which still have pytest processes.
+  // `living` lists the runs that still have pytest processes. For all other runs, a connection
+  // thread that is waiting in end() is woken up, because there is nothing left to wait for.
   void finish_others(const std::set<std::string>& living);
   // Called on shutdown. Pending and future calls of end() return immediately.
   void close();
@@ -61,7 +63,7 @@ class Sessions {
     std::string errors;
     std::string logs;
     std::map<std::string, std::string> texts;
-    uint64_t number = 0;  // sequence number; the lowest is evicted first
+    uint64_t number = 0;  // when begin() was last called; the lowest number is evicted first
     int wake = -1;
     bool must_end = false;
   };
@@ -108,7 +110,8 @@ class OutputServer {
   std::atomic<int> threads_ = 0;
   std::atomic<int> readers_ = 0;  // connections that are authenticated
   std::mutex mutex_;              // guards the two fields below
-  // Duplicated descriptors of unauthenticated connections, oldest first.
+  // A dup() of each connection that has not completed the TLS handshake, oldest first. The copy
+  // lets the accepting thread shut down the oldest connection when there are too many.
   std::map<uint64_t, runner::Descriptor> strangers_;
   uint64_t connections_ = 0;
   std::thread thread_;

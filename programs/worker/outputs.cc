@@ -92,7 +92,8 @@ void Outputs::close(const std::string& batch) {
   }
 }
 
-// The key is taken from the file names, so this also works for tasks from before a restart.
+// Output files are named RUN-TOKEN.KEY. The key is read from such a name, so it is also found for
+// tasks that ran before the worker was restarted.
 std::string Outputs::key_of(const std::string& run) const {
   const std::string begin = run + "-";
   {

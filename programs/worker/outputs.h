@@ -25,8 +25,9 @@ class Outputs {
  public:
   Outputs(std::string folder, uint64_t bytes_max);
 
-  // `batch` identifies the job, such as "3-4711". With `has_frames`, each write is prefixed with
-  // frame_head().
+  // Starts recording the output of a job. `batch` is the job's ID, such as "3-4711", and `key` the
+  // secret key of its run. With `has_frames`, each write is prefixed with frame_head(), so that the
+  // reader can separate stdout from stderr.
   void open(const std::string& batch, const std::string& key, bool has_frames);
   void write(const std::string& batch, runner::Stream stream, std::string_view bytes);
   void close(const std::string& batch);
@@ -51,7 +52,9 @@ class Outputs {
     bool has_frames = false;
     uint64_t written = 0;  // bytes from the processes, without frame headers
     uint64_t size = 0;     // size of the file
-    bool is_cut = false;   // all further output is dropped, so that the file has no gap
+    // Set once a write was dropped (size limit or full disk). All later writes are then dropped
+    // too, so that the file has no gap.
+    bool is_cut = false;
   };
 
   [[nodiscard]] std::string path_of(const std::string& batch, const std::string& key) const;

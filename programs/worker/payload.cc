@@ -139,7 +139,9 @@ json::array resources_array(const std::vector<runner::ResourceGroup>& groups) {
 
 // ---- decoding: the JSON may come from any client ------------------------------------------------
 
-// A release that changes the meaning of a field must write a higher "format". The default is 1.
+// The highest value of the JSON field "format" that this worker accepts; a missing field means 1. A
+// release that changes the meaning of a field must write a higher value, so that older workers
+// reject the payload instead of misreading it.
 constexpr uint32_t kPayloadFormat = 1;
 
 uint32_t count_of(const json::object& object, std::string_view name, uint32_t usual) {
@@ -186,15 +188,16 @@ bool are_lists_of_parts(const json::value& value) {
 
 struct Schema;
 
-// The expected type of some fields. `names` is separated by spaces.
+// The type that one or more JSON fields must have. `names` lists the fields, separated by spaces.
+// `fits` checks a value, and `expected` describes the type in error messages.
 struct Shape {
   std::string_view names;
   bool (*fits)(const json::value&);
   std::string_view expected;
-  const Schema* inner = nullptr;  // of the objects in the value
+  const Schema* inner = nullptr;  // the schema of objects nested in the value, if any
 };
 
-// The fields of an object: its own, and those of `base`.
+// The fields that a JSON object may have: those in `shapes`, plus all fields of the schema `base`.
 struct Schema {
   std::span<const Shape> shapes;
   const Schema* base = nullptr;
@@ -260,7 +263,8 @@ const Shape* find_shape(const Schema& schema, const std::string& name) {
   return schema.base == nullptr ? nullptr : find_shape(*schema.base, name);
 }
 
-// Checks an object, or all objects in nested lists. The error's message lacks its subject.
+// Checks an object, or all objects in nested lists, against `schema`. An error message starts with
+// a verb ("has the unknown field ..."); the caller prepends the name of the object.
 Status check_schema(const json::value& value, const Schema& schema) {
   if (value.is_array()) {
     for (const json::value& each : value.get_array()) {
@@ -363,7 +367,7 @@ Command read_command(const json::object& object) {
   return command;
 }
 
-// Reads indexes of other tests in the group.
+// Reads a list of dependencies. Each is the index of another test in Payload::group.
 std::vector<uint32_t> read_items(const json::object& object, std::string_view name) {
   std::vector<uint32_t> items;
   for (const json::value& each : array_of(object, name)) {
@@ -556,10 +560,11 @@ using runner::number_of;
 
 namespace {
 
-// The first line of a record list from which anything was dropped.
+// This line is prepended to an encoded list of test results that had to be shortened.
 constexpr std::string_view kPartial = "partial\n";
 constexpr size_t kShortTextBytes = 500;
-constexpr size_t kExplainedMax = 20;  // the first failures always keep short texts
+// When messages and outputs are dropped to save space, this many failed tests keep theirs.
+constexpr size_t kExplainedMax = 20;
 
 json::object attempt_object(const runner::Attempt& attempt, size_t text_bytes_max) {
   const runner::Report& report = attempt.report;
@@ -637,8 +642,9 @@ runner::Record summary_of(std::span<const runner::Record> records) {
 
 }  // namespace
 
-// Shrinks the records in steps until they fit: truncates the texts, then drops them except for the
-// first failures, and finally replaces the last records, passed tests first, with a summary.
+// Shrinks the records in steps until they fit into a task result. It first truncates messages and
+// outputs, then drops them except for the first failures. Finally it moves the failed tests to the
+// front and replaces more and more records at the end with a single summary record.
 std::string pack_records(std::vector<runner::Record> records, std::string* whole) {
   std::string lines = lines_of(records, SIZE_MAX);
   std::optional<std::string> packed = pack_whole(lines);

@@ -8,7 +8,8 @@
 // (docs/guide/workers.md). The other fields describe the tests of `quorate test`, so that a worker
 // applies the same rules as a local run.
 //
-// Shared holds the settings common to all tasks of a run. It is sent once per lease response.
+// Shared holds the settings that are common to all tasks of a run. The cluster sends it once per
+// run in each response that leases tasks, instead of repeating it in every payload.
 #pragma once
 
 #include <cstdint>
@@ -24,17 +25,19 @@ namespace quorate::tasks {
 
 struct Payload {
   runner::Command command;  // runs the test in its own process
-  // A GoogleTest program, which runs all tests of the task's family in one process.
+  // The GoogleTest program that contains the test. Tests of one program that are leased together
+  // run in a single process.
   runner::Command program;
   std::string case_name;   // name of the test in that program
   std::string file;        // a pytest file
   std::string test;        // a test in that file; empty: all of them
-  bool is_listed = false;  // the client was able to collect that file
+  bool is_listed = false;  // the client imported `file` without an error
   // Tests that share fixtures and so must run on one machine. Their results are encoded in the
   // task's output.
   std::vector<runner::Test> group;
-  uint32_t slots = 1;                            // maximum number of concurrent tests of the group
-  uint32_t retries = 0;                          // per test of the group, or per suite
+  uint32_t slots = 1;  // maximum number of concurrent tests of the group
+  // how often the worker retries a failed test of `group`, or a failed suite
+  uint32_t retries = 0;
   std::vector<runner::ResourceGroup> resources;  // CTest's RESOURCE_GROUPS
   bool separates_errors = false;                 // keep stderr separate from stdout
 
@@ -50,17 +53,22 @@ struct Setup {
   std::string folder;
   // Lock files. While they are unchanged, a cached result is copied instead of running the command.
   std::vector<std::string> locks;
-  std::vector<std::string> keeps;  // names of the outputs to cache, at any depth below `folder`
+  // The names of the files or directories to cache, such as "node_modules". They match at any depth
+  // below `folder`.
+  std::vector<std::string> keeps;
 };
 
 struct Shared {
   std::string folder;                    // default working directory
   std::vector<std::string> environment;  // "NAME=value", added to the worker's environment
   std::vector<std::string> pytest;       // the command that starts a pytest worker
-  bool pytest_whole = false;             // each process imports all files first
-  Duration pytest_time_limit;            // per test, even if a task has several
-  std::string marker;                    // a file that is visible only if the filesystem is shared
-  std::string key;                       // pre-shared key for KeyedStream connections
+  // each pytest process imports all test files before it runs a test
+  bool pytest_whole = false;
+  Duration pytest_time_limit;  // per test, even if a task has several
+  // The path of a temporary file on the client. A worker that can see it shares the client's
+  // filesystem and needs no upload.
+  std::string marker;
+  std::string key;  // pre-shared key for KeyedStream connections
   bool drops_output_of_successes = false;
   Setup setup = {};
 };
@@ -70,9 +78,10 @@ struct Shared {
 [[nodiscard]] std::string to_json(const Shared& shared);
 [[nodiscard]] Result<Shared> read_shared(std::string_view text);
 
-// Encodes the results of a task with several tests. Start times are relative to the start of the
-// task. If the records exceed the size limit of a task result, first texts and then passed tests
-// are dropped, and `whole` receives the complete form.
+// Encodes the results of a task with several tests, for use as the task's output. Start times are
+// relative to the start of the task. If the encoding exceeds the size limit of a task result, it is
+// shortened: first messages and outputs are dropped, then passed tests. In that case, `*whole`
+// receives the complete encoding.
 [[nodiscard]] std::string pack_records(std::vector<runner::Record> records,
                                        std::string* whole = nullptr);
 [[nodiscard]] bool is_partial(std::string_view packed);

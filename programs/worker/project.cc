@@ -23,7 +23,7 @@ namespace {
 namespace fs = std::filesystem;
 
 constexpr uint64_t kBytesMax = uint64_t{8} << 30U;
-constexpr std::string_view kMarker = ".quorate-";  // file name prefix of a Marker
+constexpr std::string_view kMarker = ".quorate-";  // the name of each Marker file starts with this
 
 bool is_part_of_build(const fs::path& path) {
   const std::string extension = path.extension().string();
@@ -80,8 +80,9 @@ bool has_file_at(const std::set<std::string>& paths, const std::string& place) {
   return paths.contains(place) || (inner != paths.end() && inner->starts_with(place + "/"));
 }
 
-// Returns the prefix of `path` that ends with the first component below `top` that is in `names`,
-// or "" if there is none.
+// Looks for the first component of `path` below `top` whose name is in `names`, and returns the
+// path up to it, or "" if there is none. For the name "node_modules", "/p/node_modules/a.js" yields
+// "/p/node_modules".
 std::string place_named(const std::vector<std::string>& names, const std::string& top,
                         const std::string& path) {
   size_t end = std::string::npos;
@@ -141,7 +142,8 @@ Result<std::vector<std::string>> own_files(const fs::path& top, const ProjectPar
   return files;
 }
 
-// Returns the error that asks the user to decide about these ignored files.
+// Returns an error that lists git-ignored `files` and asks the user to say in quorate-test.json
+// whether workers need them.
 Status ask_about(const std::vector<std::string>& files) {
   constexpr size_t kNamesMax = 8;
   std::map<std::string, std::vector<std::string>> by_folder;
@@ -163,8 +165,10 @@ Status ask_about(const std::vector<std::string>& files) {
                     R"(quorate-test.json which ones tests need: {"send": [GLOB], "omit": [GLOB]})");
 }
 
-// An ignored file may be a test, test data or a setting that makes a test fail. It may also be a
-// secret, or very large. Unless its path identifies it as part of the tests, the user must decide.
+// Adds to `paths` those git-ignored `files` that workers need. An ignored file may affect the tests
+// (test data, a setting), but may also be a secret or very large. So it is sent only if
+// quorate-test.json says so or its path marks it as part of the tests. If the user has not decided
+// about one of the other files, the function fails and asks.
 Status add_ignored_files(const std::vector<std::string>& files, const std::string& top,
                          const ProjectParts& parts, std::set<std::string>& paths) {
   const IgnoredFiles& ignored = parts.ignored;
@@ -261,7 +265,8 @@ BundleFile describe(const std::string& path) {
   file.size = size;
   file.is_executable =
       (fs::status(path, error).permissions() & fs::perms::owner_exec) != fs::perms::none;
-  file.digest = digest_of_file(path, size);  // only `size` bytes: a log may still grow
+  // Hash only the first `size` bytes, so that size and digest match even if the file is growing.
+  file.digest = digest_of_file(path, size);
   return file;
 }
 

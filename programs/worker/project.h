@@ -38,14 +38,19 @@ struct IgnoredFiles {
 struct ProjectParts {
   std::string build_tree;           // if set, this tree is sent too, without object files
   std::vector<std::string> needed;  // files to send even if git ignores them
-  // If this directory of the work tree is above the current one, the listing starts there.
+  // The project's top directory. If it is a parent of the current directory and inside a git work
+  // tree, all files below it are listed, not only those below the current directory.
   std::string root;
-  // Names of directories that the setup creates on workers. Sent only if git tracks files in them.
+  // Names of directories that the setup command creates on workers, such as "node_modules". Such a
+  // directory is not sent unless git tracks files in it.
   std::vector<std::string> left_out;
-  std::string setup_folder;  // below it, such a name may also denote the user's files
+  // The directory in which the setup command runs. Only a `left_out` directory directly in it is
+  // known to be generated. One with the same name deeper down may hold the user's own files.
+  std::string setup_folder;
   IgnoredFiles ignored;
-  std::vector<std::string> test_files;       // always sent
-  std::vector<std::string_view> test_paths;  // path fragments to send; see runner::Adapter
+  std::vector<std::string> test_files;  // always sent
+  // Git-ignored files are sent if their path contains one of these fragments, such as "/tests/".
+  std::vector<std::string_view> test_paths;
 };
 
 // Lists the files below the current directory that git does not ignore (all files outside a work

@@ -47,7 +47,8 @@ runner::MachineOptions PytestController::machine_options() {
 }
 
 void PytestController::handle_event(const runner::Event& event) {
-  // The controller reuses kFiles to announce the workers' configuration and the root directory.
+  // The controller process lists no files. Its kFiles event carries two other strings: the
+  // configuration for the pytest processes that run tests, and the project's root directory.
   if (event.type == runner::Event::Type::kFiles && event.names.size() == 2) {
     variable_ = "QUORATE_PYTEST_START=" + event.names[0];
     root_ = event.names[1];
@@ -110,7 +111,7 @@ std::optional<TestExit> PytestController::close(const runner::Ledger& ledger) {
   }
   if (failure_) {
     failure_->message = "no test has failed, but pytest ended with " + describe(ended_->ending);
-    failure_->output.clear();  // it was just printed
+    failure_->output.clear();  // print_output() has already shown it
   }
   return std::nullopt;
 }
@@ -209,7 +210,7 @@ void PytestLister::take_tests(const Event& event) {
       const runner::History* const history = store_.find(suite_of(options_), name);
       task.task.expected = task.task.expected + (history == nullptr ? Duration() : history->mean);
     }
-    problems_.clear();  // the worker will report them again
+    problems_.clear();  // the worker imports the file too, and reports the same problems
     return;
   }
   std::move(problems_.begin(), problems_.end(), std::back_inserter(results_));

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 // The pytest processes on the client that run no tests.
 //
-// PytestController configures the workers before they start and checks the session as a whole after
-// they have ended. Its Python side is quorate_controller.py. PytestLister collects the tests for a
-// run on a cluster.
+// PytestController runs a pytest process that prepares the configuration for the processes that run
+// tests, and checks the session as a whole after they have ended. Its Python side is
+// quorate_controller.py. PytestLister collects the tests for a run on a cluster.
 #pragma once
 
 #include <functional>
@@ -38,17 +38,20 @@ class PytestController {
   [[nodiscard]] std::optional<TestExit> open();
   // Adds the log that a worker process sends at the end of its session.
   void add_log(std::string_view log) { logs_.append(log).append("\n"); }
-  // Returns the tests that did not fail but whose process sent no log, so that the outcome of its
-  // session is unknown. After an interrupt, returns nothing, and close() returns the exit code.
+  // Returns the tests that did not fail, but whose pytest process ended without sending its session
+  // log. Their fixture teardown may have failed unnoticed, so they must run again. If the wait is
+  // interrupted, the list is empty and close() returns the exit code.
   [[nodiscard]] std::vector<std::string> find_unconfirmed(const runner::Ledger& ledger);
-  // Waits for pytest's reports and checks. Returns the exit code if the wait was interrupted.
+  // Passes the results to pytest and waits until it has written its reports and run its final
+  // checks. Returns an exit code if that was cut short, for example by a signal or the deadline.
   [[nodiscard]] std::optional<TestExit> close(const runner::Ledger& ledger);
 
   // Valid after open(): "NAME=value" to add to the environment of each worker process.
   [[nodiscard]] const std::string& variable() const { return variable_; }
   // Valid after open(): the directory of the project's pytest configuration, or "".
   [[nodiscard]] const std::string& root() const { return root_; }
-  // Valid after close(): a failure of the session that no failed test accounts for.
+  // Valid after close(). Set if pytest exited with an error although no test failed, for example
+  // because a plugin's final check failed.
   [[nodiscard]] const std::optional<runner::Report>& failure() const { return failure_; }
 
  private:
@@ -82,7 +85,8 @@ class PytestLister {
 
   void handle_event(const runner::Event& event);
 
-  // Return what was found since the last call: new tasks, and results that collection has produced.
+  // These two functions return what was found since the last call: the tasks to submit, and the
+  // results that arose while collecting, such as an import error.
   [[nodiscard]] std::vector<FleetTask> take_tasks() { return std::exchange(tasks_, {}); }
   [[nodiscard]] std::vector<std::pair<std::string, runner::Report>> take_results() {
     return std::exchange(results_, {});
@@ -114,7 +118,8 @@ class PytestLister {
   bool is_listing_ = false;
   bool has_files_ = false;
   bool has_ended_ = false;
-  std::vector<std::pair<std::string, runner::Report>> problems_;  // for the current file
+  // Errors and skips that pytest reported while collecting the current file.
+  std::vector<std::pair<std::string, runner::Report>> problems_;
   std::vector<FleetTask> tasks_;
   std::vector<std::pair<std::string, runner::Report>> results_;
   std::optional<runner::Event> failure_;

@@ -22,7 +22,8 @@ using runner::FilePart;
 using runner::Found;
 using runner::History;
 
-// With --divide, a file is split if it takes longer than total time / (kSharesPerSlot * slots).
+// With --divide, a pytest file is split if its tests take longer than the total test time divided
+// by (kSharesPerSlot * slots). Smaller parts balance the load better across the parallel slots.
 constexpr int64_t kSharesPerSlot = 4;
 
 // The ctest flags that are passed through, and whether each takes a value.
@@ -147,7 +148,8 @@ std::vector<FilePart> divide(const std::string& file, const Tests& tests, Durati
     groups.insert(history->group);
   }
   groups.erase("");
-  if (!groups.empty()) {  // tests of a group must stay together, so do not split
+  // Some tests belong to a named group, whose tests must not run concurrently. Keep the file whole.
+  if (!groups.empty()) {
     FilePart whole = {file, {}, false, {}, tests.size(), {groups.begin(), groups.end()}};
     for (const FilePart& part : parts) {
       whole.expected = whole.expected + part.expected;
@@ -207,7 +209,9 @@ Result<Found> find_tests(const TestOptions& options, const std::string& folder, 
 }
 
 bool has_chosen_groups(const TestOptions& options) {
-  const auto is_command = [&options](const std::string& name) {  // it may cover any test
+  // A result that is named after the command itself, such as "go test ...", may stand for any test.
+  // If one was selected, the rerun cannot be limited to some groups.
+  const auto is_command = [&options](const std::string& name) {
     return (name + " ").starts_with(options.tool + " ");
   };
   return options.only && std::none_of(options.only->begin(), options.only->end(), is_command);
@@ -234,8 +238,8 @@ void prepare(Found& found, const TestOptions& options, const runner::Store& stor
     for (size_t at = 0; at < found.tests.size(); ++at) {
       const std::string& name = found.tests[at].name;
       const auto inner = names.lower_bound(name + "::");
-      // An adapter has already made its selection. The name of a suite is a prefix of its tests'
-      // names.
+      // A tool with an adapter was already given the selection, so all its entries are kept. Any
+      // other entry is kept if it is named, or if it is a suite with a named test ("SUITE::TEST").
       wanted[at] = runner::find_adapter(options.tool) != nullptr || names.contains(name) ||
                    (!found.tests[at].command.adapter.empty() && inner != names.end() &&
                     inner->starts_with(name + "::"));
@@ -248,7 +252,8 @@ void prepare(Found& found, const TestOptions& options, const runner::Store& stor
     const History* const history = store.find(suite, test.name);
     test.expected = history == nullptr ? test.expected : history->mean;
     const auto& known = store.tests_of(suite);
-    // The expected duration of a suite includes those of its tests.
+    // The history records the tests of a suite as "SUITE::TEST". Add their durations to the
+    // suite's.
     for (auto inner = known.lower_bound(test.name + "::");
          !test.command.adapter.empty() && inner != known.end() &&
          inner->first.starts_with(test.name + "::");

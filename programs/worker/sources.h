@@ -13,12 +13,13 @@
 
 namespace quorate::cli {
 
-// Finds the tests of any tool except pytest. `folder` is for temporary files. A tool with an
-// adapter splits its tests into about `parts` suites.
+// Finds the tests of any tool except pytest. `folder` is for temporary files. For go, cargo, jest
+// and vitest, the result is about `parts` suites, each of which is one invocation of the tool.
 [[nodiscard]] Result<runner::Found> find_tests(const TestOptions& options,
                                                const std::string& folder, uint32_t parts);
 
-// Returns true if only selected groups of an adapter's tests are to run.
+// For a tool with an adapter (such as go or jest), returns true if this rerun can be limited to
+// some groups of tests, such as packages or files. A group is the part of a name before "::".
 [[nodiscard]] bool has_chosen_groups(const TestOptions& options);
 
 // Returns the name under which the store records the history of these tests.
@@ -33,8 +34,8 @@ void prepare(runner::Found& found, const TestOptions& options, const runner::Sto
 // Returns the command that starts a pytest worker. Writes the plugins into `folder`.
 [[nodiscard]] Result<runner::Command> pytest_command(const TestOptions& options,
                                                      const std::string& folder);
-// Returns the files of this shard. Sorts them first, because a plugin may shuffle them and all
-// shards must agree on the partition.
+// Returns the files that belong to the shard selected with --shard. The files are sorted first,
+// because a pytest plugin may shuffle them and all shards must agree on the partition.
 [[nodiscard]] std::vector<std::string> files_of_shard(std::vector<std::string> files,
                                                       const TestOptions& options);
 // Splits the files that pytest has collected into parts that may run in parallel.

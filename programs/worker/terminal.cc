@@ -11,7 +11,8 @@
 namespace quorate::cli {
 namespace {
 
-// Synchronized output avoids flicker. Terminals that do not support it ignore these sequences.
+// These escape sequences ("synchronized output") make the terminal show everything between them at
+// once, which avoids flicker. Terminals that do not support them ignore them.
 constexpr std::string_view kFrameBegin = "\x1b[?2026h";
 constexpr std::string_view kFrameEnd = "\x1b[?2026l";
 
@@ -68,7 +69,8 @@ void Terminal::draw(std::string_view text, const std::string& area) {
 namespace {
 
 constexpr Duration kFrame = Duration::millis(100);
-constexpr Duration kReportEvery = Duration::seconds(30);  // when not on a terminal
+// The interval between progress lines when the output is not a terminal, as in a CI log.
+constexpr Duration kReportEvery = Duration::seconds(30);
 
 }  // namespace
 

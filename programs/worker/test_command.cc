@@ -99,7 +99,8 @@ Result<TestExit> show_results(const runner::Store& store, const std::vector<std:
   return TestExit::kPassed;
 }
 
-// quorate test flaky. With a cluster, it includes tests that were flaky in other people's runs.
+// Implements `quorate test flaky`, which lists the tests that have failed and then passed on a
+// retry. With a cluster, it uses the cluster's history, which includes other people's runs.
 Result<TestExit> show_flaky(const runner::Store& store, const TestOptions& options) {
   struct Flaky {
     std::string name;
@@ -276,8 +277,9 @@ runner::Record record_of(const runner::PastResult& result) {
   return record;
 }
 
-// Adds the results of the continued run that have not been superseded, and prints their failures.
-// Returns true if none of them failed.
+// For `quorate test rerun`: adds to `records` the results of the interrupted earlier run, except
+// for tests that have a newer result. Prints the added failures, and returns true if there are
+// none.
 bool recall(const TestOptions& options, std::vector<runner::Record>& records) {
   std::map<std::string, size_t> newer;
   for (size_t at = 0; at < records.size(); ++at) {
@@ -331,13 +333,14 @@ int finish(const runner::Progress& run, const Driven& driven, const TestOptions&
   facts.began = driven.began;
   facts.duration = driven.duration;
   std::vector<runner::Record> records = run.ledger().records();
-  // The store is only a cache, so its errors are not fatal.
+  // The store only holds history for later runs, so a write error is printed but fails no run.
   const Status learned = store.learn(suite_of(options), records);
   const bool has_passed_before = recall(options, records);
   const bool seems_passed = std::ranges::all_of(
       records, [](const runner::Record& each) { return each.is_done && !each.has_failed(); });
   if (options.tool == "pytest" && driven.exit != TestExit::kPassed && seems_passed) {
-    // the session check is unfinished
+    // All tests passed, but pytest has not finished its end-of-session checks. An unfinished record
+    // makes that visible in the report and to `quorate test rerun`.
     records.push_back({std::string(runner::kPytestSession), {}, false});
   }
   const Status kept = store.add_run({facts.id,
@@ -483,7 +486,8 @@ Status choose(const Store& store, const std::string& id,
       options.only->push_back(result.test);
     }
   }
-  // A failure that belongs to no test or file can only be reproduced by running all tests.
+  // Some pytest results belong to the session rather than to a test or file, such as a failed
+  // session fixture. They cannot be selected by name, so all tests run again.
   const auto is_of_session = [](const std::string& name) {
     const bool is_in_file = name.find("::") != std::string::npos || name.ends_with(".py");
     return !is_in_file || name.starts_with("fixtures ") || name.ends_with(" (repeated)");

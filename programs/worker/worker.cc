@@ -35,8 +35,8 @@ namespace quorate::worker {
 // A small process that kills everything a worker has started if the worker itself is killed.
 //
 // The kernel kills the direct children of a dead worker, but not their descendants. The guard waits
-// for the worker to exit, and then kills all processes that have the worker's mark in their
-// environment.
+// for the worker to exit, and then kills all processes that have inherited the worker's "mark", an
+// environment variable with a unique value.
 class Guard {
  public:
   // `mark` is a "NAME=value" unique to this worker.
@@ -203,10 +203,12 @@ constexpr Duration kGrace = Duration::seconds(3);
 constexpr Duration kPytestIdleMax = Duration::seconds(10);
 constexpr Duration kPytestExitTimeout = Duration::seconds(25);
 constexpr Duration kPollIntervalMax = Duration::seconds(1);
-// The tasks of a run are returned if its client sends no files for this long.
+// If a client sends nothing for this long while tasks wait for its files, the worker returns those
+// tasks to the cluster.
 constexpr Duration kSilenceMax = Duration::seconds(60);
 constexpr Duration kFilePollInterval = Duration::millis(50);
-constexpr std::string_view kRunOfPytest = "quorate-";  // followed by the run number
+// The run ID that pytest processes are given is this prefix followed by the run number.
+constexpr std::string_view kRunOfPytest = "quorate-";
 constexpr std::string_view kMark = "QUORATE_WORKER_MARK=";
 
 // Tasks that are waiting for the client's files or for the setup command.
@@ -217,7 +219,8 @@ struct WaitingJob {
 
 struct ActiveJob {
   std::unique_ptr<Job> job;
-  Inputs::Found files;  // `words` is empty if the filesystem is shared
+  // The uploaded files. `files.words` is empty if the worker shares the client's filesystem.
+  Inputs::Found files;
   std::vector<runner::GroupAllocation> resources;
   Instant kill_at = Instant::never();
 };
@@ -229,15 +232,18 @@ struct ActiveSetup {
   std::optional<runner::Report> report = {};  // set when it has ended
 };
 
-// Maps a process of the Machine to its job, and to its number within that job.
+// Machine numbers processes across the whole worker, while each Job numbers its own. This struct
+// says which job (`batch`) a process belongs to, and which `number` it has there.
 struct ProcessOfJob {
   std::string batch;
   uint32_t number = 0;
   uint32_t slot = 0;
-  bool is_running = true;  // once false, the slot may belong to another process
+  // Once this is false, `slot` may have been reused, so no signal must be sent to it.
+  bool is_running = true;
 };
 
-// A pytest process stays alive between jobs of the same run.
+// The state of one pytest process. It stays alive between jobs of the same test run, so that
+// imports and session fixtures are not repeated.
 struct PytestSlot {
   std::string run;
   bool is_busy = false;
@@ -305,7 +311,8 @@ class Worker {
     machine.signals = &signals_;
     machine.pytest.folder = options_.folder;
     machine.pytest.workers = static_cast<uint32_t>(options_.offer.cpu);
-    machine.ends_daemons = true;  // otherwise they accumulate on a long-running worker
+    // Kill daemons that tasks leave behind; they would accumulate on a long-running worker.
+    machine.ends_daemons = true;
     machine.wake = wake_.get();
     machine.on_output = [this](uint32_t process, runner::Stream stream, std::string_view bytes) {
       const auto found = processes_.find(process);
@@ -349,8 +356,9 @@ class Worker {
     std::error_code error;
     if (!shared.ok()) {
       refuse(leases, shared.status().message());
-      // The worker shares the client's filesystem, so no upload is needed.
     } else if (shared->marker.empty() || fs::exists(shared->marker, error)) {
+      // The client's marker file is visible here, so the filesystem is shared and no upload is
+      // needed. Without a marker, the worker also assumes that it has the files.
       start_job(*shared, std::move(leases), {});
     } else {
       waiting_.push_back({*shared, std::move(leases)});
@@ -435,8 +443,8 @@ class Worker {
     });
   }
 
-  // Declares this worker unfit for the run. The cluster gives these attempts and the rest of the
-  // run to other workers.
+  // Tells the cluster that this worker cannot run any task of this run, so that other workers get
+  // `attempts` and all later tasks. The output of `defect` is kept here for the client to fetch.
   void leave_run(const tasks::Shared& shared, const std::vector<std::string>& attempts,
                  const runner::Report& defect) {
     if (!attempts.empty()) {
@@ -471,7 +479,7 @@ class Worker {
       }
       auto taken = resources_.allocate(job.resources());
       if (!taken && !job.is_over()) {
-        return;  // another job will release them
+        return;  // other jobs hold the resources; a later call tries again
       }
       active.resources = taken.value_or(std::vector<runner::GroupAllocation>());
     }
@@ -531,8 +539,8 @@ class Worker {
     machine_.start(process);
   }
 
-  // Returns the lowest slot number that no process of this worker has. Tests can derive ports from
-  // it.
+  // Returns the lowest slot number that no running process of this worker has. A test receives the
+  // number in QUORATE_SLOT and can use it to pick a port that no concurrent test uses.
   [[nodiscard]] uint32_t free_slot() const {
     uint32_t slot = 0;
     while (machine_.has_process(slot) || pytests_.contains(slot)) {
@@ -554,7 +562,8 @@ class Worker {
   }
 
   void take_event(Event event) {
-    for (auto& [run, setup] : setups_) {  // only the first result or exit event counts
+    // If the event ends a setup command, store its report. A later event must not overwrite it.
+    for (auto& [run, setup] : setups_) {
       const bool is_end = event.type == Event::Type::kResult || event.type == Event::Type::kEnded;
       if (setup.process == event.process && is_end && !setup.report) {
         setup.report = event.report;
@@ -562,7 +571,8 @@ class Worker {
     }
     const auto found = processes_.find(event.process);
     const auto job = found == processes_.end() ? jobs_.end() : jobs_.find(found->second.batch);
-    if (job == jobs_.end()) {  // the event is from an idle pytest process
+    // The event belongs to no job. It may come from a pytest process that is ending its session.
+    if (job == jobs_.end()) {
       if (event.report.group.starts_with(kRunOfPytest)) {
         take_event_of_session(event.report.group.substr(kRunOfPytest.size()), event);
       }
@@ -711,8 +721,8 @@ class Worker {
   runner::Resources resources_;
   const runner::Descriptor wake_;
   std::vector<WaitingJob> waiting_;
-  std::map<std::string, ActiveJob> jobs_;      // by batch
-  std::map<std::string, ActiveSetup> setups_;  // by run
+  std::map<std::string, ActiveJob> jobs_;      // by Job::batch()
+  std::map<std::string, ActiveSetup> setups_;  // by run number
   std::map<uint32_t, ProcessOfJob> processes_;
   std::map<uint32_t, PytestSlot> pytests_;  // by slot
   uint32_t last_process_ = 0;

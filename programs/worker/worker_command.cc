@@ -105,7 +105,8 @@ Status read_size_flags(const Arguments& arguments, worker::WorkerOptions& option
   return Status::success();
 }
 
-// "gpu=2" becomes two resources with one slot each, named 0 and 1.
+// Reads --slots and --resource-spec-file. "--slots gpu=2" creates two resources of type gpu, with
+// the IDs 0 and 1, each of which one test can use at a time.
 Status read_slots(const Arguments& arguments, worker::WorkerOptions& options) {
   const Result<Amounts> amounts = read_amounts(arguments.value("--slots").value_or(""), "--slots");
   RETURN_IF_ERROR(amounts);
