@@ -42,10 +42,12 @@ Status error_of(std::string_view what) {
   return Status(Code::kUnavailable, std::string(what) + ": " + std::strerror(errno));
 }
 
-// /proc is scanned repeatedly, because a process may fork during a scan.
+// end_marked() scans /proc until it finds no process to kill, because a process may fork during a
+// scan. This is the maximum number of scans.
 constexpr int kScansMax = 20;
 
-// The entries of /proc/PID/environ are NUL-terminated.
+// Returns true if the process has the entry `mark` in its environment. The entries of
+// /proc/PID/environ are NUL-terminated; a NUL is prepended so that only whole entries match.
 bool has_mark(const std::string& process, const std::string& mark) {
   std::ifstream file("/proc/" + process + "/environ", std::ios::binary);
   const std::string text = std::string(1, '\0') + std::string(std::istreambuf_iterator<char>(file),
@@ -84,15 +86,16 @@ struct Launch {
 
   [[noreturn]] void run() const {
     setpgid(0, 0);
-    // Die with the parent. The getppid() check below covers a parent that died before this call.
+    // Ask the kernel to kill this child when its parent dies. If the parent has died already, no
+    // signal comes, so getppid() is checked as well.
     prctl(PR_SET_PDEATHSIG, SIGKILL);
     if (getppid() == parent && dup2(input, STDIN_FILENO) >= 0 && dup2(output, STDOUT_FILENO) >= 0 &&
         dup2(error_output, STDERR_FILENO) >= 0 && (folder == nullptr || chdir(folder) == 0)) {
       for (const int each : *descriptors) {
         fcntl(each, F_SETFD, 0);
       }
-      // Ignored signals are inherited, and a shell ignores SIGINT for background jobs. Tests must
-      // remain interruptible.
+      // A signal that is ignored stays ignored across exec, and a shell starts background jobs with
+      // SIGINT ignored. Restore the default actions so that tests can be interrupted.
       for (const int number : {SIGPIPE, SIGINT, SIGTERM, SIGHUP}) {
         std::signal(number, SIG_DFL);
       }
@@ -127,8 +130,8 @@ std::string find_program(const ChildOptions& options) {
   return "";
 }
 
-// The input is placed in a memfd instead of a pipe, so that it need not be fed while the child
-// runs.
+// Returns a descriptor for the child's standard input. It is an in-memory file instead of a pipe,
+// so the parent can write all bytes up front without blocking.
 Result<Descriptor> open_input(std::string_view bytes) {
   Descriptor input(bytes.empty() ? open("/dev/null", O_RDONLY | O_CLOEXEC)
                                  : memfd_create("input", MFD_CLOEXEC));
@@ -206,7 +209,8 @@ Result<Child> Child::start(const ChildOptions& options) {
   for (const auto& [name, value] : options.environment) {
     lines.push_back(name + "=" + value);
   }
-  // The variable name is unique, so that a nested runner adds its own mark without replacing ours.
+  // Give the child an environment variable by which its descendants can be found and killed. The
+  // name is unique, so a test that runs `quorate test` itself does not overwrite the variable.
   static std::atomic<uint64_t> started = 0;
   Child child;
   child.mark_ =
@@ -230,7 +234,9 @@ Result<Child> Child::start(const ChildOptions& options) {
     child.group_.id = 0;
     return error_of("cannot start a process");
   }
-  setpgid(child.group_.id, child.group_.id);  // also in the parent, to avoid a race
+  // The child calls setpgid() too. Calling it in both processes guarantees that the group exists
+  // before the parent signals it.
+  setpgid(child.group_.id, child.group_.id);
   child.output_ = std::move(output->read);
   child.error_output_ = std::move(separate.read);
   child.errors_ = std::move(errors->read);
@@ -307,7 +313,8 @@ Signals::Signals() {
   sigset_t ends;
   sigemptyset(&ends);
   sigaddset(&ends, SIGCHLD);
-  sigaddset(&ends, SIGPIPE);  // writing to a dead test must not kill this process
+  // SIGPIPE is blocked too, so that writing to the pipe of a dead test does not kill this process.
+  sigaddset(&ends, SIGPIPE);
   sigset_t all;
   sigorset(&all, &requests, &ends);
   sigprocmask(SIG_BLOCK, &all, &before_);
@@ -316,7 +323,8 @@ Signals::Signals() {
 }
 
 Signals::~Signals() {
-  (void)drain();  // unblocking a pending signal would kill the process
+  // Consume pending signals first; they would kill the process once they are unblocked.
+  (void)drain();
   forget_ends();
   sigprocmask(SIG_SETMASK, &before_, nullptr);
 }

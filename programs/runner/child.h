@@ -67,7 +67,8 @@ struct ChildOptions {
 // Returns the environment of this process.
 [[nodiscard]] Environment inherited_environment();
 
-// Kills all processes of this user that have `mark` ("NAME=value") in their environment.
+// Kills all processes of this user that have `mark` ("NAME=value") in their environment. Children
+// inherit the variable, so this also finds descendants that have left their process group.
 void end_marked(const std::string& mark);
 
 class Child {
@@ -78,15 +79,16 @@ class Child {
   // Kills the process group and reaps the process.
   ~Child();
 
-  // Returns the read end of the stream's pipe, or -1 if it is closed or not separate.
+  // Returns the read end of the stream's pipe, or -1 if that pipe is closed. stderr has a pipe of
+  // its own only with Errors::kSeparate.
   [[nodiscard]] int output(Stream stream = Stream::kOutput) const {
     return (stream == Stream::kOutput ? output_ : error_output_).get();
   }
   void close_output(Stream stream = Stream::kOutput) {
     (stream == Stream::kOutput ? output_ : error_output_).close();
   }
-  // Reads without blocking. Returns nullopt if no bytes are available, and an empty view at EOF.
-  // The view points into a buffer of the calling thread, so it is valid only until its next call.
+  // Reads from a pipe without blocking. Returns nullopt if no bytes are available, and an empty
+  // view at EOF. The view points into a thread-local buffer, which the next read() overwrites.
   [[nodiscard]] static std::optional<std::string_view> read(int descriptor);
 
   // Signals the process group. SIGKILL also reaches descendants that have left the group, such as
@@ -104,7 +106,8 @@ class Child {
   Child() = default;
   [[nodiscard]] std::optional<Ending> wait_for_exit(int options) const;
 
-  struct Group {  // a process group ID that is reset by a move
+  // Holds the process group ID. A move resets it to 0, so a moved-from Child kills nothing.
+  struct Group {
     pid_t id = 0;
     Group() = default;
     Group(Group&& other) noexcept : id(std::exchange(other.id, 0)) {}
@@ -114,10 +117,12 @@ class Child {
     }
   };
   Group group_;
-  std::string mark_;  // environment entry that identifies all descendants
+  // A unique "NAME=value" in the child's environment. Descendants inherit it, which lets
+  // end_marked() find them.
+  std::string mark_;
   Descriptor output_;
   Descriptor error_output_;
-  Descriptor errors_;  // receives errno if the program cannot be executed
+  Descriptor errors_;  // a pipe into which the child writes errno if exec fails
 };
 
 // Delivers SIGCHLD and the termination signals (SIGINT, SIGTERM, SIGHUP) through descriptors.
@@ -135,8 +140,8 @@ class Signals {
   [[nodiscard]] int requests() const { return requests_.get(); }
   // A descriptor that is readable if a child has exited since the last forget_ends().
   [[nodiscard]] int ends() const { return ends_.get(); }
-  // Call this before checking which children have exited. In the opposite order, an exit between
-  // the two steps would be missed.
+  // Discards the pending SIGCHLD notifications. Call it before checking which children have exited.
+  // In the opposite order, an exit between the two steps would be missed.
   void forget_ends() const;
   [[nodiscard]] const sigset_t& before() const { return before_; }
   // Consumes and returns the pending termination signals. Does not block.

@@ -45,7 +45,7 @@ std::vector<ResourceGroup> groups_of(const json::value& value) {
 // A test's dependencies by name. link_tests() resolves them once all tests have IDs.
 struct Links {
   std::vector<std::string> depends;
-  std::vector<std::string> setup;  // fixtures
+  std::vector<std::string> setup;  // this and the next two lists hold fixture names
   std::vector<std::string> required;
   std::vector<std::string> cleanup;
 };
@@ -73,7 +73,8 @@ void read_property(std::string_view name, const json::value& value, Test& test, 
   if (name == "WORKING_DIRECTORY") {
     command.folder = value.is_string() ? std::string(value.get_string()) : "";
   } else if (name == "TIMEOUT") {
-    command.time_limit = seconds_of(value);  // zero overrides the project's default limit
+    // A TIMEOUT of zero means no limit, even if the project has a default limit.
+    command.time_limit = seconds_of(value);
   } else if (name == "COST") {
     test.expected = seconds_of(value);
   } else if (name == "WILL_FAIL") {
@@ -114,7 +115,8 @@ void read_test(const json::object& object, Duration time_limit, Test& test, Link
   test.command.environment.push_back("CTEST_INTERACTIVE_DEBUG_MODE=1");
 }
 
-// Only a failed fixture setup prevents other tests from running. DEPENDS merely orders them.
+// Resolves the names in `links` to test IDs. The setup tests of a required fixture go into `needs`
+// and must pass first. DEPENDS goes into `after`, which only determines the order.
 void link_tests(const std::vector<Links>& links, std::vector<Test>& tests) {
   std::map<std::string, TestId> numbers;
   std::map<std::string, std::vector<TestId>> setups;
@@ -179,7 +181,8 @@ bool is_gtest_case(const Test& test) {
          test.needs.empty() && command.required_files.empty() && test.refusal.empty();
 }
 
-// Groups tests that differ only in their filter into families, which can share a process.
+// Finds GoogleTest cases whose commands differ only in --gtest_filter, and gives them the same
+// Test::family. Tests of one family can run in one process, which saves its startup time.
 void group_cases(Found& found) {
   std::set<TestId> needed;
   for (const Test& test : found.tests) {
@@ -195,7 +198,8 @@ void group_cases(Found& found) {
     Command program = test.command;
     test.case_name = program.words[1].substr(kFilter.size());
     program.words.erase(program.words.begin() + 1, program.words.begin() + 3);
-    // The tests of one program are consecutive, so only the last family can match.
+    // CTest lists the tests of one program consecutively, so only the most recent family is
+    // compared.
     if (families.empty() || families.back().first != program) {
       families.emplace_back(program, std::to_string(families.size()) + " " + program.words[0]);
     }
@@ -206,8 +210,8 @@ void group_cases(Found& found) {
 
 // ---- files of the build tree --------------------------------------------------------------------
 
-// Reads a setting such as "TimeOut: 1500" from the file that include(CTest) writes. The JSON
-// listing does not contain it.
+// Returns the value of a line such as "TimeOut: 1500" from `text`, the contents of the build tree's
+// DartConfiguration.tcl. ctest's JSON listing does not contain these settings.
 std::string setting(const std::string& text, const std::string& name) {
   const size_t at = ("\n" + text).find("\n" + name + ": ");
   if (at == std::string::npos) {
@@ -217,7 +221,8 @@ std::string setting(const std::string& text, const std::string& name) {
   return text.substr(begin, text.find('\n', begin) - begin);
 }
 
-// Parses CTestCostData.txt: lines of "name runs seconds", up to "---".
+// Sets the expected duration of tests that have none from CTestCostData.txt, where ctest records
+// earlier runs. The file has lines of the form "NAME RUNS SECONDS", up to a line "---".
 void read_costs(const std::string& text, std::vector<Test>& tests) {
   std::map<std::string, Duration> costs;
   size_t begin = 0;

@@ -14,14 +14,16 @@ struct CtestOptions {
   std::string folder;                  // the build tree
   std::vector<std::string> arguments;  // flags that select tests: -R, -E, -L, -C and others
   std::string resource_file;           // CTest resource specification file; may be empty
-  Duration time_limit;                 // default limit per test; zero: the project's
-  bool alone = false;                  // run every test in its own process
+  // The limit for tests that set none. If zero, the project's default timeout applies.
+  Duration time_limit;
+  bool alone = false;  // run every test in its own process
 };
 
 // Runs ctest to list the tests with their costs, time limits and resources.
 [[nodiscard]] Result<Found> find_ctest(const CtestOptions& options);
 
-// Parse ctest's JSON listing and a resource specification file, without running anything.
+// These two functions parse ctest's JSON listing and a CTest resource specification file. They
+// start no process.
 [[nodiscard]] Result<Found> read_ctest(std::string_view text, Duration time_limit);
 [[nodiscard]] Status read_resources(std::string_view text, Resources& resources);
 

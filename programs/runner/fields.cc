@@ -11,7 +11,8 @@ namespace json = boost::json;
 
 namespace {
 
-// Replaces lone surrogates such as "\ud800", which JavaScript writes and the parser rejects.
+// Replaces unpaired UTF-16 surrogate escapes such as "\ud800" with U+FFFD. JavaScript tools may
+// write them, but the JSON parser rejects them.
 std::string without_lone_surrogates(std::string text) {
   constexpr size_t kEscapeBytes = 6;
   const auto is_half = [&text](size_t at, std::string_view digits) {
@@ -33,7 +34,8 @@ std::string without_lone_surrogates(std::string text) {
 json::object object_from(std::string_view text) {
   json::parse_options options;
   options.allow_invalid_utf8 = true;
-  options.max_depth = 1'000;  // Jest reports contain the compared values
+  // Jest reports include the values that tests compared, which may be deeply nested.
+  options.max_depth = 1'000;
   boost::system::error_code error;
   json::value value = json::parse(without_lone_surrogates(std::string(text)), error, {}, options);
   return !error && value.is_object() ? std::move(value.get_object()) : json::object();

@@ -13,7 +13,8 @@ namespace quorate::runner {
 
 struct Found {
   std::vector<Test> tests;
-  std::map<std::string, Command> programs;  // by family
+  // the command of each GoogleTest program, by Test::family
+  std::map<std::string, Command> programs;
   Resources resources;
   std::vector<std::string> warnings;
   std::vector<std::string> files;  // the test files, if the tool lists them

@@ -10,7 +10,8 @@
 namespace quorate::runner {
 namespace {
 
-// kMaybeBelow: the path does not match, but something below it might. Ordered for std::max().
+// The result of matching a path. kMaybeBelow means that the path itself does not match, but a file
+// below it might. The values are in ascending order, so that std::max() picks the best result.
 enum class Match : uint8_t { kNo, kMaybeBelow, kYes };
 
 std::vector<std::string> names_in(std::string_view path) {

@@ -22,7 +22,8 @@ constexpr std::array<std::pair<std::string_view, Outcome>, 3> kResults = {{
     {"[  FAILED  ] ", Outcome::kFailed},
     {"[  SKIPPED ] ", Outcome::kSkipped},
 }};
-// A longer line is assumed to contain no marker, and is flushed in parts.
+// An unfinished line longer than this is treated as test output and is not searched for
+// GoogleTest's progress markers. That bounds the size of the line buffer.
 constexpr size_t kLineBytesMax = 64 * 1024;
 
 // Parses the "(12 ms)" at the end of a line.
@@ -98,7 +99,8 @@ namespace {
 
 Report report_of(const json::object& test) {
   Report report;
-  report.duration = from_seconds(std::strtod(text_of(test, "time").c_str(), nullptr));  // "0.012s"
+  // The field has the form "0.012s"; strtod() stops at the unit.
+  report.duration = from_seconds(std::strtod(text_of(test, "time").c_str(), nullptr));
   if (text_of(test, "result") == "SKIPPED") {
     report.outcome = Outcome::kSkipped;
   }
@@ -134,9 +136,10 @@ std::map<std::string, Report> read_gtest_report(std::string_view text) {
 
 namespace {
 
-// The kernel accepts at most 128 KiB in one argument.
+// Linux accepts at most 128 KiB in one argument. A filter longer than this goes into a flag file.
 constexpr size_t kArgumentBytesMax = 120 * 1024;
-// GoogleTest reports whole milliseconds, but a recorded duration of zero would mean "unknown".
+// The minimum duration recorded for a test. GoogleTest reports 0 ms for a fast test, but the
+// scheduler treats a duration of zero as "unknown".
 constexpr Duration kShortest = Duration::micros(100);
 
 std::string flags_path(const std::string& report_path) { return report_path + ".flags"; }

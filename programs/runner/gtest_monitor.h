@@ -46,8 +46,9 @@ class GtestOutput {
   std::string current_;
 };
 
-// Parses the JSON report that a GoogleTest program writes on exit, which is reliable even if a test
-// has redirected stdout. Returns the tests that ran by "Suite.name", or nothing for invalid input.
+// Parses the JSON report that a GoogleTest program writes on exit. Unlike the progress lines, it is
+// reliable even if a test has redirected stdout. Returns the tests that ran, keyed by "Suite.name",
+// or an empty map for invalid input.
 [[nodiscard]] std::map<std::string, Report> read_gtest_report(std::string_view text);
 
 class GtestMonitor : public Monitor {

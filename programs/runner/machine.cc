@@ -144,7 +144,7 @@ void Machine::end_fixtures(Fixtures which) const {
   }
 }
 
-// The pytest processes check for this file before each test.
+// The pytest processes start no further test once this file exists.
 void Machine::stop() const { std::ofstream(stop_path(options_.folder)); }
 
 void Machine::quit() const {

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Machine: runs processes on this machine and reports their events.
+// Machine: runs processes on this machine and reports their events. Each process occupies a
+// numbered slot, which the caller chooses.
 //
 // Each process gets its own process group, which is killed when the process exits. Machine is a
 // single-threaded event loop: turn() runs one iteration.
@@ -23,7 +24,8 @@ struct MachineOptions {
   Environment environment;  // inherited by all tests
   std::string folder;       // for temporary files
   const Signals* signals = nullptr;
-  PytestOptions pytest = {};  // `slot` is ignored
+  // Options for pytest processes. The field `slot` is ignored, because Machine sets it.
+  PytestOptions pytest = {};
   bool ends_daemons = false;  // kill the daemons that a pytest process leaves behind
   int wake = -1;              // turn() also returns when this descriptor is readable
   // Optional. Receives all output of the processes. For pytest, `process` is zero.
@@ -34,28 +36,32 @@ class Machine {
  public:
   Machine(MachineOptions options, OnEvent on_event);
 
+  // Starts the process in process.slot. For pytest, passes the file to the slot's pytest process,
+  // which is started first if necessary.
   // REQUIRES: the slot is free, or holds a pytest process that is waiting for a file.
   void start(const Process& process);
   // Starts a pytest process without giving it a file. It reports the test files that it finds.
   void open_pytest(uint32_t slot, const Command& command) {
     open_pytest(slot, command, options_.pytest);
   }
-  // As above, with options for this process only.
+  // Starts a pytest process like the overload above, but with its own options.
   void open_pytest(uint32_t slot, const Command& command, PytestOptions options);
-  // Makes idle pytest processes tear down their fixtures. Call it when no more work can start.
+  // Tells the pytest processes that are waiting for another file to tear down their fixtures. Call
+  // it when there is currently no file left to give them.
   void end_fixtures(Fixtures which = Fixtures::kAll) const;
   // Makes pytest processes skip the tests that have not started yet.
   void stop() const;
   // Tells the pytest processes that no more files will come, so that they exit.
   void quit() const;
-  // As above, for the pytest process in one slot, if there is one.
+  // Tells only the pytest process in `slot` to exit. Does nothing if the slot has none.
   void quit(uint32_t slot) const;
   [[nodiscard]] bool is_idle() const { return slots_.empty(); }
   [[nodiscard]] bool has_process(uint32_t slot) const { return slots_.contains(slot); }
   // Waits until there is output, an exit, a signal or an expired time limit, but not beyond
   // `until`. Then delivers the resulting events.
   void turn(Instant until);
-  // Kills the descendants of a finished process that had keeps_descendants set.
+  // Kills the background processes that a finished process has left behind. They were spared when
+  // it exited because Process::keeps_descendants was set.
   void release(uint32_t process) { kept_.erase(process); }
   // Sends a signal to the processes of all slots.
   void signal(int number) const;
@@ -68,7 +74,7 @@ class Machine {
   // The state of one running process.
   struct Slot {
     std::unique_ptr<Monitor> monitor;
-    PytestMonitor* pytest = nullptr;  // aliases `monitor` for a pytest process
+    PytestMonitor* pytest = nullptr;  // the same object as `monitor` if it is pytest; else null
     uint32_t process = 0;
     bool keeps_descendants = false;
     std::optional<Ending> ending;
@@ -79,13 +85,15 @@ class Machine {
   [[nodiscard]] Result<std::unique_ptr<Monitor>> start_monitored(const Process& process) const;
   void fail(uint32_t process, const std::string& why) const;
   void wait(Instant until) const;
-  // Returns true if the process has ended and its output has been read.
+  // Reads the output of the slot's process and enforces its time limit. Returns true once the
+  // process has exited and its output has been read.
   [[nodiscard]] bool supervise(Slot& slot, Instant now) const;
 
   const MachineOptions options_;
   const OnEvent on_event_;
   std::map<uint32_t, Slot> slots_;  // by Process::slot
-  // Finished processes whose descendants are still needed, by process ID.
+  // Finished processes whose background children, such as a fixture's server, must stay alive until
+  // release(). The key is Process::id.
   std::map<uint32_t, std::unique_ptr<Monitor>> kept_;
 };
 

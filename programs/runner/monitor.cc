@@ -6,11 +6,12 @@
 namespace quorate::runner {
 namespace {
 
-// Reads per stream and turn. A process that writes faster than we read must not starve the other
-// processes or delay its own time limit.
+// The maximum number of reads from one pipe per iteration of the event loop. A process that writes
+// faster than we read must not starve the other processes or delay its own time limit.
 constexpr int kPiecesMax = 16;
 
-// Invalid expressions were reported during discovery. As in CTest, they never match.
+// Compiles CTest's regular expressions. An invalid one is skipped and so never matches, as in
+// CTest. The user was already warned about it when the tests were listed.
 std::vector<Scanner> scanners_of(const std::vector<std::string>& texts) {
   std::vector<Scanner> scanners;
   for (const std::string& text : texts) {
@@ -90,7 +91,7 @@ void CommandMonitor::take_output(std::string_view bytes, Instant now) {
   feed(fail_, bytes);
   feed(skip_, bytes);
   feed(limit_starts_, bytes);
-  // TIMEOUT_AFTER_MATCH: the first match starts a new time limit.
+  // CTest's TIMEOUT_AFTER_MATCH: when the output first matches, a new time limit replaces the old.
   if (std::any_of(limit_starts_.begin(), limit_starts_.end(),
                   [](const Scanner& each) { return each.found(); })) {
     limit_starts_.clear();

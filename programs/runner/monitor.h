@@ -35,7 +35,8 @@ class Monitor {
   // Returns an additional descriptor to poll, or -1.
   [[nodiscard]] virtual int messages() const { return -1; }
 
-  // Returns the deadline at which the Machine calls pass_limit().
+  // Returns when the current time limit expires. The Machine then calls pass_limit(), which by
+  // default kills the process.
   [[nodiscard]] virtual Instant limit() const { return limit_; }
   virtual void pass_limit(Instant now);
   // Called when the process has exited and all its output has been read.

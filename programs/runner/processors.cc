@@ -21,7 +21,8 @@ uint32_t processors() {
   std::ifstream quota("/sys/fs/cgroup/cpu.max");
   uint64_t used = 0;
   uint64_t period = 0;
-  if (quota >> used >> period && used > 0 && period > 0) {  // fails for "max": no quota
+  // cpu.max holds "QUOTA PERIOD". Without a quota, the first word is "max" and parsing fails.
+  if (quota >> used >> period && used > 0 && period > 0) {
     count = std::min(count, static_cast<uint32_t>((used + period - 1) / period));
   }
   return std::max(count, 1U);

@@ -29,7 +29,7 @@ Status wrong_line(size_t number, const std::string& text) {
 
 std::vector<std::string> shell(const std::string& text) { return {"sh", "-c", text}; }
 
-// "needs": {"slots": 2, "lock": "port 80"} or {"lock": ["a", "b"]}
+// Parses a test's "needs" field, such as {"slots": 2, "lock": "port 80"} or {"lock": ["a", "b"]}.
 Status read_needs(const json::value& value, size_t line, Test& test) {
   if (!value.is_object()) {
     return wrong_line(line, "needs must be an object");
@@ -146,7 +146,8 @@ Result<Found> find_gtest(const ProgramOptions& options) {
     program.time_limit = options.time_limit;
     program.words = {std::filesystem::absolute(path, error).string()};
     program.words.insert(program.words.end(), options.arguments.begin(), options.arguments.end());
-    // We choose the tests of each process, so GoogleTest must not shard them again.
+    // Unset GoogleTest's sharding variables. The runner chooses the tests of each process, and
+    // GoogleTest would skip some of them if it sharded that selection again.
     program.modifications = {"GTEST_TOTAL_SHARDS=unset:", "GTEST_SHARD_INDEX=unset:"};
     const std::string list = options.folder + "/list.json";
     Command lister = program;
@@ -161,7 +162,8 @@ Result<Found> find_gtest(const ProgramOptions& options) {
       return Status(Code::kInvalidArgument, path + " does not list its tests as GoogleTest does (" +
                                                 describe(captured->ending) + ")");
     }
-    // The user's filter has been applied to the listing. Each process gets its own filter.
+    // Drop the user's --gtest_filter, which has already been applied to the listing. Each process
+    // later gets a filter that names exactly its tests.
     std::erase_if(program.words,
                   [](const std::string& word) { return word.starts_with("--gtest_filter"); });
     const std::string prefix =

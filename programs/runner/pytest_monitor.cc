@@ -17,7 +17,8 @@ namespace json = boost::json;
 
 namespace {
 
-// On SIGABRT, pytest dumps the stacks of all threads and exits. It gets this long before SIGKILL.
+// A pytest process that exceeds its time limit first gets SIGABRT, on which it dumps the stacks of
+// all threads and exits. If it is still alive after this long, it gets SIGKILL.
 constexpr Duration kForStacks = Duration::seconds(2);
 
 Outcome outcome_of(std::string_view word) {
@@ -45,7 +46,8 @@ Report report_from(const json::object& message) {
   return report;
 }
 
-// The settings that the plugin reads when it is loaded.
+// Returns the JSON settings for our pytest plugin, which reads them from the environment variable
+// QUORATE_PYTEST. `reading` and `writing` are the plugin's ends of the message pipes.
 std::string settings_of(const PytestOptions& options, const Environment& environment, int reading,
                         int writing) {
   const auto path = environment.find("PYTHONPATH");
@@ -82,7 +84,8 @@ Result<std::unique_ptr<PytestMonitor>> PytestMonitor::start(ChildOptions child,
   environment["QUORATE_PYTEST"] = settings_of(options, environment, reading, writing);
   const std::string before = environment["PYTHONPATH"];
   environment["PYTHONPATH"] = options.folder + (before.empty() ? "" : ":" + before);
-  // Plugins and tests rely on these pytest-xdist variables, for example for a database per worker.
+  // Set the variables that pytest-xdist would set. Plugins and tests rely on them, for example to
+  // create a separate database for each process.
   environment["PYTEST_XDIST_WORKER"] = "gw" + std::to_string(options.slot);
   environment["PYTEST_XDIST_WORKER_COUNT"] = std::to_string(options.workers);
   environment["PYTEST_XDIST_TESTRUNUID"] = options.run;
@@ -120,7 +123,8 @@ void PytestMonitor::give(const Process& process) {
   send_next();
 }
 
-// If the worker is waiting, sends it the last queued file, which is the only one not sent yet.
+// If the pytest process is waiting for work, sends it the newest entry of files_. At most one entry
+// is unsent at a time; an entry before it is the file that is still running.
 void PytestMonitor::send_next() {
   if (!is_waiting_ || files_.size() == (has_begun_ ? 1 : 0)) {
     return;
@@ -139,7 +143,7 @@ void PytestMonitor::send_next() {
 
 void PytestMonitor::end_fixtures(Fixtures which) {
   if (asks_for_next_) {
-    asks_for_next_ = false;  // it keeps waiting, but without its fixtures
+    asks_for_next_ = false;  // the process tears down its fixtures and keeps waiting
     send({{"type", which == Fixtures::kAll ? "idle" : "hold"}});
   }
 }
@@ -236,8 +240,9 @@ void PytestMonitor::end(Ending ending, Instant now) {
   } else if (timed_out_ && !files_.empty()) {
     ended.report.message = time_limit_message(files_.front().command.time_limit);
   }
-  // A file that the worker never started is returned, not blamed. The exception is a worker that
-  // never became ready: another one would fail in the same way.
+  // A file that the pytest process never started is reported as kReturned, so that it runs again
+  // instead of failing. The exception is a process that died during startup: a new process would
+  // die in the same way, so the first file fails.
   const bool is_to_blame = has_begun_ || !was_ready_;
   ended.blames_machine = !was_ready_;
   for (size_t at = 0; at < files_.size(); ++at) {

@@ -21,8 +21,8 @@ namespace quorate::runner {
 struct PytestOptions {
   uint32_t slot = 0;
   uint32_t workers = 1;
-  bool whole = false;       // import all files first
-  size_t failures_max = 0;  // per worker; zero: no limit
+  bool whole = false;       // import all test files before running any test
+  size_t failures_max = 0;  // the process stops after this many failures; zero: no limit
   std::string run;          // unique ID of the run, shared by its workers
   std::string folder;       // the directory that contains the plugin
 };
@@ -33,7 +33,8 @@ enum class Fixtures : uint8_t {
   kNotOfSession,  // keep the expensive session fixtures, as more files may come
 };
 
-// Returns the path of the stop file. While it exists, workers start no more tests.
+// Returns the path of the file that Machine::stop() creates. While it exists, pytest processes
+// start no more tests.
 [[nodiscard]] std::string stop_path(const std::string& folder);
 
 class PytestMonitor : public Monitor {
@@ -65,15 +66,19 @@ class PytestMonitor : public Monitor {
 
   Descriptor to_worker_;
   Descriptor from_worker_;
-  std::string run_;            // Report::group of the events that belong to no file
+  // The ID of the test run. Events that belong to no test file carry it in Report::group, so that
+  // the receiver knows their run.
+  std::string run_;
   std::string line_;           // an incomplete message
   std::deque<Process> files_;  // queued by give(); the first is running if has_begun_
   std::string name_;           // name of the running test
-  Output output_;              // uncaptured output since the last test started
+  // output that bypassed pytest's capturing since the last test started
+  Output output_;
   bool has_begun_ = false;
   bool was_ready_ = false;  // the worker has sent "ready" at least once
   bool is_waiting_ = false;
-  bool asks_for_next_ = false;  // it waits for a file with its last fixtures still alive
+  // True while the process waits for its next file with the previous file's fixtures still set up.
+  bool asks_for_next_ = false;
   bool was_aborted_ = false;
 };
 

@@ -27,11 +27,13 @@ namespace {
 
 constexpr size_t kRunsKept = 20;
 constexpr uint32_t kHistoryFormat = 1;
-constexpr int64_t kOldWeight = 3;  // weight of the old mean; a new duration has weight 1
+// The moving average of a test's duration is (3 * old average + new duration) / 4.
+constexpr int64_t kOldWeight = 3;
 
 // Returns a directory name for the project that is readable, and unique for each path.
 std::string name_of_project(const std::string& project) {
-  uint64_t hash = 14'695'981'039'346'656'037U;  // FNV-1a, stable across versions
+  // The hash is FNV-1a. Unlike std::hash, it is the same in every build.
+  uint64_t hash = 14'695'981'039'346'656'037U;
   for (const char c : project) {
     hash = (hash ^ static_cast<uint8_t>(c)) * 1'099'511'628'211U;
   }
@@ -134,7 +136,7 @@ Status Store::learn(const std::string& suite, const std::vector<Record>& records
   std::string text;
   for (const auto& [name, histories] : suites_) {
     for (const auto& [test, history] : histories) {
-      // Microseconds: most unit tests take less than a millisecond.
+      // Write the seconds with six decimals, because most unit tests take less than a millisecond.
       const std::string micros = std::to_string(1'000'000 + history.mean.micros() % 1'000'000);
       text += "{\"suite\":" + json_string(name) + ",\"test\":" + json_string(test) +
               ",\"seconds\":" + std::to_string(history.mean.micros() / 1'000'000) + "." +
@@ -200,7 +202,8 @@ Status Store::add_run(const PastRun& run, const std::string& lines) {
                               {"pool", run.pool},
                               {"key", run.key},
                               {"nodes", run.nodes}};
-  // The .json file makes the run visible, so it is written last.
+  // runs() lists only the .json files, so writing that one last means that a reader never finds a
+  // run without its results.
   RETURN_IF_ERROR(write(file_of_run(run.id) + ".jsonl", lines));
   RETURN_IF_ERROR(write(file_of_run(run.id) + ".json", json::serialize(facts) + "\n"));
   std::vector<uint32_t> all = runs();

@@ -30,7 +30,7 @@ struct History {
   uint32_t runs = 0;
   uint32_t failures = 0;
   uint32_t flaky = 0;
-  std::string group;  // see Report::group
+  std::string group;  // pytest's xdist_group of the test, if any
 };
 
 struct PastResult {
@@ -42,14 +42,14 @@ struct PastResult {
   std::string message;
   std::string detail;
   std::string output;
-  std::string attempt = {};  // see runner::Attempt
+  std::string attempt = {};  // the cluster's attempt ID; empty for a local run
 
   [[nodiscard]] bool has_failed() const;
   [[nodiscard]] bool has_run() const { return outcome != "not run"; }
 };
 
 struct PastRun {
-  std::string id;                  // "12"
+  std::string id;                  // the number of the run, such as "12"
   std::vector<std::string> words;  // the arguments after "quorate test"
   std::string date;
   std::string summary;  // "1 failed, 12 passed"
@@ -67,7 +67,8 @@ class Store {
   // $XDG_CACHE_HOME, or ~/.cache.
   [[nodiscard]] static std::string user_cache();
 
-  // Returns null for an unknown test. `suite` distinguishes build trees with equal test names.
+  // Returns the history of a test, or null if it has none. `suite` names the tool and, for ctest,
+  // the build tree, because different trees may have tests with the same name.
   [[nodiscard]] const History* find(std::string_view suite, std::string_view test) const;
   [[nodiscard]] const std::map<std::string, History, std::less<>>& tests_of(
       std::string_view suite) const;

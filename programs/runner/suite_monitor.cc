@@ -32,7 +32,8 @@ Result<std::unique_ptr<Monitor>> SuiteMonitor::start(ChildOptions child, const P
       word.replace(word.size() - kReportFile.size(), kReportFile.size(), report_path);
     }
   }
-  (void)std::remove(report_path.c_str());  // a worker that was killed may have left it
+  // Remove a stale report, which a killed worker may have left at the same path.
+  (void)std::remove(report_path.c_str());
   Files old_reports = find_reports(process, report_path);
   child.errors = adapter->reads_errors ? Errors::kWithOutput : Errors::kSeparate;
   Result<Child> started = Child::start(child);
@@ -106,7 +107,8 @@ void SuiteMonitor::take_line() {
   line_.clear();
 }
 
-// Duplicate names get a " #2" suffix, because a second result would be mistaken for a retry.
+// Emits the result of one test. If the suite reports a name more than once, later results get the
+// suffix " #2", " #3" and so on; otherwise they would be mistaken for retries of the first test.
 void SuiteMonitor::take_result(std::string name, Report report) {
   for (const std::string given = name; counts_.contains(name);) {
     name = given + " #" + std::to_string(++counts_[given]);

@@ -16,7 +16,8 @@ namespace quorate::runner {
 
 class SuiteMonitor : public Monitor {
  public:
-  // `report_path` is the temporary file to use if the command asks for kReportFile.
+  // Starts the command. If its arguments contain the placeholder kReportFile, the temporary path
+  // `report_path` replaces it.
   [[nodiscard]] static Result<std::unique_ptr<Monitor>> start(ChildOptions child,
                                                               const Process& process,
                                                               const std::string& report_path,
@@ -26,8 +27,9 @@ class SuiteMonitor : public Monitor {
   void end(Ending ending, Instant now) override;
 
  private:
-  // Detects whether a report file was rewritten. The contents alone are not enough, because they
-  // may repeat, and neither are the timestamps, because `touch` changes them.
+  // A fingerprint of a report file, taken before and after the command to detect whether the
+  // command wrote the file. The contents alone are not enough, because a new report may equal the
+  // old one. Timestamps alone are not enough, because `touch` changes them.
   struct Stamp {
     std::array<int64_t, 3> identity = {};  // inode number and birth time
     std::array<int64_t, 2> changed = {};   // ctime, which programs cannot set
@@ -52,7 +54,8 @@ class SuiteMonitor : public Monitor {
   Files old_reports_;
   std::unique_ptr<Reader> reader_;
   std::string line_;
-  Output output_;                           // without machine-readable lines
+  // the output, except for lines that the reader has consumed
+  Output output_;
   std::map<std::string, uint32_t> counts_;  // number of results per name
 };
 

@@ -41,7 +41,8 @@ class Reader {
     std::string folder;  // working directory of the command
     std::vector<std::string> words;
     Environment environment;
-    // A test is named "GROUP::TEST". A name without "::" stands for a group as a whole.
+    // Receives each result. A test is named "GROUP::TEST", where the group is a package or a file,
+    // for example. A name without "::" reports on a group as a whole.
     std::function<void(std::string name, Report report)> on_result;
   };
 
@@ -61,17 +62,19 @@ class Reader {
 
 struct Adapter {
   std::string_view name;
-  // Null for a pure report format, which is only used through `quorate test list`.
+  // Returns the suites (commands) that run the project's tests. It is null if the adapter only
+  // reads a report format, such as TAP, for commands given to `quorate test list`.
   Result<Found> (*plan)(const SuiteRequest& request) = nullptr;
   std::unique_ptr<Reader> (*make_reader)(Reader::Options options) = nullptr;
   bool reads_errors = false;  // the reader also receives the lines of stderr
-  // File names that mark a project root. The topmost directory of the repository with one wins.
+  // File names that mark a project's root directory, such as "go.mod". If several parent
+  // directories within the repository have one, the topmost is the root.
   std::vector<std::string_view> roots = {};
   // Files whose path contains one of these fragments may hold tests, so they are sent to workers
   // even if git ignores them. For this comparison, a path begins and ends with "/".
   std::vector<std::string_view> test_paths = {};
-  // A failed test may mask a failure of the whole command, which rerunning only its group would
-  // miss.
+  // True if the tool can fail for a reason outside any test, such as a coverage threshold, which
+  // failed tests would hide. After a rerun of the failed tests passes, all tests then run again.
   bool hides_failures = false;
 };
 
@@ -93,10 +96,12 @@ std::unique_ptr<Reader> reader_of(Reader::Options options) {
   return std::make_unique<Derived>(std::move(options));
 }
 
-// Returns a suite that runs alone on its machine, because the tool uses all CPUs.
+// Returns a Test that stands for the tool command `words`. It is marked as serial (no other test
+// runs beside it), because the tool itself uses all CPUs.
 [[nodiscard]] Test make_suite(const Adapter& adapter, std::string name, const SuiteRequest& request,
                               std::vector<std::string> words);
-// Returns a plan with a single suite. If a split was requested, adds a warning that gives `why`.
+// Returns a plan that runs all tests with the single command `suite`. If the request asked for
+// several parts, the plan has a warning that the tests were not split because of `why`.
 [[nodiscard]] Found undivided(Test suite, const SuiteRequest& request, const std::string& why);
 
 // Runs a command and returns its stdout, or nullopt if it fails.

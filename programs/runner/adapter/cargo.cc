@@ -19,7 +19,8 @@
 namespace quorate::runner {
 namespace {
 
-// Flags that do not change cargo's default selection of targets. The second list takes values.
+// These cargo flags do not change which targets are tested, so the tests can still be split by
+// target. The flags in kCargoSettings take a value; those in kCargoSwitches do not.
 constexpr std::string_view kCargoSwitches[] = {
     "--workspace", "--all",     "--all-features", "--no-default-features", "--release", "-r",
     "--locked",    "--offline", "--frozen",       "--no-fail-fast"};
@@ -39,9 +40,10 @@ std::string find_selection(const std::vector<std::string>& flags) {
   return "";
 }
 
-// Returns the test groups, keyed by the flag that selects them. Returns nothing if these flags
-// would not select exactly the default targets: --lib and --doc ignore `test = false` and `doctest
-// = false`.
+// Parses cargo's JSON build messages. Returns a map from a flag that selects targets, such as
+// "--lib" or "--test=foo", to the groups of tests (source files or doc tests) that it runs. The map
+// is empty if these flags together might not run exactly what plain `cargo test` runs. That can
+// happen because --lib and --doc ignore the settings `test = false` and `doctest = false`.
 std::map<std::string, std::set<std::string>> find_targets(const std::string& messages,
                                                           const std::string& folder) {
   std::map<std::string, std::set<std::string>> targets;
@@ -90,7 +92,8 @@ Result<Found> plan_cargo(const SuiteRequest& request) {
   if ((request.parts <= 1 && request.groups.empty()) || !selection.empty()) {
     return undivided(suite_for("cargo test", {}), request, "of " + selection);
   }
-  // This also checks that the examples compile, which none of the suites does.
+  // Build everything once, to learn the targets from cargo's messages. This also checks that the
+  // examples compile, which the per-target commands below do not.
   Command build;
   build.words = joined(flags, {"--no-run", "--quiet"});
   Found found;
@@ -106,7 +109,8 @@ Result<Found> plan_cargo(const SuiteRequest& request) {
                              : found;
 }
 
-// Finds "thread 'name' panicked at src/lib.rs:12:5:" and the message in the next line.
+// Sets the location and the message of a failure from a panic in its output: the line "thread
+// 'name' panicked at src/lib.rs:12:5:" and the line after it.
 void explain_panic(Report& report) {
   constexpr std::string_view kMark = " panicked at ";
   const std::vector<std::string> lines = lines_of(report.output);
@@ -164,14 +168,17 @@ class CargoReader final : public Reader {
     std::string group;
     Instant began;
     std::map<std::string, Case> cases;
-    std::vector<std::pair<std::string, Instant>> ends;  // finish times since "running 12 tests"
-    std::optional<Instant> running_since;               // reset by "test result:"
-    std::string current;                                // the case that the next lines belong to
-    std::vector<std::string> listed;                    // the indented lines since "failures:"
-    size_t announced = 0;                               // test count from "running 12 tests"
-    bool shows_output = false;  // in the section with the captured output of the cases
+    // Each test that has finished since the line "running 12 tests", with the time when it did.
+    std::vector<std::pair<std::string, Instant>> ends;
+    // When the line "running 12 tests" was read. The summary line "test result:" clears it, so a
+    // value that remains at the end means that the program ended early.
+    std::optional<Instant> running_since;
+    std::string current;              // the case that the next lines belong to
+    std::vector<std::string> listed;  // the indented lines since "failures:"
+    size_t announced = 0;             // test count from "running 12 tests"
+    bool shows_output = false;        // in the section with the captured output of the cases
     bool has_harness = false;
-    bool has_failed = false;  // according to cargo
+    bool has_failed = false;  // cargo has reported that this program failed
     Output output;
   };
 
@@ -230,7 +237,8 @@ class CargoReader final : public Reader {
       program.current = name;
       take_verdict(std::string_view(line).substr(dots + 5), now);
     } else if (!program.current.empty() && (line.ends_with("ok") || line.ends_with("FAILED"))) {
-      take_verdict(line.ends_with("ok") ? "ok" : "FAILED", now);  // test output preceded it
+      // The test's own output came between "test NAME ... " and the verdict, which ends this line.
+      take_verdict(line.ends_with("ok") ? "ok" : "FAILED", now);
     }
   }
 
@@ -247,7 +255,8 @@ class CargoReader final : public Reader {
     program_.ends.emplace_back(std::exchange(program_.current, {}), now);
   }
 
-  // A test's own output may look like a verdict. The failure list before the summary is reliable.
+  // Marks the tests in the "failures:" list before the summary as failed. That list is more
+  // reliable than the verdicts parsed earlier, because a test's own output may look like a verdict.
   void take_failures() {
     for (const std::string& name : std::exchange(program_.listed, {})) {
       if (const auto found = program_.cases.find(name); found != program_.cases.end()) {
@@ -262,9 +271,9 @@ class CargoReader final : public Reader {
            (missing == 0 ? "" : "; no result for " + in_words(missing, "test"));
   }
 
-  // libtest prints no durations, so they are inferred. It starts tests in name order, each as soon
-  // as a thread is free. With T threads, test number N therefore starts at the (N - T)-th
-  // completion.
+  // Estimates the duration of each test, because Rust's test harness prints none. The harness
+  // starts tests in name order, each as soon as a thread is free. With T threads, the first T tests
+  // start at once, and test number N starts when N - T tests have finished.
   void derive_times() {
     const auto ends = std::exchange(program_.ends, {});
     const Instant began = std::exchange(program_.running_since, {}).value_or(program_.began);
@@ -292,8 +301,9 @@ class CargoReader final : public Reader {
 
   void end_program(Instant now) {
     const bool is_cut = program_.running_since.has_value();
-    // With one thread, libtest prints a test's name before running it. The last verdict before a
-    // crash may therefore be output of the test.
+    // With one thread, the harness prints "test NAME ... " before it runs the test. If the program
+    // then crashes, the last "ok" may have been printed by the test itself, so discard that
+    // verdict.
     if (is_cut && program_.current.empty() && !program_.ends.empty() && count_threads() == 1) {
       program_.cases[program_.ends.back().first].outcome.reset();
     }
@@ -301,8 +311,9 @@ class CargoReader final : public Reader {
     bool has_failure = false;
     for (auto& [name, each] : program_.cases) {
       Report report;
-      // Cargo's overall success overrides what was parsed: other output may have hidden a verdict,
-      // or a test may have run a program whose own tests fail.
+      // If the program finished and cargo reported no failure, all its tests count as passed. A
+      // parsed failure is then wrong: other output may have hidden a verdict, or a test may have
+      // run another test program that fails on purpose.
       const bool is_good = !program_.has_failed && !is_cut;
       report.outcome = each.outcome.value_or(is_cut ? Outcome::kCrashed : Outcome::kFailed);
       report.outcome = is_good && is_failure(report.outcome) ? Outcome::kPassed : report.outcome;
@@ -315,7 +326,7 @@ class CargoReader final : public Reader {
       }
       options_.on_result(program_.group + "::" + name, std::move(report));
     }
-    // A target with `harness = false` is one test.
+    // A target with `harness = false` prints no results per test, so it counts as one test.
     const bool is_test = !program_.group.empty() && !program_.has_harness;
     if (is_cut || is_test || (program_.has_failed && !has_failure)) {
       Report report;
@@ -329,7 +340,8 @@ class CargoReader final : public Reader {
     }
   }
 
-  std::map<std::string, std::string> sources_;  // source path by "/" + program name
+  // The main source file of each test program, keyed by "/" plus the program's file name.
+  std::map<std::string, std::string> sources_;
   Program program_;
 };
 

@@ -11,20 +11,22 @@
 namespace quorate::runner {
 namespace {
 
-// Flags that have the same effect whether packages are tested separately or together.
+// These `go test` flags have the same effect whether packages are tested separately or together, so
+// they allow splitting by package. Those in kGoSettings take a value.
 constexpr std::string_view kGoSwitches[] = {"v",     "short",    "race",     "msan",    "asan",
                                             "cover", "failfast", "fullpath", "trimpath"};
 constexpr std::string_view kGoSettings[] = {
     "run",  "skip", "count", "timeout", "parallel",  "cpu",     "shuffle",
     "tags", "mod",  "vet",   "gcflags", "covermode", "ldflags", "buildvcs"};
-// These change which files belong to a package, so `go list` needs them.
+// These flags change which files belong to a package, so they are passed to `go list` too.
 constexpr std::string_view kGoBuildFlags[] = {"race", "msan", "asan", "tags", "mod"};
-// Other flags that take no value.
+// These flags prevent splitting by package. They are listed so that the parser knows that they take
+// no value, and does not mistake the next argument for one.
 constexpr std::string_view kGoOtherSwitches[] = {"a",          "c",          "n",        "x",
                                                  "work",       "json",       "benchmem", "buildvcs",
                                                  "modcacherw", "linkshared", "artifacts"};
 
-// go test BEFORE PACKAGES AFTER
+// The arguments of `go test`, split into the flags before the packages, the packages, and the rest.
 struct GoLine {
   std::vector<std::string> before;
   std::vector<std::string> packages;
@@ -85,7 +87,8 @@ Result<Found> plan_go(const SuiteRequest& request) {
   if (request.failures_max == 1) {
     own.emplace_back("-failfast");
   }
-  // Packages must come before any flag that go does not know, except for -C, which must be first.
+  // Find the position for our flags and the packages. go needs the packages before any flag that it
+  // does not know, so they go to the front. Only "-C DIR" stays before them, as it must be first.
   const long first = line.before.empty() || !line.before[0].starts_with("-C") ? 0
                      : line.before[0] == "-C" && line.before.size() > 1       ? 2
                                                                               : 1;
@@ -113,11 +116,13 @@ Result<Found> plan_go(const SuiteRequest& request) {
     return undivided(std::move(whole), request, "go does not list the packages");
   }
   Found found;
-  std::vector<std::string> untested;  // `go test` also compiles and vets these
+  // Packages without tests get a command too, because `go test` still compiles and vets them.
+  std::vector<std::string> untested;
   for (const std::string& package : packages) {
     if (package.starts_with("+")) {
       found.tests.push_back(suite_for(package.substr(1), {package.substr(1)}));
-      found.tests.back().is_serial = false;  // go also tests packages in parallel
+      // Packages may run concurrently, as they do in a single `go test` command.
+      found.tests.back().is_serial = false;
     } else {
       untested.push_back(package);
     }
@@ -128,7 +133,8 @@ Result<Found> plan_go(const SuiteRequest& request) {
   return found;
 }
 
-// Finds "    name_test.go:12: text", which t.Error and t.Skip write, or "panic: text".
+// Sets the location and the message of a result from its output. It recognizes the lines
+// "name_test.go:12: text", which t.Error and t.Skip write, and "panic: text".
 void explain_go(Report& report) {
   for (const std::string& each : lines_of(report.output)) {
     const std::string_view line = trimmed(each);
@@ -199,7 +205,8 @@ class GoReader final : public Reader {
     bool has_failure = false;
   };
 
-  // The stack trace of a panic arrives after the result of its test, so it goes to the package.
+  // Adds output to the running test, or to the package if the test has already ended, as with the
+  // stack trace of a panic. Progress lines such as "=== RUN" are dropped.
   static void take_output(Package& package, const std::string& test, const std::string& text) {
     const auto found = package.running.find(test);
     if (!text.starts_with("=== ")) {
@@ -218,7 +225,8 @@ class GoReader final : public Reader {
     options_.on_result(name + "::" + test, std::move(report));
   }
 
-  // Closes the tests that have no result event: benchmarks, and the tests of a crashed process.
+  // Handles the final result of a package, and reports its tests that started but have no result.
+  // They are benchmarks if the package passed, and otherwise were cut off by a crash.
   void end_package(const std::string& name, Report report, Instant now) {
     Package& package = packages_[name];
     const bool has_failed = is_failure(report.outcome);

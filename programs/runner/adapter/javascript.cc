@@ -24,7 +24,8 @@ constexpr const char* kOfCoverage = "coverage is measured over all tests";
 constexpr const char* kOfSetup = "a global setup or teardown must run once";
 constexpr const char* kOfListing = "it does not list its files";
 
-// Prints the test files, and then "coverage", "setup" or "none" as the obstacle to sharding.
+// A Node script that prints the project's test files, one per line. Its last line says what
+// prevents splitting them into shards: "coverage", "setup" (a global setup) or "none".
 constexpr const char* kVitestProbe = R"(
 import { createVitest, parseCLI } from 'vitest/node';
 const { filter, options } = parseCLI(['vitest', 'run', ...process.argv.slice(1)]);
@@ -38,7 +39,8 @@ process.stdout.write(`\n${paths}\n${word}\n`, () => process.exit(0));
 )";
 
 // A Vitest reporter that prints the errors missing from the JSON report. It also loads the
-// project's own reporters: our --reporter flags replace them, but they may fail the run.
+// project's custom reporters. Our --reporter flags would disable those, but they must run because
+// they can make the test run fail.
 constexpr const char* kVitestReporter = R"(
 const builtIn = `agent basic blob default dot github-actions hanging-process html json junit minimal
   tap tap-flat tree verbose`.split(/\s+/);
@@ -75,7 +77,8 @@ export default class {
 )";
 constexpr std::string_view kVitestError = "quorate-error ";
 
-// Returns the module as a data: URL, so that no file has to be sent to workers.
+// Encodes the source of a JavaScript module as a data: URL. Vitest can load the module from the
+// command line that way, so no extra file has to be sent to workers.
 std::string url_of_module(std::string_view text) {
   constexpr std::string_view kDigits = "0123456789ABCDEF";
   std::string url = "data:text/javascript,";
@@ -128,8 +131,9 @@ Division divide_vitest(Command command, const SuiteRequest& request) {
                                                             : kOfListing};
 }
 
-// `own` is the program with our flags. The user's arguments come last, because a flag among them
-// may take a list of values.
+// Returns the Jest or Vitest commands to run, split with --shard if `divide` finds no obstacle.
+// `own` is the program name followed by our flags. The user's arguments come last, because a flag
+// among them may take a list of values and would swallow what follows.
 Result<Found> plan_shards(const Adapter& adapter, const SuiteRequest& request,
                           std::vector<std::string> own,
                           Division (*divide)(Command, const SuiteRequest&)) {
@@ -181,7 +185,8 @@ Result<Found> plan_shards(const Adapter& adapter, const SuiteRequest& request,
 
 Result<Found> plan_jest(const SuiteRequest& request) {
   std::vector<std::string> words = {"jest"};
-  for (const std::string& file : request.groups) {  // Jest takes regular expressions
+  // Jest treats file arguments as regular expressions, so each special character becomes ".".
+  for (const std::string& file : request.groups) {
     std::string& pattern = words.emplace_back();
     for (const char c : file.substr(file.starts_with("../") ? file.rfind("../") + 3 : 0)) {
       pattern += std::string_view("\\^$.|?*+()[]{}").find(c) == std::string_view::npos ? c : '.';
@@ -227,7 +232,9 @@ class JestReader final : public Reader {
         take_file(file.get_object());
       }
     }
-    // If no test failed, the exit code already reports these errors, with the complete output.
+    // Report errors that belong to no file, such as a missed coverage threshold. That is needed
+    // only if a test failed too. Otherwise the command's failing exit code is reported with its
+    // output.
     if (has_failure_ && errors_.contains("")) {
       Report outside = explained(options_.folder, errors_[""]);
       outside.outcome = Outcome::kFailed;

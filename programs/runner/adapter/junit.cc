@@ -22,15 +22,15 @@ std::string attribute_of(const Element& element, const std::string& name) {
 
 double amount_of(const Element& element, const std::string& name) {
   std::string text = attribute_of(element, name);
-  std::erase(text, ',');  // Surefire writes "1,024.5"
+  std::erase(text, ',');  // Maven Surefire writes thousands separators, as in "1,024.5".
   return std::strtod(text.c_str(), nullptr);
 }
 
 constexpr std::string_view kJunitFailures[] = {"failure", "error",        "fail",
                                                "failed",  "rerunfailure", "rerunerror"};
 
-// Copies the known elements, in lower case and without their namespace. An unknown element is
-// replaced by its children, so that it cannot hide a failure.
+// Copies the XML tree `from` to `to`, keeping only JUnit's elements, in lower case and without a
+// namespace prefix. An unknown element is replaced by its children, so it cannot hide a failure.
 void add_known(const Element& from, Element& to) {
   constexpr std::string_view kOthers[] = {"testsuites", "testsuite",  "testcase",
                                           "skipped",    "system-out", "system-err"};
@@ -74,7 +74,7 @@ class JunitReader final : public Reader {
   }
 
  private:
-  // Returns whether a failure was reported.
+  // Reports all test cases below `parent`. Returns true if any failure was reported.
   [[nodiscard]] bool take_children(const Element& parent) const {
     bool has_failure = false;
     for (const auto& [tag, child] : parent) {
@@ -88,7 +88,8 @@ class JunitReader final : public Reader {
     return has_failure;
   }
 
-  // Adds a failure for the suite itself if it declares failures that none of its test cases shows.
+  // Reports the test cases of a <testsuite>, and returns true if there was a failure. If the suite
+  // declares failures but none of its cases has failed, the suite itself is reported as failed.
   [[nodiscard]] bool take_suite(const Element& suite) const {
     const bool has_failure = take_children(suite);
     Report report = report_of(suite);

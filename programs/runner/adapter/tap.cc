@@ -26,7 +26,8 @@ struct TapLevel {
   std::optional<size_t> plan;
   size_t count = 0;
 
-  // Returns an error message if the count does not match the plan, and otherwise "".
+  // Compares the number of results with the number that the plan line ("1..12") announced. Returns
+  // an error message if they differ or there was no plan, and otherwise "".
   [[nodiscard]] std::string miss() const {
     return plan == count ? ""
            : plan        ? "the plan has " + std::to_string(*plan) + " tests, but " +
@@ -57,7 +58,7 @@ std::optional<TapPoint> read_point(std::string_view text) {
     const std::string_view rest = text[at] == '#' ? trimmed(text.substr(at + 1)) : "";
     const std::string directive = lower_case(rest.substr(0, 4));
     if (directive == "skip" || starts_with_word(lower_case(rest.substr(0, 5)), "todo")) {
-      // As in prove, "not ok" is a failure even with a SKIP directive.
+      // A "not ok" line is a failure even with a SKIP directive, as in Perl's `prove` tool.
       point.report.outcome = directive == "skip"
                                  ? (is_ok ? Outcome::kSkipped : Outcome::kFailed)
                                  : (is_ok ? Outcome::kUnexpectedPass : Outcome::kExpectedFailure);
@@ -139,7 +140,8 @@ class TapReader final : public Reader {
     error_ = "a block of YAML does not end with '...'";
   }
 
-  // Closes the levels below `depth`. The parent fails if one of them does not match its plan.
+  // Ends the subtests of the test at `depth`, whose result line has just been read. That test
+  // (`parent`) fails if the number of its subtests differs from what their plan line announced.
   void end_subtests(Report& parent, size_t depth) {
     for (auto at = levels_.upper_bound(depth); at != levels_.end(); at = levels_.erase(at)) {
       const std::string miss = at->second.miss();
@@ -150,7 +152,8 @@ class TapReader final : public Reader {
     }
   }
 
-  // Results are buffered, because diagnostics follow their test and a parent follows its subtests.
+  // Handles a result line (a "test point" in TAP). The result is not emitted yet: its diagnostic
+  // lines follow it, and a subtest's name needs the name of its parent, which comes later.
   void take_point(TapPoint point, size_t depth) {
     attach_notes();
     if (!points_.empty() && points_.back().first == 0) {
@@ -164,7 +167,8 @@ class TapReader final : public Reader {
     if (point.name.empty()) {
       point.name = std::to_string(point.number == 0 ? count : point.number);
     }
-    // Prefix the subtests with their parent's name. An expected failure excuses theirs.
+    // Prefix the names of this test's subtests with its name. If this test is expected to fail,
+    // failures of its subtests count as expected too.
     for (auto at = points_.rbegin(); at != points_.rend() && at->first > depth; ++at) {
       Report& report = at->second.report;
       at->second.name = point.name + " > " + at->second.name;

@@ -9,7 +9,8 @@ namespace quorate::runner {
 
 Conclusion conclude(const Progress& run) {
   const Ledger& ledger = run.ledger();
-  // A lost test says nothing about the code, so it makes the run incomplete rather than failed.
+  // kLost means that the test's workers died, which says nothing about the tested code. Such a test
+  // makes the run incomplete rather than failed.
   if (ledger.failures() > ledger.count(Outcome::kLost)) {
     return Conclusion::kFailed;
   }

@@ -6,7 +6,8 @@
 namespace quorate::runner {
 namespace {
 
-// Limit for the total output of all failures. Beyond it, only the explaining lines are kept.
+// The limit for the stored output of all failed tests together. Beyond it, a failure keeps only the
+// few lines that explain it (Report::detail).
 constexpr size_t kOutputBytesMax = 64 * 1024 * 1024;
 
 }  // namespace

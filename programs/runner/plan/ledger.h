@@ -42,13 +42,14 @@ struct Record {
 
 class Ledger {
  public:
-  // By default the output of passed tests is dropped, because it is large in total and rarely read.
+  // A failed test may be retried up to `retries` times. Unless `keeps_output` is set, the output of
+  // passed tests is dropped, because it is large in total and rarely read.
   explicit Ledger(uint32_t retries, bool keeps_output = false)
       : retries_(retries), keeps_output_(keeps_output) {}
 
   RecordId add(std::string name);
-  // Records an attempt. Returns true if the test is done, and false if it must be retried, which
-  // happens only with `may_retry`.
+  // Records an attempt. Returns false if the caller must run the test again: it failed, has retries
+  // left, and `may_retry` is set. Otherwise the result is final, and the function returns true.
   bool close(RecordId test, Attempt attempt, bool may_retry = true);
 
   [[nodiscard]] const std::vector<Record>& records() const { return records_; }
@@ -108,8 +109,8 @@ class Progress {
   [[nodiscard]] virtual size_t files() const = 0;
   [[nodiscard]] virtual bool has_suites() const = 0;
   [[nodiscard]] virtual size_t files_done() const = 0;
-  // Return the total recorded duration of the whole plan and of its remainder. Zero if too few
-  // tests have a recorded duration.
+  // These two functions estimate, from earlier runs, the summed duration of all tests and of those
+  // that remain. expected() is zero if too few tests have a recorded duration.
   [[nodiscard]] virtual Duration expected() const = 0;
   [[nodiscard]] virtual Duration expected_left(Instant now) const = 0;
 };

@@ -34,7 +34,8 @@ class PatternParser {
  private:
   struct Fragment {
     uint32_t start = 0;
-    // The dangling exits: an instruction, and whether the exit is its `other` branch.
+    // The exits that have no target yet. Each is an instruction index, with true if the exit is the
+    // instruction's `other` field and false if it is `next`.
     std::vector<std::pair<uint32_t, bool>> ends;
   };
 
@@ -72,8 +73,8 @@ class PatternParser {
   }
 
   Fragment sequence() {
-    // Start with a no-op, so that an empty sequence matches: a split whose branches lead to the
-    // same place.
+    // Start with a no-op instruction, so that an empty sequence is a valid fragment too. The no-op
+    // is a split whose two branches both lead to whatever follows.
     Fragment all = single({Pattern::Step::kSplit});
     all.ends.push_back({all.start, true});
     while (error_.empty() && at_ < text_.size() && text_[at_] != '|' && text_[at_] != ')') {
@@ -132,7 +133,8 @@ class PatternParser {
     return single(instruction);
   }
 
-  // Parses a set after "[". A leading ']' and any backslash are ordinary members.
+  // Parses a character class after its "[". A ']' in the first position and any backslash are taken
+  // literally.
   void read_set(std::bitset<256>& bytes) {
     const bool is_negated = at_ < text_.size() && text_[at_] == '^';
     at_ += is_negated ? 1 : 0;
@@ -187,7 +189,8 @@ void Scanner::feed(std::string_view piece) {
         follow(instruction.next, false);
       }
     }
-    follow(pattern_.start_, false);  // a match may begin at the next byte
+    // Restart the pattern at every position, because a match may begin anywhere in the text.
+    follow(pattern_.start_, false);
     states_.swap(next_);
   }
 }

@@ -52,7 +52,9 @@ class Scanner {
   std::vector<uint32_t> states_;
   std::vector<uint32_t> next_;
   std::vector<uint32_t> stack_;
-  std::vector<uint64_t> seen_;  // per instruction: the last round that reached it
+  // For each instruction, the last round_ in which follow() visited it. This prevents adding a
+  // state twice for one input byte, without having to clear a set each time.
+  std::vector<uint64_t> seen_;
   uint64_t round_ = 1;
   bool at_begin_ = true;
   bool found_ = false;

@@ -22,14 +22,14 @@ enum class Kind : uint8_t {
   kCommand,  // one test is one process
   kGtest,    // one process runs the tests that `names` lists
   kPytest,   // a file for a pytest process that stays alive between files
-  kSuite,    // one process runs tests that are known only from its results
+  kSuite,    // one command, such as `go test`, runs many tests not known in advance
 };
 
 struct Process {
   uint32_t id = 0;
   uint32_t slot = 0;                       // zero-based; a pytest process stays in its slot
-  std::vector<TestId> tests;               // in execution order; empty if not from a plan
-  std::vector<GroupAllocation> resources;  // reserved for it by the schedule
+  std::vector<TestId> tests;               // in execution order; empty if no Schedule chose them
+  std::vector<GroupAllocation> resources;  // resources (such as GPUs) reserved for it
   Kind kind = Kind::kCommand;
   // For kGtest and kPytest, the command's time limit applies to each test.
   Command command;
@@ -38,10 +38,12 @@ struct Process {
   bool without_names = false;      // kPytest: run all tests except `names`
   bool only_lists = false;         // kPytest: only collect the file's tests
   bool separates_errors = false;   // kCommand: keep stderr separate from stdout
-  // Do not kill the test's descendants on exit, because later tests need them (a server, say).
+  // If set, background processes that the test started are not killed when it exits. Later tests
+  // may need them, such as a server that a fixture's setup has started.
   bool keeps_descendants = false;
-  // kSuite: the working directory as seen by the process, and by this program. They differ on a
-  // worker that runs uploaded files in a mount namespace.
+  // For kSuite, `folder` is the working directory as the process sees it, and `own_folder` the same
+  // directory as this program sees it. They differ on a worker that runs uploaded files in a mount
+  // namespace.
   std::string folder;
   std::string own_folder;
 };
@@ -49,24 +51,24 @@ struct Process {
 struct Event {
   enum class Type : uint8_t {
     kFiles,     // pytest has found the files `names`
-    kLog,       // pytest is exiting; `name` is its log for the controller
+    kLog,       // pytest is exiting; `name` holds its session log (see PytestController)
     kBegun,     // the process has started, or has accepted the file
     kFound,     // kPytest: the file has the tests `names`, which belong to `groups`
     kStarted,   // the test `name` has started
     kResult,    // `name` has ended, with `report`
-    kReady,     // the slot is free, though the last result is still to come
+    kReady,     // pytest can accept its next file, though one result is still to come
     kComplete,  // kPytest: the file is finished, and the process stays alive
     kReturned,  // pytest exited before starting this file, which must run elsewhere
     kEnded,     // the process has exited with `ending`; this is its last event
   };
   Type type = Type::kEnded;
-  uint32_t process = 0;  // zero: pytest, outside of any file
+  uint32_t process = 0;  // Process::id; zero for a pytest event that belongs to no file
   Instant at;
   std::string name = {};
   std::vector<std::string> names = {};
   Report report = {};
   Ending ending = {};
-  std::vector<std::string> groups = {};  // kFound with only_lists: see Report::group
+  std::vector<std::string> groups = {};  // for kFound with only_lists: the xdist_group of each test
   bool blames_machine = false;           // kEnded: the tool cannot start on this machine
 };
 

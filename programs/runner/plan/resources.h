@@ -11,7 +11,8 @@
 
 namespace quorate::runner {
 
-// One entry of RESOURCE_GROUPS after expansion. It must be met by a single resource.
+// A test's need for `slots` units of a resource type, from CTest's RESOURCE_GROUPS. All of those
+// units must come from the same resource, such as one GPU.
 struct Requirement {
   std::string type;
   uint32_t slots = 1;

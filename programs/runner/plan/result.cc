@@ -75,7 +75,7 @@ namespace {
 // Splits a test name into JUnit's class and name: "tests/test_a.py::TestB::test_c" becomes
 // "tests.test_a.TestB" and "test_c"; "Suite.name" becomes "Suite" and "name".
 std::pair<std::string, std::string> class_and_name(const std::string& test) {
-  // Ignore separators inside a parameter list.
+  // Search for separators only before "[", because pytest's parameters may contain "::" or ".".
   const size_t end = std::min(test.find('['), test.size());
   const size_t colons = test.rfind("::", end);
   if (colons == std::string::npos) {
@@ -196,7 +196,8 @@ namespace {
 constexpr int64_t kWidth = 1'000;  // width of the timeline in SVG units
 constexpr int64_t kRow = 22;
 constexpr size_t kSlowestMax = 20;
-// The clocks of a cluster are not synchronized exactly, so boxes of one slot may overlap a little.
+// Two boxes of the timeline may overlap by this much and still share a row, because start times
+// from a cluster are not exact.
 constexpr Duration kOverlapMax = Duration::millis(20);
 
 constexpr std::string_view kStyle = R"(
@@ -228,8 +229,9 @@ struct Box {
   uint32_t row;
 };
 
-// Returns the attempts of one worker in start order. Each is drawn in the row of its slot, or in
-// the first free row if that is taken: the cluster does not report the slots of retried attempts.
+// Lays out the attempts of one worker as boxes of the timeline, in start order. A box goes into the
+// row of its slot, or into the first free row if that one is occupied. This happens because the
+// cluster does not report the slots of retried attempts.
 std::vector<Box> boxes_of(const std::string& worker, const std::vector<Record>& records) {
   std::vector<Box> boxes;
   for (const Record& record : records) {
@@ -242,7 +244,7 @@ std::vector<Box> boxes_of(const std::string& worker, const std::vector<Record>& 
   std::stable_sort(boxes.begin(), boxes.end(), [](const Box& a, const Box& b) {
     return a.attempt->started < b.attempt->started;
   });
-  std::vector<Instant> free_at;  // by row
+  std::vector<Instant> free_at;  // for each row, when its last box ends
   for (Box& box : boxes) {
     free_at.resize(std::max<size_t>(free_at.size(), box.row + 1));
     const auto is_free = [&](Instant end) { return end <= box.attempt->started + kOverlapMax; };
@@ -256,7 +258,7 @@ std::vector<Box> boxes_of(const std::string& worker, const std::vector<Record>& 
   return boxes;
 }
 
-// One row per slot, one box per attempt.
+// Returns the SVG timeline of one worker, with one row per slot and one box per attempt.
 std::string timeline_of(const std::string& worker, const RunFacts& facts,
                         const std::vector<Record>& records) {
   const int64_t whole = std::max<int64_t>(1, facts.duration.micros());
@@ -285,7 +287,7 @@ std::string timeline(const RunFacts& facts, const std::vector<Record>& records) 
   std::set<std::string> workers;
   for (const Record& record : records) {
     for (const Attempt& attempt : record.attempts) {
-      if (attempt.started != Instant()) {  // otherwise it never started
+      if (attempt.started != Instant()) {  // a zero start time means that the test never started
         workers.insert(attempt.worker);
       }
     }

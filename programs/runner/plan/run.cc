@@ -31,7 +31,7 @@ void Run::add_test(Test test) {
     test.groups.clear();
   }
   if (!test.refusal.empty()) {
-    test.family.clear();  // it must not be batched with other tests
+    test.family.clear();  // a test that cannot run must not share a process with others
   }
   TestState entry;
   if (test.command.adapter.empty()) {
@@ -70,7 +70,8 @@ void Run::repeat_tests(const std::vector<std::string>& names) {
 
 void Run::add_result(const std::string& name, Report report) {
   const auto [known, is_new] = in_files_.try_emplace(name, 0);
-  if (is_new) {  // every pytest process reports the same error
+  // Record each name only once, because every pytest process reports the same collection errors.
+  if (is_new) {
     known->second = ledger_.add(name);
     ledger_.close(known->second, {std::move(report), 0, Instant()}, false);
   }
@@ -129,7 +130,8 @@ uint32_t Run::free_slot() const {
   return static_cast<uint32_t>(std::find(used.begin(), used.end(), false) - used.begin());
 }
 
-// The schedule has only chosen the tests. This adds everything that the Machine needs to run them.
+// Completes a process for which the schedule has chosen only the tests and resources. Adds its ID,
+// slot, kind and command, which the Machine needs to start it.
 Run::ProcessState Run::describe_process(Process chosen) {
   ProcessState state;
   state.process = std::move(chosen);
@@ -205,7 +207,8 @@ void Run::handle(const Event& event) {
     case Event::Type::kEnded: break;
   }
   ProcessState ended = std::move(state);
-  ended.began = ended.began == Instant() ? event.at : ended.began;  // it may never have started
+  // If the process could not be started, there was no kBegun event to set this time.
+  ended.began = ended.began == Instant() ? event.at : ended.began;
   processes_.erase(found);
   switch (ended.process.kind) {
     case Kind::kCommand: end_command(ended, event); break;
@@ -221,8 +224,9 @@ void Run::stop_after_failures() {
       is_stopped_ || (options_.failures_max > 0 && ledger_.failures() >= options_.failures_max);
 }
 
-// Registers the tests that a process names. Those of a pytest file become known when it is
-// imported. If the file runs again after a crash, its tests reuse their records.
+// Makes sure that each test in `names` has a ledger record and belongs to this process. The tests
+// of a pytest file become known only when it is imported. If the file runs again after a crash, its
+// tests keep their existing records.
 void Run::find_tests(ProcessState& state, const std::vector<std::string>& names) {
   for (const std::string& name : names) {
     if (state.by_name.contains(name)) {
@@ -237,8 +241,8 @@ void Run::find_tests(ProcessState& state, const std::vector<std::string>& names)
   }
 }
 
-// A pytest result is final immediately. Results of other processes become final when the process
-// exits, because its exit code may contradict them.
+// Handles the result of one test. A pytest result is final immediately. The result of a command or
+// a GoogleTest case is held until its process exits, because the exit code may contradict it.
 void Run::report(ProcessState& state, const Event& event) {
   if (state.process.kind == Kind::kSuite) {
     report_in_suite(state, event.name, event);
@@ -270,8 +274,8 @@ void Run::end_program(const ProcessState& state, const Event& event) {
   const bool any_failed =
       std::any_of(state.reports.begin(), state.reports.end(),
                   [](const auto& each) { return is_failure(each.second.outcome); });
-  // All tests passed but the process failed, for example in a leak check at exit. With several
-  // tests, each runs again alone to find the culprit.
+  // True if all tests passed but the process failed, for example in a leak check at exit. If the
+  // process had several tests, each of them runs again alone to find the culprit.
   const bool is_contradiction = is_whole && !any_failed && !ended_well(event.ending);
   for (size_t at = 0; at < state.process.tests.size(); ++at) {
     const TestId test = state.process.tests[at];
@@ -297,8 +301,9 @@ void Run::end_program(const ProcessState& state, const Event& event) {
   }
 }
 
-// Handles the tests without a report after a crash. The running test is blamed. If none was
-// running, the next test is the suspect and runs alone to show whether it is the cause.
+// Handles the tests that have no result because their GoogleTest process ended early. The suspect
+// is the test that was running, or the next test if none was. It fails, unless
+// deserves_another_run() lets it run again alone. All other tests are simply scheduled again.
 void Run::lose_program_tests(const ProcessState& state, const Event& event) {
   std::optional<RecordId> suspect = state.current;
   for (size_t at = 0; at < state.process.tests.size(); ++at) {
@@ -324,8 +329,10 @@ void Run::lose_program_tests(const ProcessState& state, const Event& event) {
   }
 }
 
-// Returns true if a crash does not yet prove that the test is at fault. That is the case after the
-// first SIGKILL, which may come from outside, and if sharing a process may have been the cause.
+// Returns true if a crash does not yet prove that the test is at fault, so that it should run
+// again. The first SIGKILL may have come from outside, such as from the OOM killer. In a process
+// with several tests, the cause may be another test if this one had not started, or if CTest would
+// have run this one in its own process.
 bool Run::deserves_another_run(const ProcessState& state, TestId id, const Event& event) {
   TestState& entry = tests_[id];
   if (event.ending.signal == kKillSignal && !event.ending.timed_out && !entry.was_killed) {
@@ -341,7 +348,9 @@ void Run::end_file(ProcessState& state, const Event& event) {
   const TestId test = state.process.tests.front();
   if (event.type == Event::Type::kEnded) {
     lose_file_tests(state, event);
-  } else if (!is_stopped_) {  // after a stop, pytest skips the rest of the file
+    // Fail the tests that have no result, unless the run was stopped: pytest skips them on purpose
+    // then.
+  } else if (!is_stopped_) {
     for (const RecordId record_id : state.records) {
       if (!state.reports.contains(record_id)) {
         close_in_file(state, record_id,
@@ -357,8 +366,9 @@ void Run::end_file(ProcessState& state, const Event& event) {
   finish(test, true);
 }
 
-// Closes the tests that should have run again but that this process did not find. A pytest ID may
-// contain a random value or the time. An earlier failure then remains the result.
+// Gives a final result to tests that were to run again, but that the new pytest process did not
+// find. That happens if a test ID contains a random value or the time. Such a test keeps the result
+// of its earlier attempt, or fails if it has none.
 void Run::give_up_missing(const ProcessState& state, Instant now) {
   for (const std::string& name : state.process.names) {
     const RecordId record_id = in_files_.find(name)->second;
@@ -373,12 +383,14 @@ void Run::give_up_missing(const ProcessState& state, Instant now) {
   }
 }
 
-// Handles the death of a pytest process. The rest of the file goes to a new process.
+// Handles the death of a pytest process. The test that was running is blamed, and the file's
+// remaining tests are scheduled for a new process.
 void Run::lose_file_tests(ProcessState& state, const Event& event) {
   if (is_interrupted_) {
     return;
   }
-  if (state.records.empty()) {  // it died while importing the file
+  // pytest died while importing the file, so the failure is recorded under the file's name.
+  if (state.records.empty()) {
     find_tests(state, {state.process.file});
     state.current = state.records.front();
     state.current_began = state.began;
@@ -437,8 +449,9 @@ void Run::close_in_suite(ProcessState& state) {
   }
 }
 
-// The event's report describes the command as a whole. It is recorded as a separate result unless
-// failed tests already account for it.
+// Handles the exit of a suite's command. event.report is the outcome of the command as a whole. If
+// it is not a pass, it is recorded under the suite's name, unless it is a plain failure that failed
+// tests already explain.
 void Run::end_suite(ProcessState& state, const Event& event) {
   const TestId test = state.process.tests.front();
   TestState& entry = tests_[test];
@@ -459,8 +472,9 @@ void Run::end_suite(ProcessState& state, const Event& event) {
     return;
   }
   close_in_suite(state);
-  // Close the earlier failures that the last run did not report. A group is reported only when it
-  // fails, so it has now passed. A missing test keeps its failure.
+  // Settle the names that failed in an earlier run of the suite and were not reported in the last
+  // one. A whole package, file or suite is reported only when it fails, so it has passed if the
+  // last run had no failure. A single test that is missing keeps its failure.
   for (const auto& [name, record_id] : std::exchange(entry.failed_before, {})) {
     const bool is_group = name == state.process.file || name.find("::") == std::string::npos;
     const bool has_passed = is_group && !state.has_failure && !is_interrupted_;
@@ -488,7 +502,9 @@ void Run::close_test(const ProcessState& state, TestId id, Report report, Instan
 
 void Run::close_in_file(const ProcessState& state, RecordId record_id, Report report, Instant now) {
   const bool failed = is_failure(report.outcome);
-  // Several processes may report the same error of a file. A final failure is never replaced.
+  // The test may have a final result already, because it is being repeated or because several
+  // processes report the same error of a file. Only a failure may then follow, and only after a
+  // pass.
   const Record& record = ledger_.records()[record_id];
   const bool was_done = record.is_done;
   ran_in_[record.name] = state.process.tests.front();
@@ -512,7 +528,8 @@ void Run::refuse(TestId id, Report report) {
 void Run::finish(TestId id, bool succeeded) {
   schedule_.finish(id, succeeded);
   const Test& ended = tests_[id].test;
-  // The descendants of a fixture's setup are released when its last dependent test has finished.
+  // A test that others depend on may have left processes running, such as a fixture's server. Once
+  // its last dependent test has finished, those processes may be killed.
   for (const auto* others : {&ended.after, &ended.needs}) {
     for (const TestId other : *others) {
       if (--tests_[other].followers == 0 && tests_[other].process != 0) {

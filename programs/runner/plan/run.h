@@ -36,7 +36,7 @@ struct FilePart {
   bool without_names = false;      // run all tests except `names`
   Duration expected;               // zero: unknown
   size_t tests = 0;                // number of tests in the history; zero: unknown
-  std::vector<std::string> locks;  // tests with the same lock never run at the same time
+  std::vector<std::string> locks;  // files with the same lock never run at the same time
 };
 
 struct RunOptions {
@@ -52,14 +52,16 @@ class Run final : public Progress {
  public:
   Run(RunOptions options, Resources resources);
 
-  // Build the plan. `program` runs the tests of a family. add_test() assigns TestIds in call order.
+  // These two functions build the plan. add_program() registers the GoogleTest program that runs
+  // all tests with this Test::family. add_test() assigns TestIds in call order.
   void add_program(const std::string& family, Command program);
   void add_test(Test test);
   // Adds a pytest file. Files may also be added after the run has started.
   void add_file(FilePart part);
   // Reruns pytest tests that already have results. A result changes only if the rerun fails.
   void repeat_tests(const std::vector<std::string>& names);
-  // Keeps is_over() false while tests are still being collected.
+  // While `expects` is true, is_over() does not end the run for lack of work, because pytest is
+  // still looking for test files.
   void expect_files(bool expects) { expects_files_ = expects; }
   // Adds a result that belongs to no planned test, such as a directory that pytest cannot collect.
   void add_result(const std::string& name, Report report);
@@ -87,7 +89,8 @@ class Run final : public Progress {
   [[nodiscard]] std::vector<RecordId> drain_updates() { return ledger_.drain_updates(); }
   [[nodiscard]] const Ledger& ledger() const override { return ledger_; }
   [[nodiscard]] std::vector<Running> running() const override;
-  // Zero if some pytest files have no history.
+  // Returns the expected number of tests, or zero if it is unknown because there is a suite, or a
+  // pytest file that has never run before.
   [[nodiscard]] size_t planned() const override;
   [[nodiscard]] size_t files() const override { return files_; }
   [[nodiscard]] bool has_suites() const override { return has_suites_; }
@@ -95,30 +98,37 @@ class Run final : public Progress {
   [[nodiscard]] Duration expected() const override;
   [[nodiscard]] Duration expected_left(Instant now) const override;
 
-  // Adds a "not run" record for each file that was never imported. Call it after a stop.
+  // Call this after the run was stopped early. It adds "not run" records for the pytest files and
+  // suites that did not run, so that they appear in the report.
   void record_rest();
 
-  // Returns the finished processes whose descendants are no longer needed by any test.
+  // Returns the IDs of exited processes whose background children, such as a fixture's server, no
+  // test needs any longer. The caller passes them to Machine::release().
   [[nodiscard]] std::vector<uint32_t> take_released() { return std::exchange(released_, {}); }
 
  private:
   // A scheduled test and its progress.
   struct TestState {
     Test test;
-    RecordId record = 0;  // unused for a suite or a file, which have many
-    FilePart part;        // only for a suite or a file
+    // Its record in the ledger. Unused for a suite or a pytest file, which has one record per test.
+    RecordId record = 0;
+    FilePart part;  // only for a suite or a file
     bool is_over = false;
-    bool is_repeated = false;  // a further part for tests of a file that was already started
-    bool was_killed = false;   // was killed once by SIGKILL, possibly from outside
-    uint32_t followers = 0;    // unfinished tests that depend on it
-    uint32_t process = 0;      // its latest process; zero: none yet
-    uint32_t retries = 0;      // retries of a suite so far
-    std::map<std::string, RecordId> failed_before;  // failures in its earlier runs
+    bool is_repeated = false;  // this entry runs some tests of a pytest file again
+    // Its process has died from an unexplained SIGKILL once. That may have come from outside, so
+    // the test gets one more run before it is blamed.
+    bool was_killed = false;
+    uint32_t followers = 0;  // unfinished tests that depend on it
+    uint32_t process = 0;    // its latest process; zero: none yet
+    uint32_t retries = 0;    // retries of a suite so far
+    // For a suite that is being retried: the records of the tests that failed in earlier runs.
+    std::map<std::string, RecordId> failed_before;
   };
   // A running process and what it has reported so far.
   struct ProcessState {
     Process process;
-    // In execution order. Except for a pytest file, records[i] belongs to process.tests[i].
+    // The ledger records of the process's tests, in execution order. Except for a pytest file,
+    // records[i] belongs to process.tests[i].
     std::vector<RecordId> records;
     std::map<std::string, RecordId, std::less<>> by_name;
     std::map<RecordId, Report> reports;
@@ -139,7 +149,7 @@ class Run final : public Progress {
   void report(ProcessState& state, const Event& event);
   void stop_after_failures();
 
-  // Handle the end of a process, one function for each kind.
+  // handle() calls one of these four functions when a process ends, depending on Process::kind.
   void end_command(const ProcessState& state, const Event& event);
   void end_program(const ProcessState& state, const Event& event);
   void end_file(ProcessState& state, const Event& event);
@@ -163,7 +173,8 @@ class Run final : public Progress {
   std::map<std::string, Command> programs_;
   std::vector<TestState> tests_;                           // by TestId
   std::map<std::string, RecordId, std::less<>> in_files_;  // records of pytest tests, by name
-  std::map<std::string, TestId> ran_in_;                   // the file part that ran each of them
+  // For each pytest test by name, the entry of tests_ that ran it.
+  std::map<std::string, TestId> ran_in_;
   std::map<uint32_t, ProcessState> processes_;
   std::vector<uint32_t> released_;
   uint32_t last_process_ = 0;

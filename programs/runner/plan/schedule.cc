@@ -10,9 +10,11 @@
 namespace quorate::runner {
 namespace {
 
-// Maximum expected duration of a shared process. It bounds how long slots idle at the end of a run.
+// Tests are batched into one process up to this expected duration. The limit bounds how long the
+// other slots are idle while the last process of a run finishes.
 constexpr Duration kProcessTimeMax = Duration::seconds(1);
-// Lower bound for that limit. Below it, process startup would dominate.
+// The duration limit of a batch shrinks as the remaining work does, but not below this value. In
+// shorter processes, the startup time would dominate.
 constexpr Duration kProcessLeast = Duration::millis(20);
 // The remaining work is split into about this many processes per slot.
 constexpr uint32_t kShares = 4;
@@ -113,7 +115,8 @@ std::optional<Process> Schedule::next_process() {
       process.resources = std::move(*taken);
     }
     fill(process);
-    // The process needs its slots only once. Its last test holds them.
+    // The tests of a process run one after another, so they occupy slots only once. The slots are
+    // charged to the last test, and become free when it finishes.
     for (size_t at = 0; at < process.tests.size(); ++at) {
       start(process.tests[at]);
       entries_[process.tests[at]].holds_slots = at + 1 == process.tests.size();
@@ -135,7 +138,8 @@ void Schedule::start(TestId id) {
   expected_left_ = expected_left_ - entry.expected;
 }
 
-// Adds neighbours of the first test to the process. They are likely to share expensive setup.
+// Adds more tests of the same family to a process that has one test so far. It takes the tests
+// listed next to that one, because they are likely to share expensive setup.
 void Schedule::fill(Process& process) {
   const TestId first = process.tests.front();
   const Entry& model = entries_[first];
@@ -183,7 +187,7 @@ void Schedule::free_slots(TestId id) {
   }
 }
 
-// Releases everything that a running test holds.
+// Releases the slots, locks and resources that a running test holds.
 void Schedule::release(TestId id) {
   Entry& entry = entries_[id];
   free_slots(id);

@@ -25,8 +25,12 @@
 namespace quorate::runner {
 
 enum class Families : uint8_t {
-  kDivided,  // split into processes short enough to keep all slots busy
-  kWhole,    // a cluster has already chosen the tests that share a process
+  // A family's tests (such as those of one GoogleTest program) are split over several processes,
+  // each short enough to keep all slots busy.
+  kDivided,
+  // A family's tests all run in one process. Workers use this, because the cluster has already
+  // split the tests into batches.
+  kWhole,
 };
 
 class Schedule {
@@ -37,7 +41,7 @@ class Schedule {
   // If there is a dependency cycle, returns a test that it blocks.
   // REQUIRES: all tests of the plan have been added.
   [[nodiscard]] std::optional<TestId> find_cycle() const;
-  // True if an idle machine has enough resources for the groups.
+  // Returns true if the machine, when idle, has enough resources for a test's RESOURCE_GROUPS.
   [[nodiscard]] bool can_hold(const std::vector<ResourceGroup>& groups) const {
     return !resources_.known() || resources_.can_hold(groups);
   }
@@ -52,18 +56,20 @@ class Schedule {
   void finish(TestId id, bool succeeded);
   // Schedules the test again; in its own process if `alone`.
   void repeat(TestId id, bool alone);
-  // Frees the test's slots early: pytest can accept the next file before it reports the last
-  // result.
+  // Frees the slots of a test before it has finished. This is for a pytest file, whose process asks
+  // for the next file before it reports the last result of the current one.
   void free_slots(TestId id);
 
   [[nodiscard]] uint32_t slots() const { return slots_; }
   [[nodiscard]] size_t waiting() const { return waiting_; }  // tests that have not started
-  [[nodiscard]] Duration expected_left() const { return expected_left_; }  // for those tests
+  // the summed expected duration of the waiting tests
+  [[nodiscard]] Duration expected_left() const { return expected_left_; }
 
  private:
   enum class State : uint8_t { kWaiting, kReady, kRunning, kEnded };
   struct Entry {
-    // These are copied from the Test. `family` is cleared when the test must run alone.
+    // The next six fields are copied from the Test. repeat() clears `family` if the test must run
+    // alone.
     Duration expected;
     uint32_t slots = 1;
     bool is_serial = false;
@@ -101,7 +107,9 @@ class Schedule {
   const Families families_;
   Resources resources_;
   std::deque<Entry> entries_;
-  std::vector<std::vector<Follower>> followers_;  // may be longer than entries_
+  // For each test, the tests that depend on it. This may be longer than entries_, because a test
+  // may depend on one that is added later.
+  std::vector<std::vector<Follower>> followers_;
   std::set<Rank> ready_;
   std::set<std::string> locks_;
   std::deque<TestId> blocked_;
@@ -116,8 +124,9 @@ class Schedule {
 // renumbered, and ordering dependencies on unselected tests are dropped.
 [[nodiscard]] std::vector<Test> select(std::vector<Test> tests, std::vector<bool> wanted);
 
-// Returns for each test the first test of its group. Groups are the connected components over
-// `needs` and the list that `joins` points to.
+// Partitions the tests into groups that must stay together, and returns for each test the ID of the
+// first test in its group. Two tests are in the same group if they are connected through
+// Test::needs or through the member list `joins`, such as &Test::after.
 [[nodiscard]] std::vector<TestId> firsts_of_groups(const std::vector<Test>& tests,
                                                    std::vector<TestId> Test::*joins);
 

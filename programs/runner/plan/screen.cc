@@ -23,7 +23,7 @@ constexpr size_t kWorkerWidthMax = 20;
 constexpr size_t kBusyWidth = 11;
 // The elapsed time of a running test is shown only after this long.
 constexpr Duration kLong = Duration::seconds(1);
-// A shorter remaining time is not shown, because "0.00 s left" is useless.
+// The estimated remaining time is hidden if it is shorter than this, to avoid "0.00 s left".
 constexpr Duration kShortest = Duration::millis(50);
 
 std::string_view word_of(Outcome outcome) {
@@ -32,7 +32,7 @@ std::string_view word_of(Outcome outcome) {
                                          : "FAIL";
 }
 
-// "test_a.py:12: assert 1 == 2"
+// Returns the location and the message of a failure, such as "test_a.py:12: assert 1 == 2".
 std::string reason_of(const Report& report) {
   std::string text = report.place;
   text += text.empty() || report.message.empty() ? "" : ": ";
@@ -142,7 +142,8 @@ std::string Screen::time_left(Instant now) const {
   return run_.expected() == Duration() || left < kShortest ? "" : in_words(left) + " left";
 }
 
-// Progress is measured in recorded time if that is known, and otherwise in tests or files.
+// Returns the progress bar. It shows the share of the expected duration that is done, if earlier
+// runs provide one, and otherwise the share of tests or files.
 std::string Screen::bar(Instant now) const {
   const size_t width = tty_.width < kNarrow ? kNarrowBarWidth : kBarWidth;
   const int64_t expected = run_.expected().nanos();
@@ -180,7 +181,7 @@ std::string Screen::running_line(const Running& running, Instant now) const {
          paint(padded_left(in_words(passed), kTimeWidth), Colour::kGrey);
 }
 
-// One line per worker, with the test that has been running longest there.
+// Returns one line for each of up to `max` workers, with its load and its longest-running test.
 std::string Screen::worker_lines(Instant now, size_t max) const {
   std::map<std::string, const Running*> longest;
   const std::vector<Running> all = run_.running();
@@ -241,7 +242,7 @@ std::string Screen::area(Instant now) const {
   }
   std::vector<Running> running = run_.running();
   const size_t max = std::min(kRunningMax, room);
-  if (running.size() > max) {  // keep those that have been running longest
+  if (running.size() > max) {  // not all fit, so show the tests that have been running longest
     std::sort(running.begin(), running.end(),
               [](const Running& a, const Running& b) { return a.started < b.started; });
     running.resize(max);

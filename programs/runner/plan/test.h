@@ -40,7 +40,9 @@ struct Rules {
   std::vector<std::string> pass;  // regular expressions over the output, in CMake's dialect
   std::vector<std::string> fail;
   std::vector<std::string> skip;
-  std::vector<std::string> limit_starts;  // a match of one of these starts limit_after_start
+  // CTest's TIMEOUT_AFTER_MATCH: when the output matches one of these expressions, the test gets
+  // `limit_after_start` from then on as its time limit.
+  std::vector<std::string> limit_starts;
   Duration limit_after_start;
 
   bool operator==(const Rules&) const = default;
@@ -48,7 +50,8 @@ struct Rules {
 
 // How a process is started and judged.
 struct Command {
-  std::vector<std::string> words;          // empty: the program does not exist
+  // the program and its arguments; empty if there is no program
+  std::vector<std::string> words;
   std::string folder;                      // working directory; empty: the current one
   std::vector<std::string> environment;    // "NAME=value", added to the inherited one
   std::vector<std::string> modifications;  // CTest's "NAME=operation:value", applied afterwards
@@ -56,7 +59,8 @@ struct Command {
   std::string input;    // contents of its standard input
   Duration time_limit;  // zero: none
   Rules rules;
-  // A command with an adapter is a suite: it runs many tests, whose results the adapter reads.
+  // The name of an Adapter, such as "go", or empty. A command with an adapter is called a suite: it
+  // runs many tests, and the adapter extracts their results from its output or report files.
   std::string adapter;
   std::string reports;  // glob for the report files of a suite
 
@@ -70,14 +74,19 @@ using TestId = uint32_t;
 // here, because its tests are not known until it runs.
 struct Test {
   std::string name;
-  Command command;        // runs it alone; if empty, its family's program is used
-  std::string family;     // tests of the same family may share a process; empty: it runs alone
-  std::string case_name;  // its name within the program of its family
-  std::string refusal;    // why it cannot run; it then fails, or is skipped if is_disabled
+  // The command that runs only this test. If it is empty, the test runs in its family's program.
+  Command command;
+  // Identifies the GoogleTest program that contains the test. Tests with the same family may share
+  // a process. Empty if the test always runs in a process of its own.
+  std::string family;
+  std::string case_name;  // its name in that program, such as "Suite.name"
+  // If not empty, the reason why the test cannot run, such as "not built". It is then reported as
+  // failed, or as skipped if `is_disabled` is set.
+  std::string refusal;
   bool is_disabled = false;
 
-  // These decide when it may start.
-  Duration expected;  // zero: unknown
+  // The scheduler uses the remaining fields to decide when the test starts.
+  Duration expected;  // duration in earlier runs; zero: unknown
   uint32_t slots = 1;
   bool is_serial = false;  // no other test may run at the same time
   std::vector<std::string> locks;

@@ -48,8 +48,8 @@ void Tracker::record_rest(const std::vector<std::string>& unlisted) {
 }
 
 void Tracker::record_progress(const std::vector<TaskUpdate>& updates, Instant now) {
-  // Tasks may end before the client has seen them start. Those of one batch ran sequentially, so
-  // the batch started at least the sum of their durations ago.
+  // Estimate when each batch of tasks started, since short tasks may end before we see them start.
+  // The tasks of a batch run one after another, so it started at least their summed duration ago.
   std::map<std::string, Duration> lengths;
   for (const TaskUpdate& each : updates) {
     if (each.state == TaskUpdate::State::kEnded && each.report) {
@@ -142,7 +142,8 @@ void Tracker::end(Task& task, const TaskUpdate& update, Instant now) {
     found->second.next = batch.next + update.report->duration;
   }
   task.file.clear();
-  if (task.tests.empty()) {  // its tests were never discovered
+  // The worker reported no individual tests, so record the result under the task's name.
+  if (task.tests.empty()) {
     task.tests.push_back(test_named(update.name));
   }
   for (const RecordId test : task.tests) {
@@ -169,9 +170,9 @@ void Tracker::end_repetition(const TaskUpdate& update) {
                 {std::move(report), 0, Instant(), update.worker, update.attempt}, false);
 }
 
-// Returns the ledger entry for each record. The parameters in a pytest ID can differ between
-// processes, for example if they contain the time. Such tests are matched by function name, in
-// order.
+// Returns the ledger entry for each of the `records` that a worker has reported. The parameters in
+// a pytest ID can differ between the client and the worker, for example if they contain the time.
+// An unknown name is therefore matched with the next unreported test of the same function.
 std::vector<RecordId> Tracker::match(const Task& task, const std::vector<Record>& records) {
   const auto function_of = [](const std::string& name) { return name.substr(0, name.find('[')); };
   std::set<std::string_view> reported;
@@ -197,7 +198,8 @@ std::vector<RecordId> Tracker::match(const Task& task, const std::vector<Record>
   return tests;
 }
 
-// The start times in the records are relative to the start of the task.
+// Enters the individual results of a task with several tests into the ledger. Their start times are
+// relative to the start of the task, and are converted to the client's clock here.
 void Tracker::close_records(const Task& task, const TaskUpdate& update, const Batch& batch) {
   const std::vector<RecordId> tests = match(task, update.records);
   for (size_t number = 0; number < tests.size(); ++number) {
@@ -215,7 +217,8 @@ void Tracker::close_records(const Task& task, const TaskUpdate& update, const Ba
       ledger_.close(test, std::move(attempt), at + 1 < record.attempts.size());
     }
   }
-  // The task failed, but its records may have been truncated so that they show no failure.
+  // The worker may have shortened the list of results so that it shows no failure. If the task has
+  // failed anyway, add a failed record for the task itself, so that the run cannot pass.
   if (update.report && is_failure(update.report->outcome) &&
       std::none_of(tests.begin(), tests.end(),
                    [this](RecordId test) { return ledger_.records()[test].has_failed(); })) {
@@ -268,7 +271,7 @@ uint32_t Tracker::slots() const {
   return slots;
 }
 
-// In each batch, the running task is the first one that has not ended.
+// The tasks of a batch run one after another, so only its first unfinished task is listed.
 std::vector<Running> Tracker::running() const {
   std::vector<Running> all;
   for (const auto& [token, batch] : batches_) {

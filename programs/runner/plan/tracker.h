@@ -25,7 +25,8 @@ namespace quorate::runner {
 // The 1-based position of a task in its run.
 using TaskPosition = uint32_t;
 
-// Returns the batch of an attempt, which consists of its run and token: "3-4711" for "3-17-4711".
+// Returns the ID of the batch of tasks with which an attempt was leased. An attempt ID has the form
+// RUN-TASK-TOKEN, and the batch ID is RUN-TOKEN: "3-4711" for "3-17-4711".
 [[nodiscard]] std::string batch_of(const std::string& attempt);
 
 // The latest state of a task.
@@ -50,22 +51,24 @@ class Tracker final : public Progress {
  public:
   Tracker() : ledger_(UINT32_MAX) {}
 
-  // The n-th call describes task n of the run. If `tests` is empty, the worker discovers the tests
-  // of `file`.
+  // Registers the next task of the run and returns its position. Tasks must be added in the order
+  // in which they are submitted. If `tests` is empty, the worker discovers the tests of `file`.
   TaskPosition add_task(const std::vector<std::string>& tests, Duration expected,
                         std::string file = {});
-  // Adds a task that repeats tests which already have results. It is recorded only if it fails.
+  // Registers a task that repeats tests which already have results. The task adds a result to the
+  // report only if it fails.
   TaskPosition add_repetition();
   // Adds a test that no worker has to run, because its result is known already.
   void add_result(const std::string& name, Report report);
-  // Sets the progress of test collection. Until it is complete, the number of tests is unknown.
+  // Records that pytest has collected `done` of `files` test files. Until it has collected all of
+  // them, the total number of tests is unknown.
   void set_files(size_t files, size_t done) {
     files_ = files;
     files_done_ = done;
   }
 
-  // For a stopped run: records each file whose tests are unknown as "not run". `unlisted` are the
-  // files that have no task yet.
+  // Call this after the run was stopped early. It adds a "not run" record for each file whose tests
+  // are still unknown. `unlisted` are the files for which no task was submitted.
   void record_rest(const std::vector<std::string>& unlisted);
 
   void record_progress(const std::vector<TaskUpdate>& updates, Instant now);
@@ -97,9 +100,9 @@ class Tracker final : public Progress {
   struct Task {
     std::vector<RecordId> tests;
     Duration expected;
-    std::string file;  // empty if the tests are known
+    std::string file;  // the file or suite whose tests are not known yet; else empty
     bool has_ended = false;
-    std::string token = {};  // key of its batch; empty while it is not running
+    std::string token = {};  // its key in batches_; empty while it is not running
     bool is_repetition = false;
   };
   // Tasks that one worker runs one after the other.
@@ -122,11 +125,12 @@ class Tracker final : public Progress {
   Ledger ledger_;
   std::vector<Task> tasks_;  // indexed by position - 1
   size_t ended_ = 0;
-  std::map<std::string, Batch> batches_;   // by token; only those with running tasks
+  std::map<std::string, Batch> batches_;   // by batch_of(); only batches with running tasks
   std::map<std::string, RecordId> names_;  // records by test name
   std::vector<WorkerState> workers_;       // sorted by name
-  // Per worker, the tasks taken away from it since the last take_workers(). The cluster may
-  // reassign the tasks of a lost worker before the list of workers shows the loss.
+  // For each worker, the number of tasks that left it unfinished since the last take_workers(). The
+  // cluster may reassign the tasks of a lost worker before the list of workers shows the loss. This
+  // count lets the message about the loss still say how many tests were affected.
   std::map<std::string, size_t> left_;
   size_t files_ = 0;
   size_t files_done_ = 0;

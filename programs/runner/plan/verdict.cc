@@ -127,7 +127,8 @@ void judge(const Rules& rules, const Ending& ending, Report& report) {
 Report report_of_crash(Report said, const Ending& ending, Duration duration) {
   if (ending.timed_out) {
     said.outcome = Outcome::kTimedOut;
-  } else if (!is_failure(said.outcome)) {  // otherwise it never started
+    // A report that already is a failure says why the process could not be started; keep that.
+  } else if (!is_failure(said.outcome)) {
     said.outcome = Outcome::kCrashed;
   }
   said.duration = duration;
@@ -168,14 +169,15 @@ std::string_view trim(std::string_view text) {
 
 bool is_digit(char c) { return c >= '0' && c <= '9'; }
 
-// Returns the end of "file:12" in a line like "program: file:12: Failure", or npos.
+// Returns the position just after the source location "file:12" in a line such as "program:
+// file:12: Failure", or npos if the line reports no failed check.
 size_t end_of_place(std::string_view line) {
   for (const std::string_view mark : kMarks) {
     const size_t at = line.find(mark);
     if (at == std::string_view::npos) {
       continue;
     }
-    // A function name may stand between the location and the marker.
+    // Search backwards from the word for ":DIGITS:", as a function name may stand between the two.
     for (size_t colon = line.rfind(':', at); colon != std::string_view::npos && colon > 1;
          colon = line.rfind(':', colon - 1)) {
       size_t digits = colon;

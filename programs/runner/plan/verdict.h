@@ -23,8 +23,9 @@ struct Ending {
   bool found_skip = false;
 };
 
-// Sets the outcome and the message. The rules apply in CTest's order: a signal is a failure even
-// with WILL_FAIL, and a pass expression overrides the exit code.
+// Sets the outcome and the message of `report` from how the process ended. The rules apply in
+// CTest's order: death by a signal is a failure even with WILL_FAIL, and PASS_REGULAR_EXPRESSION
+// overrides the exit code.
 void judge(const Rules& rules, const Ending& ending, Report& report);
 
 // Returns the failure report for a test whose process exited before the test had a result. `said`

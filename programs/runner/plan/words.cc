@@ -22,7 +22,8 @@ std::string decimal(int64_t whole, int64_t part, size_t digits) {
 // Returns the position after the whole escape sequence that begins at `at`.
 size_t skip_escape(std::string_view text, size_t at) {
   ++at;
-  if (at < text.size() && text[at] == ']') {  // OSC sequence; ends with BEL or ESC backslash
+  // An operating system command (ESC ]), such as a window title, ends with BEL or ESC backslash.
+  if (at < text.size() && text[at] == ']') {
     while (at < text.size() && text[at] != '\a' && text[at] != '\x1b') {
       ++at;
     }
@@ -37,7 +38,8 @@ size_t skip_escape(std::string_view text, size_t at) {
   return at + 1;
 }
 
-// Clamps to zero: the difference between two machines' clocks may be negative.
+// Rounds to milliseconds. A negative duration, which can result from the clocks of two different
+// machines, becomes zero.
 int64_t millis_of(Duration duration) {
   return std::max<int64_t>(0, duration.micros() + 500) / 1'000;
 }

@@ -19,7 +19,8 @@ namespace quorate::runner {
 
 // Returns the number of UTF-8 characters.
 [[nodiscard]] size_t width_of(std::string_view text);
-// Truncate the text to `width` characters, replacing its beginning or its end with "…".
+// These two functions shorten a text to `width` characters, by replacing its beginning or its end
+// with "…".
 [[nodiscard]] std::string without_begin(std::string_view text, size_t width);
 [[nodiscard]] std::string without_end(std::string_view text, size_t width);
 
