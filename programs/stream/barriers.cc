@@ -28,7 +28,7 @@ void Barriers::begin(Checkpoint checkpoint, Fill fill, Clock::time_point since) 
   begun_ = since;
   writing_ = std::async(std::launch::async, [this, fill = std::move(fill)]() mutable {
     Status status = fill(checkpoint_);
-    // Release the snapshots before the slow write.
+    // `fill` holds the operators' snapshots. Free their memory before the slow write begins.
     fill = nullptr;
     status = status.ok() ? store_->complete(checkpoint_) : status;
     bytes_ = checkpoint_.bytes.size();

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Barriers: decides when a job takes a checkpoint, and completes it while the job continues.
+// Barriers: decides when a job takes a checkpoint, and writes it on a background thread while the
+// job continues. A barrier is the point between two batches at which the state is captured.
 #pragma once
 
 #include <chrono>
@@ -35,20 +36,22 @@ class Barriers {
   // Returns the newest complete checkpoint. New checkpoints continue its numbering.
   [[nodiscard]] Result<std::optional<Checkpoint>> newest();
 
-  // Returns true if the next checkpoint should begin. Only one is in flight at a time. The first
-  // checkpoint is due as soon as there are results.
+  // Returns true if the next checkpoint should begin: its interval has passed and the previous one
+  // is complete. `has_results` says that the sinks hold rows. The first checkpoint is then due at
+  // once, because those rows become visible only after a checkpoint.
   [[nodiscard]] bool is_due(bool has_results) const {
     return !writing_.valid() && (Clock::now() >= next_ || (costs_.count == 0 && has_results));
   }
   // Returns true if the next checkpoint has been due for a whole interval.
   [[nodiscard]] bool is_overdue() const { return Clock::now() >= next_ + pause_; }
-  // Returns the name of the next checkpoint. StateLog fills in its remaining fields.
+  // Returns the name of the next checkpoint. StateLog::add() later sets `first` and `is_part`.
   [[nodiscard]] CheckpointName next() const {
     return {.attempt = store_->attempt(), .number = number_ + 1};
   }
   // Serializes a checkpoint and finalizes its name. Runs on the writer thread.
   using Fill = std::function<Status(Checkpoint&)>;
-  // Starts writing a checkpoint in the background. `since` is when the job paused for it.
+  // Starts a thread that calls `fill` and then stores the checkpoint. `since` is when the job
+  // stopped processing rows to capture its state; the metrics and the next interval start there.
   void begin(Checkpoint checkpoint, Fill fill, Clock::time_point since);
   // Returns true once for each checkpoint that has completed. With `wait`, it blocks until the
   // checkpoint in flight, if any, is complete.
@@ -62,8 +65,8 @@ class Barriers {
   const std::chrono::milliseconds pause_;
   uint64_t number_ = 0;  // number of the last checkpoint that was begun
   Clock::time_point next_ = Clock::now();
-  Checkpoint checkpoint_;  // in flight; owned by the writer thread
-  uint64_t bytes_ = 0;     // its size
+  Checkpoint checkpoint_;  // the checkpoint being written; only the writer thread uses it
+  uint64_t bytes_ = 0;     // the size of that checkpoint in bytes
   std::future<Status> writing_;
   Clock::time_point begun_;
   Clock::time_point written_;  // set by the writer thread before `writing_` is ready

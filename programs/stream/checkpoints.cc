@@ -25,11 +25,12 @@ namespace {
 constexpr std::string_view kOneMachine = "checkpoint";
 constexpr std::string_view kPart = "-part";
 
-// Returns true if the checkpoint `by` needs `file`.
+// Returns true if `file` is needed to restore the checkpoint `by`. That is the case for its own
+// file, and for the "-part" files from its full state (by.first) up to it.
 bool is_needed(const CheckpointName& file, const CheckpointName& by) {
   const bool is_between = by.first <= file.number && file.number < by.number;
-  // A compacted file has the number of the last file that it replaces. Only a file with a full
-  // state can be the base, so the replaced one is not needed.
+  // After a compaction, two files have the number by.first: the compacted file with the full state
+  // (first == 0), and the last incremental file that it replaces. Only the former is needed.
   const bool begins_it = file.number != by.first || file.first == 0;
   return file == by || (file.is_part && by.first != 0 && is_between && begins_it);
 }
@@ -81,8 +82,8 @@ std::vector<std::string> needless_files(const std::vector<std::string>& files,
     if (!name || name->attempt > attempt) {
       continue;
     }
-    // A draft of an earlier attempt will never be finished. The current attempt may still be
-    // writing its own.
+    // A draft is a file that is still being written. One from an earlier attempt will never be
+    // finished and can go, but the current attempt may still be writing its own.
     if (is_draft ? name->attempt < attempt
                  : std::none_of(needing.begin(), needing.end(), needs_it)) {
       needless.push_back(text);
@@ -114,7 +115,7 @@ std::string sum_of(std::string_view bytes) {
   return sum;
 }
 
-// Writes both parts, syncs the descriptor, and closes it.
+// Writes `begin` followed by `rest`, then syncs and closes the descriptor.
 Status write_and_close(int descriptor, const std::string& path, std::string_view begin,
                        std::string_view rest) {
   Status status = write_all(descriptor, path, begin);

@@ -36,7 +36,7 @@ namespace quorate::stream {
 struct CheckpointName {
   uint64_t attempt = 0;
   uint64_t number = 0;
-  uint64_t first = 0;  // the checkpoint whose file has the base state; 0: this one
+  uint64_t first = 0;  // the number of the checkpoint with the full state; 0: this one
   bool is_part = false;
 
   [[nodiscard]] std::string text() const;
@@ -44,8 +44,9 @@ struct CheckpointName {
   bool operator==(const CheckpointName&) const = default;
 };
 
-// Returns the files that none of the checkpoints in `kept` needs. Files of attempts later than
-// `attempt` are never returned, because the caller does not know their checkpoints.
+// Returns those of `files` that can be deleted, because no checkpoint in `kept` depends on them.
+// `attempt` is the caller's attempt number. Files of later attempts are never returned, because the
+// caller cannot know which of them are still needed.
 [[nodiscard]] std::vector<std::string> needless_files(const std::vector<std::string>& files,
                                                       const std::vector<std::string>& kept,
                                                       uint64_t attempt);
@@ -66,14 +67,15 @@ inline constexpr std::string_view kDraft = ".draft";
 struct Checkpoint {
   CheckpointName name = {};
   std::string bytes = {};
-  // Reads an earlier checkpoint that this one depends on. Only set for checkpoints that were
-  // loaded.
+  // Reads the file of an earlier checkpoint, by name. An incremental checkpoint needs such files
+  // for the rest of its state. The function is set only in a checkpoint that was loaded.
   std::function<Result<std::string>(const std::string& name)> read = {};
   // True if its files belong to another job, so that new checkpoints must not depend on them.
   bool is_foreign = false;
-  // The progress of the job, for monitoring.
+  // The remaining fields describe the job's progress. They are used only for monitoring.
   uint64_t rows = 0;
-  int64_t event_time = 0;                        // microseconds since 1970; 0: there is none
+  // the lowest watermark, in microseconds since 1970; 0: none
+  int64_t event_time = 0;
   std::string slowest = {};                      // the table with the lowest watermark
   std::map<std::string, uint64_t> sources = {};  // rows read from each table
   Losses losses = {};
@@ -83,14 +85,16 @@ struct Checkpoint {
 class Checkpoints {
  public:
   virtual ~Checkpoints() = default;
-  // Returns the attempt number for the names of checkpoints.
+  // Returns the number of this attempt (one execution of the job by a worker), which becomes part
+  // of checkpoint names. It is 0 for a job on a single machine.
   [[nodiscard]] virtual uint64_t attempt() const { return 0; }
   // A checkpoint is taken early when the sinks buffer more bytes than this.
   [[nodiscard]] virtual size_t held_bytes_max() const { return 64 << 20; }
   // Returns the newest complete checkpoint, or nullopt if the job starts from scratch.
   [[nodiscard]] virtual Result<std::optional<Checkpoint>> newest() = 0;
-  // Read and write checkpoint files for compaction. Both may run concurrently with complete(). If a
-  // store has no files, the job saves its full state from time to time instead.
+  // Compaction, which merges several checkpoint files into one, uses read() and write(). Both may
+  // run concurrently with complete(). The defaults fail, for a store without files; the job then
+  // saves its full state from time to time instead.
   [[nodiscard]] virtual Result<std::string> read(const std::string&) const {
     return Status(Code::kNotFound, "there are no files");
   }

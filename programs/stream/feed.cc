@@ -61,7 +61,9 @@ Status Feed::read() {
   const bool waits = !source_->is_ready();
   const Clock::time_point begin = Clock::now();
   Clock::duration delivered = {};
-  bool is_of_query = false;  // a query's error already has a position
+  // True if a query failed rather than the source. Such an error already names its place in the
+  // script, so it gets no table name as a prefix.
+  bool is_of_query = false;
   const auto more = source_->read([&](Batch& rows) {
     rows_ += rows.rows();
     const Clock::time_point since = Clock::now();
@@ -115,8 +117,9 @@ Status Feed::push_skipped() {
   return Status::success();
 }
 
-// Splits the batch wherever a window may end, and advances the watermark there and after the last
-// row. So the same rows are late however the input was divided into batches.
+// Passes a batch to the operators. Where the watermark of a row may close a window, the batch is
+// split and the watermark is advanced before the following rows. Which rows are late therefore does
+// not depend on how the input happened to be divided into batches.
 Status Feed::deliver(Batch& rows) {
   const std::vector<Time> watermarks = rows.times(columns_);
   const Time limit = goes_by_clock_ ? kernel::kEndOfTime : source_->limit();
@@ -172,8 +175,8 @@ Status Feed::push_late(Batch& rows) {
   return Status::success();
 }
 
-// Returns true if, for any window of the queries, the last instance that contains `time` has
-// closed.
+// Returns true if a row with this event time is too late for at least one window of the queries.
+// Sliding windows overlap, so the row is late only if the last window that contains it has closed.
 bool Feed::is_late(Time time) const {
   if (time_ == kernel::kBeginOfTime || time == kernel::kBeginOfTime) {
     return false;

@@ -21,9 +21,9 @@ namespace quorate::stream {
 
 class Feed {
  public:
-  // Adds an operator that receives the rows. `windows` are those of its query: they decide where
-  // the watermark must advance within a batch, and which rows are late. `place` is the position of
-  // the query in its script, for errors.
+  // Adds an operator that receives the table's rows. `windows` are the windows of its query; the
+  // feed advances the watermark within a batch wherever one of them ends, and uses them to find
+  // late rows. `place` is the position of the query in its script, for error messages.
   void add(Operator& target, const std::vector<kernel::Window>& windows, const std::string& place);
   // Adds an operator that receives the rows whose window has already closed.
   void add_late(Operator& target, const std::string& place) {
@@ -34,28 +34,32 @@ class Feed {
     skipped_targets_.push_back({&target, place});
   }
   void open(std::unique_ptr<Source> source, const kernel::Table& table);
-  // Makes the watermark advance only through advance(). Call it before the first read().
+  // Stops read() from passing watermarks to the operators; only advance() does so afterwards.
+  // Reader threads use this, because the main job decides their watermark. Call it before read().
   void follow() { follows_ = true; }
 
   // Reads one batch and lets it pass through all operators.
   [[nodiscard]] Status read();
-  // The job's sequence number at which this feed was last read, for round-robin scheduling.
+  // turn() says when this feed was last read, as a counter of the job. Among otherwise equal feeds,
+  // the job reads the one with the lowest value, which gives round-robin order.
   [[nodiscard]] uint64_t turn() const { return turn_; }
   void set_turn(uint64_t turn) { turn_ = turn; }
 
   // Serializes the watermark and the positions of all readers for a checkpoint.
   [[nodiscard]] Result<std::string> save() const;
+  // Restores the watermark and the read positions from the bytes of save().
   // REQUIRES: open() has been called, and read() has not.
   [[nodiscard]] Status restore(std::string_view bytes);
-  // Notifies the source that the checkpoint with these bytes from save() is complete.
+  // Tells the source that a checkpoint is complete, so that the input before its position is no
+  // longer needed; a queue acknowledges its messages. `bytes` is what save() returned for it.
   [[nodiscard]] Status release(std::string_view bytes);
 
   // Advances the watermark of the operators.
   [[nodiscard]] Status advance(Time time);
 
   [[nodiscard]] Time time() const { return time_; }
-  // Returns the watermark of the rows read so far. time(), the one that operators have seen, may be
-  // behind it.
+  // Returns the watermark that the rows read so far have reached. After follow(), the watermark
+  // that the operators have been given, time(), may lag behind it.
   [[nodiscard]] Time reached() const { return reached_; }
   [[nodiscard]] bool has_ended() const { return reached_ == kernel::kEndOfTime; }
   [[nodiscard]] bool has_source() const { return source_ != nullptr; }
@@ -73,9 +77,9 @@ class Feed {
     return source_ == nullptr ? skipped_ : source_->skipped();
   }
 
-  // ---- For a feed without a source
+  // ---- For the main job's feed in a parallel job, which has no source of its own
 
-  // Progress: the combined report of this table's readers.
+  // Progress: what the reader threads have reported about this table, summed over all of them.
   struct Progress {
     std::vector<std::string> positions;
     uint64_t rows = 0;     // since the previous report
@@ -85,7 +89,8 @@ class Feed {
   };
   void note(Progress progress);
   [[nodiscard]] const std::vector<std::string>& positions() const { return positions_; }
-  // Returns the positions that were released since the last call.
+  // Returns the source positions of the checkpoints completed since the last call. The job passes
+  // them to its reader threads, whose sources then release the input before them.
   [[nodiscard]] std::vector<std::string> take_released() { return std::exchange(released_, {}); }
 
  private:
@@ -100,8 +105,9 @@ class Feed {
   [[nodiscard]] Status receive(Batch& rows);
   [[nodiscard]] Status deliver(Batch& rows);
   [[nodiscard]] Status push_skipped();
-  // Returns the wall clock. If arrival time is the event time, the result is never behind the
-  // watermark, which may come from a machine with a faster clock.
+  // Returns the wall clock, for the _arrival column. If that column is the event time, the result
+  // is at least the current watermark, so that new rows are never late. The watermark can be ahead
+  // of the clock if it was restored from a checkpoint of a machine with a faster clock.
   [[nodiscard]] Time arrival_time() const;
   [[nodiscard]] Status push(Batch& rows);
   [[nodiscard]] Status push_late(Batch& rows);
@@ -116,8 +122,9 @@ class Feed {
   Time grain_ = 0;      // every window ends at a multiple of this; 0: no windows
   size_t columns_ = 0;  // number of table columns; the watermark column follows them
   size_t time_column_ = 0;
-  std::vector<size_t> arrival_columns_;  // includes the watermark column if goes_by_clock_
-  bool goes_by_clock_ = false;           // the event time is the arrival time
+  // The columns that are set to the arrival time. With goes_by_clock_, the watermark column is one.
+  std::vector<size_t> arrival_columns_;
+  bool goes_by_clock_ = false;  // the event time is the arrival time
   Time time_ = kernel::kBeginOfTime;
   Time reached_ = kernel::kBeginOfTime;
   bool follows_ = false;

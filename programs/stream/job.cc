@@ -25,8 +25,8 @@ namespace {
 
 using Kind = kernel::Statement::Kind;
 
-// After each step of closing a window, the job reads input for this many times the duration of the
-// step. That limits the latency that a closing window adds.
+// A large window is closed in steps. After each step, the job reads input for this many times the
+// duration of the step, so that closing a window delays other rows only a little.
 constexpr int kRestPerCatchUp = 4;
 
 constexpr const char* kAtTheEnd = "when the input ends";
@@ -57,9 +57,10 @@ const kernel::Node* find_upstream(const kernel::Plan& plan, const kernel::Node& 
   return found;
 }
 
-// Returns the windows for which rows can be late. Downstream of the node that merges or expands its
-// panes, a sliding window looks like a tumbling one. It still ends after each slide, so the
-// upstream window is returned.
+// Returns the time windows of a plan, from which Feed learns when a window may close. A sliding
+// window is aggregated in panes (slices as long as its slide). Nodes after that aggregation record
+// it as a tumbling window, although one still ends after every slide. For those nodes, the original
+// sliding window is looked up and returned instead.
 std::vector<kernel::Window> timed_windows(const kernel::Plan& plan) {
   std::vector<kernel::Window> windows;
   for (const kernel::Node& node : plan.nodes) {
@@ -262,7 +263,8 @@ Result<std::unique_ptr<Sink>> Job::make_sink(const kernel::Statement& query, boo
   if (table.rotate > 0) {
     return open_rotating_sink(*engine_, table, columns, attempt);
   }
-  auto output = open_output(table, is_resumed || share_, attempt);  // readers write nothing
+  // A reader thread's sink only buffers rows for the main job, so it must not truncate the file.
+  auto output = open_output(table, is_resumed || share_, attempt);
   RETURN_IF_ERROR(output);
   return make_line_sink(*engine_, columns, option(table, "format") == "csv",
                         option(table, "header") != "false" && !share_, std::move(*output));
@@ -312,7 +314,8 @@ Status Job::open_feeds() {
                                        : open_source(*engine_, table);
     RETURN_IF_ERROR(error_of(name, source.status()));
     if (share_ && !(*source)->divide(*share_) && !share_->has(number++)) {
-      continue;  // the source cannot be split, and another reader owns it
+      // This source cannot be split between reader threads, and another thread reads all of it.
+      continue;
     }
     feed.open(std::move(*source), table);
     if (barriers_ || share_) {
@@ -379,9 +382,10 @@ Status Job::read_all() {
   }
 }
 
-// Returns the ready feed with the lowest watermark, because it holds back the windows of the
-// others. Feeds without event time alternate with it. If no feed is ready, all are read
-// round-robin, because a source only advances its watermark when it is read.
+// Chooses the feed to read next. Among feeds with rows available, it is the one with the lowest
+// watermark, because that feed keeps windows from closing. A feed without event time counts as tied
+// with that one, so they alternate. If no feed has rows, all are polled in round-robin order,
+// because a source advances its watermark only when it is read.
 Feed* Job::next_feed() {
   Time slowest = kernel::kEndOfTime;
   for (const auto& [name, feed] : feeds_) {
@@ -573,7 +577,8 @@ std::vector<std::string> Job::notes() const {
     if (feed.skipped() > 0) {
       notes.push_back(std::to_string(feed.skipped()) + " lines of " + name + " could not be read");
     }
-    // the lines before a restart are unknown
+    // Warn about columns that no input line had, which are probably misspelled. After a restart,
+    // the lines read by earlier processes are unknown, so the warning could be wrong.
     if (!is_resumed_ && feed.has_source() && feed.rows() > 0) {
       for (const std::string& column : feed.source().missing_columns()) {
         notes.push_back("the column " + column + " of " + name +
@@ -610,10 +615,11 @@ uint64_t Job::rows_read() const {
 //   number of queries, for each: target, its shape, Sink::seal()
 //   StateLog::add(), whose states are Graph::save() of each query
 //
-// A shape is a text that describes the meaning of the state. A modified script can resume from the
-// checkpoint if the tables and queries that both scripts have in common have the same shapes.
+// The "shape" of a table or query is a text that describes its definition, as far as that affects
+// the saved state. A modified script can resume from the checkpoint if the tables and queries that
+// both scripts have in common still have the same shapes.
 
-// The fields are views into the checkpoint's bytes.
+// Image is a parsed checkpoint. Its fields are views into the checkpoint's bytes.
 struct Job::Image {
   struct Source {
     std::string_view table;
@@ -654,7 +660,7 @@ std::string shape_of(const kernel::Table& table) {
   return text + "by " + table.event_time;
 }
 
-// Returns true if the node counts as stateful when shapes are compared.
+// Returns true if the node has state that only the same query can restore (see shape_of() below).
 bool keeps_state(const kernel::Node& node) {
   switch (node.kind) {
     case kernel::Node::Kind::kSource:
@@ -668,7 +674,8 @@ bool keeps_state(const kernel::Node& node) {
   }
 }
 
-// Returns "" for a stateless query, which may therefore change freely.
+// Returns a description of the plan, which must be unchanged for its saved state to be restored. It
+// is "" for a stateless query, which may therefore be edited freely between restarts.
 std::string shape_of(const kernel::Plan& plan) {
   std::string text;
   for (const kernel::Node& node : plan.nodes) {
@@ -804,7 +811,8 @@ Status Job::restore_queries(const Checkpoint& checkpoint, const Image& image) {
     RETURN_IF_ERROR(found);
     restored.push_back(*found);
     if (*found != nullptr) {
-      // A stateless query may have a different plan now, so its saved watermarks are not restored.
+      // An empty shape means that the query is stateless. Its plan may have changed since the
+      // checkpoint, so the saved watermarks of its operators may not fit and are not restored.
       RETURN_IF_ERROR(query.shape.empty() ? Status::success() : (*found)->graph->restore(of_query));
       RETURN_IF_ERROR((*found)->sink->resume(query.rows));
       // The previous process may have died before it wrote these rows. Writing them again is
@@ -812,8 +820,9 @@ Status Job::restore_queries(const Checkpoint& checkpoint, const Image& image) {
       RETURN_IF_ERROR((*found)->at_sink((*found)->sink->put_out(query.rows)));
     }
   }
-  // If the queries have changed or the checkpoint is another job's, the next checkpoint must be a
-  // full one.
+  // An incremental checkpoint builds on the earlier files. That is impossible if the list of
+  // queries has changed or the files belong to another job, so reset the log to force a full
+  // checkpoint.
   const bool is_same =
       std::equal(running_.begin(), running_.end(), restored.begin(), restored.end(),
                  [](const Running& one, const Running* old) { return &one == old; });
@@ -821,7 +830,8 @@ Status Job::restore_queries(const Checkpoint& checkpoint, const Image& image) {
     log_ = StateLog();
     return Status::success();
   }
-  // Restored state counts as changed. Discard these changes, since the existing files have them.
+  // The operators treat the restored state as new changes. Take a snapshot that saves nothing, so
+  // that the next incremental checkpoint does not repeat what the existing files contain.
   for (const Running& query : running_) {
     RETURN_IF_ERROR(query.graph->save(Scope::kNothing));
   }
@@ -852,7 +862,9 @@ Result<const Job::Running*> Job::find_query(std::string_view target, std::string
 }
 
 Status Job::export_state(const Checkpoint& checkpoint, const std::string& directory) {
-  parts_ = 2;  // keeps start() from opening the sources
+  // With several reader threads, start() leaves opening the sources to them. Pretend to have two,
+  // because an export must not open any source.
+  parts_ = 2;
   RETURN_IF_ERROR(start(true));
   RETURN_IF_ERROR(restore(checkpoint));
   for (const Running& query : running_) {
@@ -883,9 +895,10 @@ Status Job::publish() {
   return Status::success();
 }
 
-// A failed compaction is retried after the next checkpoint. If it keeps failing, StateLog
-// eventually asks for a full checkpoint. REQUIRES: no checkpoint is in flight, since it would
-// modify log_.
+// Collects the result of a finished compaction, and starts another if one is due. A failed
+// compaction is retried after the next checkpoint. If it keeps failing, StateLog eventually asks
+// for a full checkpoint.
+// REQUIRES: no checkpoint is being written, because its thread modifies log_.
 void Job::join_files() {
   if (joining_.valid()) {
     if (joining_.wait_for(std::chrono::seconds(0)) != std::future_status::ready) {
@@ -902,7 +915,9 @@ void Job::join_files() {
 
 Result<Job::Joined> Job::join(const std::vector<CheckpointName>& files) const {
   std::vector<std::string> states;
-  std::string head;  // from the last file, so that the result is the same checkpoint
+  // The source positions and sink rows of the last file. The compacted file keeps them, so that it
+  // represents the same checkpoint as that file.
+  std::string head;
   for (const CheckpointName& file : files) {
     const auto bytes = barriers_->store().read(file.text());
     RETURN_IF_ERROR(bytes);
@@ -948,7 +963,9 @@ Status Job::barrier(bool is_last) {
     return one.graph->delays_barrier();
   });
   if (must_wait && !is_last && !is_full && !barriers_->is_overdue()) {
-    return Status::success();  // keep processing rows instead of waiting for an operator's thread
+    // An operator's background thread is using its state, so a snapshot would block. Keep
+    // processing rows, and try again after the next batch.
+    return Status::success();
   }
   RETURN_IF_ERROR(update(true));
   const auto since = Barriers::Clock::now();
@@ -973,13 +990,14 @@ Status Job::barrier(bool is_last) {
   return publish();
 }
 
-// Parallel reading (parts.h).
+// The following code runs a job with several reader threads (see parts.h).
 namespace {
 
 // How often the job collects the state of its readers. Each collection costs a reader about a
 // millisecond.
 constexpr auto kRound = std::chrono::milliseconds(20);
-// Backpressure: a reader gets at most this far ahead of the job, which may be blocked by a sink.
+// Backpressure: a reader thread pauses once it has read this many rows that the main job has not
+// collected, for example because the job is blocked by a sink.
 constexpr uint64_t kRowsAheadMax = 1'000'000;
 
 // Returns the lowest watermark of all readers. Idle readers are ignored. If all are idle, the
@@ -1066,8 +1084,10 @@ class Job::Copy final : public Part {
   }
 
  private:
-  // Only the main job may reach kEndOfTime, because a query may then emit a row even without input.
-  // REQUIRES: all operators are empty, so that no window closes.
+  // Gives a reader's operators the main job's watermark, so that they recognize late rows. The end
+  // of input (kEndOfTime) is not passed on: a query such as count(*) would then emit a row in every
+  // reader, although only the main job may emit it.
+  // REQUIRES: the operators hold no state, so that the new watermark closes no window.
   static Status tell(Feed& feed, Time time) {
     return time == kernel::kEndOfTime ? Status::success() : feed.advance(time);
   }
@@ -1087,13 +1107,13 @@ class Job::Copy final : public Part {
   const std::unique_ptr<Job> job_;
   const size_t held_max_;                 // limit for the bytes that this reader's sinks buffer
   uint64_t taken_ = 0;                    // rows read at the last collect()
-  std::map<std::string, uint64_t> rows_;  // the same, by table
+  std::map<std::string, uint64_t> rows_;  // rows read from each table at the last collect()
 };
 
 Status Job::read_in_parts() {
-  // A checkpoint of a single-threaded run may hold a window that is closing. Finish it first: its
-  // downstream operators have not seen the watermark yet, and merge() would give them that of the
-  // readers.
+  // The checkpoint may come from a single-threaded run that was in the middle of closing a window.
+  // Finish that window first. Otherwise merge() would give the downstream operators the readers'
+  // newer watermark before they have received the window's rows.
   RETURN_IF_ERROR(catch_up(nullptr));
   Order order;
   for (const auto& [name, feed] : feeds_) {
@@ -1144,8 +1164,9 @@ Status Job::merge(const std::vector<PartialResult>& partials) {
   return Status::success();
 }
 
-// Closes windows up to the watermarks that the readers already know, and computes the next
-// watermarks to announce.
+// Advances the job's operators to the watermarks that were just announced to the readers, and
+// stores newer ones in `order` for the next collection. The job must stay one announcement behind:
+// until a reader knows a watermark, it still accepts rows for the windows before it.
 Status Job::tell_time(const std::vector<PartialResult>& partials, Order& order) {
   for (auto& [name, feed] : feeds_) {
     const Time reached = time_of(partials, name);
@@ -1163,15 +1184,17 @@ Status Job::tell_time(const std::vector<PartialResult>& partials, Order& order) 
   return Status::success();
 }
 
-// Updating results: their sinks and their rounds (operators/rounds.h). The memory limit is checked
-// along with the rounds.
+// The following code handles queries whose results update. Their operators buffer input and process
+// it in micro-batches called rounds (see operators/rounds.h). The memory limit is checked along
+// with the rounds.
 namespace {
 
 // The interval between rounds while input keeps arriving. With checkpoints it can be longer: rows
 // are only written at a checkpoint, and each checkpoint is preceded by a round.
 constexpr auto kUpdatePause = std::chrono::milliseconds(100);
 constexpr auto kUpdatePauseWithCheckpoints = std::chrono::seconds(1);
-// A slow round delays the next one, so that its cost is spread over more rows.
+// After a round, the job waits at least this many times its duration before the next regular round.
+// A slow round thus covers more rows, instead of running more often.
 constexpr int kRestPerUpdate = 2;
 constexpr auto kMemoryPause = std::chrono::milliseconds(50);
 
@@ -1227,8 +1250,8 @@ Status Job::update(bool is_seen) {
                                    [](const Running& one) { return one.graph->is_full(); });
   const bool has_rested = rest >= kRestPerUpdate * update_took_;
   const bool is_due = rest >= (barriers_ ? kUpdatePauseWithCheckpoints : kUpdatePause);
-  // Without checkpoints, `is_seen` forces a round, because the job is about to block on input,
-  // possibly forever.
+  // Without checkpoints, `is_seen` always forces a round. The job is then about to wait for input,
+  // possibly forever, and the result must not stay out of date meanwhile.
   if (!is_full && !(is_seen && !barriers_) && !(has_rested && (is_seen || is_due))) {
     return Status::success();
   }
@@ -1246,8 +1269,8 @@ bool Job::is_done() const {
   });
 }
 
-// DuckDB's own limit is not enough: it counts only part of the state, and spills some of it to disk
-// instead of failing.
+// Fails if the state of all operators together exceeds the memory limit. DuckDB's own check is not
+// enough: it counts only part of the state, and spills some of it to disk instead of failing.
 Status Job::check_memory() {
   const auto now = std::chrono::steady_clock::now();
   if (now - memory_checked_ < kMemoryPause) {
@@ -1287,10 +1310,11 @@ Status Job::blame_memory(const Status& status) const {
       megabytes(max) + ". " + std::string(advice_for(*node)) + ", or raise the limit"));
 }
 
-// The load report that is attached to checkpoints (load.h).
+// The following code builds the load metrics that are attached to checkpoints (see load.h).
 namespace {
 
-// A topic may have thousands of partitions, and the report is stored in a Raft log entry.
+// Only this many partitions are reported, those with the lowest watermarks. A Kafka topic may have
+// thousands, and the report must fit into a Raft log entry.
 constexpr size_t kPartitionsShown = 50;
 
 }  // namespace

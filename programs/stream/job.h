@@ -38,9 +38,10 @@ struct Allowance {
 
 class Job {
  public:
-  // The destination of queries without INSERT. kRefused rejects such queries, because a job in a
-  // cluster has no standard output. With kValidated, the job will not run, and is planned as if all
-  // tables were unbounded.
+  // Output says where the rows of a query without INSERT go: to standard output as JSON lines
+  // (kLines), to a table on the terminal (kTable), or nowhere (kNowhere). kRefused rejects such
+  // queries, because a job in a cluster has no standard output. kValidated is for a job that is
+  // only checked and never runs; it is planned as if all tables were unbounded.
   enum class Output { kLines, kTable, kNowhere, kRefused, kValidated };
 
   // Plans the scripts. Later scripts can use the tables of earlier ones. `cluster` provides the
@@ -75,7 +76,8 @@ class Job {
   [[nodiscard]] std::vector<std::string> notes() const;
   [[nodiscard]] Losses losses() const;
   [[nodiscard]] uint64_t rows_read() const;
-  // Returns the summed statistics of all generator sources. They are empty for a parallel job.
+  // Returns the CPU time and row latencies of all generator sources together, for benchmarks. They
+  // are empty for a parallel job, whose sources belong to the reader threads.
   [[nodiscard]] Making making() const;
   // The costs are zero unless keep() was called.
   [[nodiscard]] BarrierCosts barrier_costs() const {
@@ -86,8 +88,8 @@ class Job {
   class Copy;    // the copy of this job that a reader thread runs
   struct Image;  // a parsed checkpoint
   struct Running {
-    // Errors of the graph are prefixed with the query's position, and those of the sink with its
-    // table.
+    // These two functions add context to an error. at() prefixes it with the query's position in
+    // the script, and at_sink() with the name of the table that the query writes.
     [[nodiscard]] Status at(const Status& status) const {
       return kernel::error_at(statement->place, status);
     }
@@ -121,19 +123,21 @@ class Job {
                                                       bool is_resumed);
   [[nodiscard]] Feed* next_feed();  // null: all have ended
   [[nodiscard]] bool has_ended() const;
-  [[nodiscard]] size_t held_bytes() const;  // by all sinks
+  [[nodiscard]] size_t held_bytes() const;  // bytes of output that all sinks buffer
   [[nodiscard]] Status finish();
   [[nodiscard]] Status flush_deferred();
-  // Continues closing windows: one step if the source has rows available, and otherwise until it
-  // has. With a null source, it finishes all steps.
+  // A large window closes in small steps, so that it does not stall the input. This function runs
+  // such steps: at most one per query while `source` has rows to read, and otherwise until it has
+  // some. With a null source, it runs all remaining steps.
   [[nodiscard]] Status catch_up(const Source* source);
   [[nodiscard]] Status flush();
   [[nodiscard]] Status preview(Running& query);
 
-  // Rounds.
+  // The next functions deal with queries whose results update (see operators/rounds.h). prepare()
+  // adapts the plan of a query to the table that it writes.
   [[nodiscard]] Status prepare(kernel::Statement& statement) const;
-  // Runs a round for updating results if one is due. `is_seen` means that the output would be
-  // written immediately.
+  // Brings the results of updating queries up to date (a "round"), if that is due. `is_seen` says
+  // that the output would become visible right away, which justifies an earlier round.
   [[nodiscard]] Status update(bool is_seen);
   // True if all queries have reached their LIMIT.
   [[nodiscard]] bool is_done() const;
@@ -142,19 +146,20 @@ class Job {
   // message.
   [[nodiscard]] Status blame_memory(const Status& status) const;
 
-  // Parallel readers.
+  // The next three functions run a job that has several reader threads (see parts.h).
   [[nodiscard]] Status read_in_parts();
   [[nodiscard]] Status merge(const std::vector<PartialResult>& partials);
   [[nodiscard]] Status tell_time(const std::vector<PartialResult>& partials, Order& order);
 
-  // Checkpoints.
+  // The next functions take and restore checkpoints.
   [[nodiscard]] Status barrier(bool is_last);
   [[nodiscard]] Result<Barriers::Fill> save();
   [[nodiscard]] Status restore(const Checkpoint& checkpoint);
   // Acts on a completed checkpoint: the sinks write its rows, and the sources release the input
   // before its positions.
   [[nodiscard]] Status publish();
-  // Compacts the state files on another thread once they hold too many changes.
+  // Compacts the checkpoint files into one on another thread, once the incremental changes in them
+  // are as large as the full state.
   void join_files();
   struct Joined {
     CheckpointName name;
@@ -166,9 +171,10 @@ class Job {
       std::string_view target, std::string_view shape,
       const std::vector<const Running*>& restored) const;
 
-  // Load.
+  // The next three functions compute the load metrics that are attached to checkpoints.
   [[nodiscard]] Load load();
-  // Returns the work of this thread since the last call, by step.
+  // Returns the rows and the time that this thread has spent since the last call, for each step of
+  // the job (see steps.h).
   [[nodiscard]] std::vector<Work> take_work();
   [[nodiscard]] std::vector<PartitionLoad> slowest_partitions() const;
 
@@ -178,16 +184,18 @@ class Job {
   std::vector<Script> scripts_;
   std::vector<kernel::Statement> statements_;
   std::map<std::string, kernel::Table> tables_;
-  std::map<std::string, Claim> claims_;  // the first claim of each file
+  std::map<std::string, Claim> claims_;  // the first use of each file, by path
   Output output_ = Output::kLines;
   Cluster* cluster_ = nullptr;
   std::vector<Running> running_;
   std::map<std::string, Feed> feeds_;  // by table
   StateLog log_;                       // owned by the writer thread while a checkpoint is in flight
-  std::shared_ptr<const std::string> head_;  // the newest checkpoint without its state
-  std::optional<Barriers> barriers_;         // declared after the members that its thread uses
-  std::future<Result<Joined>> joining_;      // compaction in progress; uses the store of barriers_
-  // earliest next step of catch_up() while input is available
+  // The part of the newest checkpoint that precedes the operator state: the source positions and
+  // the rows for the sinks. publish() needs it once the checkpoint is complete.
+  std::shared_ptr<const std::string> head_;
+  std::optional<Barriers> barriers_;     // declared after the members that its thread uses
+  std::future<Result<Joined>> joining_;  // compaction in progress; uses the store of barriers_
+  // While input is available, catch_up() does not run its next step before this time.
   std::chrono::steady_clock::time_point next_catch_up_;
   std::chrono::steady_clock::time_point updated_ = std::chrono::steady_clock::now();
   std::chrono::steady_clock::duration update_took_ = {};
@@ -197,7 +205,7 @@ class Job {
   uint64_t turns_ = 0;  // sequence number for Feed::turn()
   size_t parts_ = 1;
   bool is_resumed_ = false;
-  std::optional<Share> share_;  // set if this is a reader of another job
+  std::optional<Share> share_;  // set if this is a reader thread's copy of the job
 };
 
 }  // namespace quorate::stream

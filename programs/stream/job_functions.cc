@@ -6,7 +6,7 @@
 namespace quorate::stream {
 namespace {
 
-// Each function needs one process per thread of the job.
+// The number of Python functions is limited because each needs a process per thread of the job.
 constexpr size_t kFunctionsMax = 64;
 
 }  // namespace

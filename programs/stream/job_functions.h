@@ -21,8 +21,8 @@ class JobFunctions final : public kernel::Outside {
   JobFunctions(std::string python, Cluster* cluster)
       : python_(std::move(python)), cluster_(cluster) {}
 
-  // Makes a reader thread count its failures in the main job `whole`. Call it before any function
-  // runs.
+  // Makes this object, which belongs to a reader thread, count failed calls in the counters of the
+  // main job's object `whole`. Call it before any function runs.
   void report_to(const JobFunctions& whole) { failures_ = whole.failures_; }
   // Starts the child processes, so that errors in their source code are reported before any row is
   // read.

@@ -12,7 +12,7 @@
 
 namespace quorate::stream {
 
-// StepLoad: the load of one step of the job (steps.h).
+// StepLoad: the load of one step of the job, which is a source, an operator or a sink (steps.h).
 struct StepLoad {
   std::string name;
   std::vector<size_t> inputs;    // indexes into the list of steps
@@ -41,7 +41,7 @@ struct Load {
   uint64_t busy = 0;     // CPU usage in percent, averaged over the job's threads
   uint64_t blocked = 0;  // percent of the time in which it waited for sinks and checkpoints
   std::chrono::milliseconds checkpoint_time = {};  // duration of the previous checkpoint
-  // The next two are filled at most once a second, and are empty otherwise.
+  // The next two fields are filled in at most once a second. In other reports they are empty.
   std::vector<StepLoad> steps = {};
   std::vector<PartitionLoad> partitions = {};  // the partitions with the lowest watermarks
 };

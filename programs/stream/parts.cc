@@ -68,7 +68,8 @@ void Parts::run(Runner& runner, Part& part) {
   bool has_work = true;
   while (true) {
     const Order* order = nullptr;
-    // The promise is moved out of the runner, because the next collect() replaces it there.
+    // Move the promise out of `runner` before fulfilling it. As soon as it is fulfilled, the next
+    // collect() may overwrite runner.answer, possibly while set_value() is still running.
     std::promise<Result<PartialResult>> answer;
     {
       std::unique_lock lock(runner.mutex);

@@ -34,8 +34,10 @@ namespace quorate::stream {
 
 // Order: the instructions that the job passes to its parts when it collects their state.
 struct Order {
-  std::map<std::string, kernel::Time> times;                 // by table: the new watermark
-  std::map<std::string, std::vector<std::string>> released;  // positions; see Source::release()
+  std::map<std::string, kernel::Time> times;  // by table: the new watermark
+  // For each table, source positions before which the input is no longer needed. The reader passes
+  // them to Source::release().
+  std::map<std::string, std::vector<std::string>> released;
 };
 
 // PartialResult: everything that a part has accumulated since the last collect().
@@ -50,8 +52,10 @@ struct PartialResult {
     std::vector<Partition> partitions;
   };
   std::map<std::string, Table> tables;  // the tables of which the part reads a share
-  std::vector<std::pair<std::string, std::string>> queries;  // state, rows for the sink
-  std::vector<Work> work;                                    // by step
+  // For each query, the state of its operators and the rows that its sink has buffered.
+  std::vector<std::pair<std::string, std::string>> queries;
+  // rows and time for each step (see steps.h)
+  std::vector<Work> work;
 };
 
 class Part {

@@ -9,18 +9,22 @@
 namespace quorate::stream {
 namespace {
 
-// A checkpoint repeats at most this many bytes of earlier ones. In a cluster, a smaller state needs
-// no files, because it is stored in the Raft log.
+// Each checkpoint repeats the state that earlier ones saved, up to this size. Beyond it, the
+// checkpoint becomes a file that later ones refer to. A smaller state thus needs no files, and a
+// cluster can store it in the Raft log.
 constexpr size_t kRepeatedBytesMax = 256 << 10;
-// A restart reads all files one by one. This limit is only reached if compaction keeps failing.
+// With this many files, a full checkpoint is forced, because a restart must read all of them. The
+// limit is reached only if compaction keeps failing.
 constexpr size_t kFilesMax = 1024;
-// A state of this size is rewritten within milliseconds, which is simpler than compaction.
+// A state up to this size is never compacted. It is simply saved in full again, which takes only
+// milliseconds.
 constexpr size_t kRewrittenBytesMax = 8 << 20;
 
 }  // namespace
 
 kernel::Scope StateLog::next() const {
-  // Without files, each checkpoint repeats the full state anyway, so adding changes saves nothing.
+  // While there are no files, each checkpoint contains the full state anyway. Saving the changes on
+  // top of an old full state would only make it larger.
   const bool is_repeated = files_.empty();
   const bool is_cheap = is_long() && whole_bytes_ <= kRewrittenBytesMax;
   return is_repeated || is_cheap || files_.size() >= kFilesMax ? kernel::Scope::kAll

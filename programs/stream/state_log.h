@@ -39,10 +39,11 @@ class StateLog {
   // worthwhile.
   [[nodiscard]] bool is_long() const { return changed_bytes_ >= whole_bytes_; }
   [[nodiscard]] std::vector<CheckpointName> files() const;
-  // Replaces all files up to the number of `whole` by that compacted file, which has `bytes` of
-  // state. Does nothing if these files are no longer in use.
+  // Records a finished compaction: the file `whole`, with `bytes` bytes of state, replaces all
+  // files up to its number. Does nothing if a newer full checkpoint has already made them obsolete.
   void replace(const CheckpointName& whole, size_t bytes);
-  // Appends the states that are stored in one file. `bytes` is what add() returned for it.
+  // Appends to `states` the full or incremental states that one checkpoint file contains. `bytes`
+  // is what add() returned for that checkpoint.
   [[nodiscard]] static Status read_states(std::string_view bytes, std::vector<std::string>& states);
   // Returns the bytes of a self-contained checkpoint, in the format of add().
   [[nodiscard]] static std::string whole(std::string_view state);
@@ -62,9 +63,10 @@ class StateLog {
   void end_file(const CheckpointName& name);
 
   std::vector<File> files_;
-  std::vector<std::string> states_;  // the states that are in no file yet
+  // The states that each new checkpoint repeats, because no file in files_ contains them yet.
+  std::vector<std::string> states_;
   size_t states_bytes_ = 0;
-  size_t whole_bytes_ = 0;  // 0: there is no state yet
+  size_t whole_bytes_ = 0;  // size of the last full state; 0: there is none yet
   size_t changed_bytes_ = 0;
 };
 

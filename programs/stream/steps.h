@@ -31,7 +31,7 @@ class Steps {
   // the same order.
   void add(const kernel::Plan& plan, const std::string& target);
 
-  // ---- the work of one thread, by step
+  // ---- Each thread sums up its rows and time in a vector with one Work per step.
 
   [[nodiscard]] std::vector<Work> begin_work() const { return std::vector<Work>(steps_.size()); }
   void add_reading(const std::string& table, std::chrono::nanoseconds time,
@@ -39,7 +39,7 @@ class Steps {
   void add_query(size_t query, const std::vector<Work>& nodes, const Work& sink,
                  std::vector<Work>& work) const;
 
-  // ---- the load of all threads
+  // ---- The main job combines the work of all threads into a load report.
 
   void note(size_t thread, const std::vector<Work>& work);
   // Returns the load since the previous report, or nothing if that was less than a second ago.
@@ -51,8 +51,10 @@ class Steps {
     std::vector<size_t> inputs;
   };
   struct Query {
-    std::vector<size_t> steps;   // by node
-    std::vector<bool> is_first;  // by node: true if its input rows are those of the step
+    std::vector<size_t> steps;  // for each plan node, the index of its step
+    // For each plan node, true if it is the first of its step. Only its rows count as the step's
+    // input.
+    std::vector<bool> is_first;
     size_t result = 0;
   };
 

@@ -262,7 +262,9 @@ int start(const Command& command, const Options& options) {
   if (!job.ok()) {
     return fail(job.status());
   }
-  if (command.name == "run" && !terminal) {  // a terminal shows previews, so it needs no warning
+  // Warn about queries that will never emit a row. On a terminal they show preliminary results, so
+  // no warning is needed there.
+  if (command.name == "run" && !terminal) {
     warn_of_silence(**job);
   }
   (*job)->divide(options.parallel);
@@ -303,7 +305,7 @@ int check_scripts(const std::vector<std::string>& words) {
 int main(int count, char** words) {
   quorate::client::hide_environment();
   if (count == 1 && std::string_view(words[0]) == "run-assigned-job") {
-    // a worker starts its job processes under this name
+    // A worker starts the process for a job with this word as argv[0].
     return quorate::stream::run_assigned_job();
   }
   const std::vector<std::string> arguments(words + 1, words + count);

@@ -29,8 +29,9 @@ std::vector<size_t> key_columns(const kernel::Table& table) {
   return columns;
 }
 
-// Traces a result column back through the final maps. Sets `node` to the node in front of them, and
-// returns the column there, or nullopt if a map computes it.
+// Traces a result column back through the projections (kMap nodes) at the end of the plan. Sets
+// `node` to the node that feeds them. Returns the column's index in that node's output, or nullopt
+// if a projection computes the column or filters rows.
 std::optional<size_t> column_before_maps(const kernel::Plan& plan, size_t column, size_t& node) {
   std::optional<size_t> found = column;
   for (node = plan.nodes.back().inputs[0]; plan.nodes[node].kind == kernel::Node::Kind::kMap;
@@ -45,11 +46,12 @@ Result<kernel::Chain> compile_key(kernel::Engine& engine, const kernel::Table& t
                         "SELECT (" + key_expression(target) + ")::VARCHAR FROM edge");
 }
 
-// When a node emits its rows.
+// Pace says when a node emits rows: as events arrive, when a window closes, when a session ends, at
+// the end of the input, or (for a UNION ALL) at times that have no common order.
 enum class Pace : uint8_t { kEvents, kWindows, kSessions, kEnd, kMixed };
 
-// As side effects, makes sessions and lookups preserve row order, and sets `has_union` if the rows
-// pass a union.
+// Returns when the node `number` emits its rows. On the way, it makes session and lookup nodes keep
+// their rows in order, and sets `has_union` if the rows pass through a UNION ALL.
 Pace find_pace(kernel::Plan& plan, size_t number, bool& has_union) {
   using enum kernel::Node::Kind;
   kernel::Node& node = plan.nodes[number];
@@ -102,7 +104,9 @@ Status prepare_updates(kernel::Engine& engine, const kernel::Table& target, kern
           "its key must have all columns of GROUP BY. Declare them as its PRIMARY KEY, or select "
           "the others with any_value()");
     }
-    if (columns.size() == 1) {  // the key is the group, so it is unique without a check
+    // The table's key is the only GROUP BY column, so it is unique. The aggregation can emit
+    // upserts directly, and the final node that checks keys is removed.
+    if (columns.size() == 1) {
       totals.gives_upserts = true;
       plan.nodes.pop_back();
       return Status::success();
@@ -116,7 +120,8 @@ Status prepare_updates(kernel::Engine& engine, const kernel::Table& target, kern
 }
 
 Status prepare_final_rows(kernel::Engine& engine, const kernel::Table& target, kernel::Plan& plan) {
-  // For a Kafka topic, the option `key` only chooses the partition.
+  // Nothing is replaced in a table without a key. The option `key` of a Kafka topic does not count,
+  // because it only chooses the partition.
   if (target.key.empty() && option(target, "connector") != "keys") {
     return Status::success();
   }

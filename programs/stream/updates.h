@@ -11,8 +11,9 @@ namespace quorate::stream {
 // Makes the plan emit upserts if the table has a key. Fails if the table cannot accept the result.
 [[nodiscard]] Status prepare_updates(kernel::Engine& engine, const kernel::Table& target,
                                      kernel::Plan& plan);
-// The counterpart for final rows. A later row replaces an earlier one with the same key, so the
-// plan must check that rows which are emitted together have distinct keys.
+// Adapts a plan whose rows never change to a table with a key. A later row replaces an earlier one
+// with the same key, but rows that are emitted together, as by one window, have no order. The plan
+// therefore gets a node that fails if two such rows have the same key.
 [[nodiscard]] Status prepare_final_rows(kernel::Engine& engine, const kernel::Table& target,
                                         kernel::Plan& plan);
 

@@ -34,7 +34,9 @@ Changes::Changes(const kernel::Table& table)
       key_.push_back(column.name);
     }
   }
-  if (key_.size() < table.key.size()) {  // a computed key column reads the message key itself
+  // If a key column is computed, its expression defines the key, for example from _key. The message
+  // key is then not copied into the key columns.
+  if (key_.size() < table.key.size()) {
     key_.clear();
   }
 }
@@ -46,8 +48,8 @@ Status Changes::add(std::string_view key, std::string_view value,
     if (!value.empty() && value != "null") {
       return add_event(value, objects);
     }
-    // A tombstone normally follows a delete event. Apply it too, since compaction may have removed
-    // that event.
+    // A tombstone (a message without a value) normally follows a Debezium delete event. Treat it as
+    // a deletion too, because Kafka's log compaction may have removed that event.
     const Key known = key_of_message(key);
     if (!known.empty()) {
       objects.push_back(object_of({}, known, true));

@@ -43,8 +43,8 @@ class Changes {
   [[nodiscard]] std::string object_of(const Fields& fields, const Key& key, bool deletes) const;
 
   const bool is_debezium_;
-  const bool has_keys_;           // the messages have keys
-  std::vector<std::string> key_;  // the columns of the key that are not computed
+  const bool has_keys_;           // true for Kafka, whose messages have keys
+  std::vector<std::string> key_;  // the PRIMARY KEY columns; empty if one of them is computed
   bool is_text_key_ = false;      // the first key column is a VARCHAR
   JsonFields json_;
 };

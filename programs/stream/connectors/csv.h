@@ -17,7 +17,8 @@ struct CsvColumns {
   std::vector<size_t> of_column;
 };
 
-// Uses the names of the header, or the order of the table if the option `header` is 'false'.
+// Matches the table's columns to CSV fields by the names in the `header` line. If the option
+// `header` is 'false', the fields are taken to be in the order of the columns.
 [[nodiscard]] Result<CsvColumns> csv_columns(const kernel::Table& table, std::string_view header);
 [[nodiscard]] bool has_header(const kernel::Table& table);
 

@@ -112,8 +112,8 @@ std::string plain_json(const Table& table, const std::vector<Column>& columns) {
   return read_query(table, values, "edge");
 }
 
-// The default of the option `ahead`. A day covers any UTC offset, so a stream with timestamps in
-// local time still works.
+// By default, a row's watermark may be this far ahead of the wall clock (the option `ahead`). A day
+// covers any UTC offset, so a stream with timestamps in local time still works.
 constexpr kernel::Time kAhead = 24 * 3'600 * kernel::Time{1'000'000};
 
 constexpr const char* kTimeHint =
@@ -122,13 +122,15 @@ constexpr const char* kTimeHint =
 // Returns true if the input text caused the error, as opposed to, for example, a lack of memory.
 bool is_unreadable(const Status& status) { return status.code() == Code::kInvalidArgument; }
 
-// DuckDB's JSON functions reject all non-objects except null, so null needs its own check.
+// Returns true if the line is the JSON value null. It needs its own check, because DuckDB's JSON
+// functions reject every other value that is not an object, but accept null.
 bool is_json_null(std::string_view line) {
   return line.substr(std::min(line.find_first_not_of(" \t\r\n"), line.size())).starts_with("null");
 }
 
-// Returns the first index from `at` on where a new input line starts. An update of a key yields two
-// texts, which must be accepted or skipped together.
+// origins[i] is the input line that produced JSON object i. Returns the first index from `at` on
+// that starts a new input line. An update that changes a key yields two objects, a deletion and an
+// insertion, which must be accepted or skipped together.
 size_t next_line_at(std::span<const size_t> origins, size_t at) {
   while (at < origins.size() && origins[at] == origins[at - 1]) {
     ++at;
@@ -235,7 +237,7 @@ Status Decoder::fill(Lines lines) {
     return Status::success();
   }
   unquoted_.clear();
-  // avoids reallocation, which would invalidate the views
+  // texts_ holds views into these strings, so the vector must not reallocate while it is filled.
   unquoted_.reserve(lines.size() * fields_);
   for (size_t row = 0; row < lines.size(); ++row) {
     if (!is_utf8(lines[row])) {
@@ -290,8 +292,9 @@ Status Decoder::push_changes(const Input& input) {
 }
 
 Status Decoder::push_texts(Lines texts, Origins origins, const Input& input) {
-  // Try ever slower methods: the fast parser, DuckDB's JSON functions, the same with missing fields
-  // added, and finally line by line. A failed try emits no rows, so it can be repeated.
+  // Try parsers from the fastest to the most tolerant: JsonRows, DuckDB's JSON functions, those
+  // functions after missing fields were added, and finally one line at a time to find the bad line.
+  // A try that fails has emitted no rows, so the next one can start over.
   Status status;
   const auto is_done = [&](const kernel::Chain& chain, kernel::Batch batch) {
     bool is_read = false;

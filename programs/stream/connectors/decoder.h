@@ -66,9 +66,9 @@ class Decoder {
                                                              const kernel::Table& table,
                                                              std::string_view header);
 
-  // Decodes the lines and calls `visit` with their rows. `name` and `first`, the number of the
-  // first line, locate errors. If needs_messages(), a topic or queue must pass one message per
-  // line.
+  // Decodes the lines and calls `visit` with their rows. Error messages use `name` (the file, topic
+  // or queue) and `first` (the number of the first line). If needs_messages() is true, a topic or
+  // queue must pass the metadata of each line in `messages`.
   [[nodiscard]] Status push(std::span<const std::string_view> lines, const std::string& name,
                             uint64_t first, const kernel::Visit& visit,
                             std::span<const Message> messages = {});
@@ -116,21 +116,24 @@ class Decoder {
   size_t fields_ = 1;
   size_t watermark_ = 0;    // index of the watermark column
   kernel::Time ahead_ = 0;  // how far a watermark may be ahead of the clock; 0: no watermark
-                            // the fast JSON parser; null if a column type is unsupported
+                            // The fast JSON parser. It is null if it does not support the type of
+                            // some column.
   std::unique_ptr<JsonRows> plain_rows_;
-  kernel::Chain plain_;  // converts the output of plain_rows_
+  kernel::Chain plain_;  // converts the output of plain_rows_ to the table's columns
   std::unique_ptr<kernel::TextRows> texts_;
   std::vector<std::string> unquoted_;  // storage for unescaped CSV fields
-  kernel::Chain chain_;                // converts texts_
+  kernel::Chain chain_;                // converts the raw text in texts_ to the table's columns
   kernel::Shape shape_;                // the expected structure of a JSON line
   JsonFields json_;
-  std::vector<bool> found_;             // for each of shape_.names: seen in some line
-  bool has_gaps_ = false;               // a line lacked a field, so all lines are completed first
+  std::vector<bool> found_;  // for each of shape_.names: seen in some line
+  // Set once DuckDB has failed to parse a batch, usually because a line lacked a field. From then
+  // on, missing fields are added to each line before it is parsed.
+  bool has_gaps_ = false;
   std::vector<std::string> completed_;  // the lines with missing fields added
   std::optional<Changes> changes_;
   std::optional<MessageRows> message_rows_;
   kernel::Chain rows_;           // adds computed columns and the watermark
-  std::vector<size_t> numbers_;  // 0, 1, 2 and so on
+  std::vector<size_t> numbers_;  // 0, 1, 2, ...: the Origins when each text is one input line
   uint64_t skipped_ = 0;
   std::vector<SkippedLine> unread_;
 };

@@ -21,8 +21,9 @@ constexpr uint64_t kHighBits = 0x8080808080808080;
 
 bool is_digit(char c) { return c >= '0' && c <= '9'; }
 
-// Tests eight bytes at once, and sets the high bit of each byte that ends a run of plain text: a
-// quote, a backslash or a control character. Only the lowest set bit is reliable.
+// Tests eight bytes at once for a quote, a backslash or a control character, and sets the high bit
+// of each such byte. A borrow may also set bits of higher bytes, so only the lowest set bit is
+// reliable.
 uint64_t ends_in(uint64_t bytes) {
   const auto equal = [bytes](char c) {
     const uint64_t zero_if_equal = bytes ^ (kOnes * static_cast<uint64_t>(c));
@@ -61,7 +62,9 @@ bool JsonScanner::read_text(std::string_view& text) {
       std::memcpy(&bytes, at_, sizeof(bytes));
       found = ends_in(bytes);
       at_ += found == 0 ? 8 : std::countr_zero(found) / 8;
-      high_bits |= bytes;  // may include bytes after the string, which only costs a needless check
+      // Remember whether any byte is not ASCII. This may include bytes after the string, which only
+      // causes an unnecessary UTF-8 check below.
+      high_bits |= bytes;
     }
     while (found == 0 && at_ != end_ && !ends(*at_)) {
       high_bits |= static_cast<unsigned char>(*at_++);
@@ -257,8 +260,9 @@ bool JsonFields::read_value(const Shape& shape) {
   return skip_value();
 }
 
-// Makes a second pass if anything in the object may have to be rewritten. The first pass is needed
-// to match fields to columns, because the field with the exact spelling may come last.
+// Reads an object in up to two passes. The first matches its fields to the names of `shape`. That
+// must be done for all fields first, because one that matches exactly wins over an earlier one that
+// differs in case. The second pass renames fields and descends into nested values, if needed.
 bool JsonFields::read_object(const Shape& shape) {
   struct Field {
     const char* name = nullptr;
@@ -487,7 +491,8 @@ bool JsonRows::find_column(JsonScanner& scanner, size_t place, FoundName& column
   if (guesses_.size() <= place) {
     guesses_.resize(place + 1);
   }
-  // The guess holds the unescaped name. A name with escapes will not match it, and is parsed again.
+  // The guess is compared with raw input but holds the unescaped name. A name that is written with
+  // escapes therefore never matches it, and is simply parsed again in the next line.
   guesses_[place] = {std::string(name) + '"', column};
   return true;
 }
@@ -497,7 +502,9 @@ bool JsonRows::read_field(JsonScanner& scanner, FoundName column, size_t row) {
     return scanner.skip_value();
   }
   Field& field = fields_[column.number];
-  if (field.last_row == row + 1) {  // a second field matches the same column
+  // An earlier field of this line matched the same column. An exact name wins over one that differs
+  // in case. A line with two exact matches is left to DuckDB's parser.
+  if (field.last_row == row + 1) {
     if (!column.is_exact) {
       return scanner.skip_value();
     }

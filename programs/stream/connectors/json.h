@@ -89,7 +89,7 @@ class JsonFields {
   // Splits an object into its fields, without validating their values. Returns false if the text is
   // not an object.
   [[nodiscard]] bool split(std::string_view object, std::vector<Member>& fields);
-  // Returns true if the object of the last complete() had the field with this index in its shape.
+  // Returns true if the object passed to the last complete() had the field shape.names[number].
   [[nodiscard]] bool has_field(size_t number) const { return has_[number]; }
 
  private:
@@ -121,9 +121,9 @@ class JsonFields {
 // JsonRows: parses plain JSON objects directly into columns, much faster than DuckDB's JSON
 // functions.
 //
-// An object is plain if each field has the type of its column, is null or is missing. Unknown
-// fields are skipped. If any line is not plain, the whole batch is rejected and the caller uses the
-// JSON functions. So the result is always the same as theirs.
+// An object is "plain" if each field has the type of its column, is null or is missing. Unknown
+// fields are skipped. If any line is not plain, the whole batch is rejected and the caller parses
+// it with DuckDB's JSON functions. The result is therefore always the same as with those functions.
 //
 // names.h defines how fields are matched to columns.
 class JsonRows {
@@ -145,12 +145,12 @@ class JsonRows {
     Type type;
     void* values = nullptr;  // the column's array
     size_t last_row = 0;     // the last row that had this field, counted from 1
-    bool is_exact = false;   // in that row, its name matched the column exactly
+    bool is_exact = false;   // in that row, the name matched exactly, including case
   };
   // Most lines have the same fields in the same order. So the parser first tries the field that the
   // previous line had at the same position.
   struct Guess {
-    std::string name;  // including the closing quote
+    std::string name;  // the field name, followed by its closing quote
     FoundName column;
   };
 
@@ -167,7 +167,8 @@ class JsonRows {
   std::vector<Field> fields_;
   std::vector<Guess> guesses_;         // by field position
   std::deque<std::string> unescaped_;  // storage for strings with escapes
-  std::string day_;                    // cache of the last parsed date and its start time
+  // The most recently parsed date ("2026-01-31"). day_begin_ caches its time at midnight.
+  std::string day_;
   kernel::Time day_begin_ = 0;
 };
 

@@ -77,7 +77,8 @@ std::string with_types(std::string_view type,
                        const std::map<std::string_view, std::string_view>& others) {
   std::string result;
   while (!type.empty()) {
-    const bool is_quoted = type[0] == '"' || type[0] == '\'';  // an escaped quote starts a new word
+    // A doubled quote inside a name needs no special case: it is read as two adjacent quoted words.
+    const bool is_quoted = type[0] == '"' || type[0] == '\'';
     const size_t end = is_quoted ? std::min(type.find(type[0], 1), type.size() - 1) + 1
                                  : std::max<size_t>(type.find_first_of(" ,()[]"), 1);
     const std::string_view word = type.substr(0, end);

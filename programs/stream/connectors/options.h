@@ -42,8 +42,8 @@ namespace quorate::stream {
 // for its end.
 [[nodiscard]] bool is_complete(const kernel::Table& table);
 
-// Returns true if the option may change when a job resumes from a checkpoint, because it does not
-// affect which rows the table has. `watermark` must still refer to the same column.
+// Returns true if the option may be changed before a job resumes from a checkpoint, because the
+// saved position in the table stays valid. `watermark` must still refer to the same column.
 [[nodiscard]] inline bool may_change(std::string_view option) {
   return option == "brokers" || option == "settings" || option == "ahead" || option == "on_error" ||
          option == "idle" || option == "keep" || option == "watermark" ||

@@ -24,8 +24,8 @@ namespace {
 
 namespace fs = std::filesystem;
 
-// A file is also rotated at this size, because its rows are converted in memory while the job
-// waits.
+// A new file is also started at this size, before its period is over. A file is converted to its
+// final format in memory while the job waits, so it must not become too large.
 constexpr uint64_t kRotatedBytesMax = 64 << 20;
 // Without checkpoints, rows are buffered up to this size before they are written.
 constexpr size_t kStagedBytes = 1 << 20;
@@ -81,7 +81,8 @@ Result<std::vector<fs::path>> files_below(const fs::path& directory) {
   return files;
 }
 
-// OpenFile: the file that is being filled.
+// OpenFile: the output file that currently receives rows. A random `writer` ID and a sequence
+// `number` identify it.
 struct OpenFile {
   uint64_t writer = std::random_device()() * (uint64_t{1} << 32) + std::random_device()();
   uint64_t number = 1;
@@ -95,7 +96,7 @@ struct OpenFile {
 struct Layout {
   std::string format;
   bool has_partitions = false;
-  kernel::RowFiles files = {};  // without a path
+  kernel::RowFiles files = {};  // how DuckDB writes the files; `path` is not set
 
   void write(Writer& writer) const {
     writer.bytes(format);
@@ -116,15 +117,17 @@ struct Layout {
     }
     return layout;
   }
-  // Comparing the select list covers the column names and types.
+  // The SELECT list contains the name and type of each column, so comparing it detects such
+  // changes.
   bool operator==(const Layout& other) const {
     return files.select == other.files.select && files.options == other.files.options;
   }
 };
 
-// Portion: the data that a checkpoint holds for this sink.
+// Portion: what one checkpoint stores for this sink. These are the rows since the previous
+// checkpoint, the file that they belong to, and whether they complete that file.
 struct Portion {
-  OpenFile file;  // its state before these rows
+  OpenFile file;  // the file as it was before these rows were added
   Layout layout;
   bool completes = false;
   std::string_view rows = {};
@@ -177,8 +180,8 @@ class RotatingSink final : public Sink {
     return is_held_ || (rows_.size() < kStagedBytes && !is_due()) ? Status::success()
                                                                   : put_out(seal_portion(is_due()));
   }
-  // With checkpoints, the last one has already written all rows. If this is repeated after a crash,
-  // it finds the file marked as done.
+  // Completes the open file. With checkpoints, the last checkpoint has already written all rows to
+  // it. Repeating this after a crash is harmless, because the file is then marked as done.
   Status finish() override { return put_out(seal_portion(has_rows())); }
 
   void hold() override { is_held_ = true; }
@@ -199,8 +202,10 @@ class RotatingSink final : public Sink {
     open_ = portion->file_after();
     const auto done = last_done(open_);
     RETURN_IF_ERROR(done);
-    // Start with a new writer if the open file cannot be continued. It is already done if the input
-    // had ended or this is an old savepoint. If the layout has changed, put_out() completes it.
+    // Start a new file under a new writer ID if the checkpoint's file cannot be continued. That
+    // file may be published already, because the input had ended or the checkpoint is an old
+    // savepoint. Or the script may have changed the layout; put_out() then publishes the file as it
+    // is.
     if (*done >= open_.number || portion->layout != layout_) {
       open_ = OpenFile();
     }
@@ -210,7 +215,9 @@ class RotatingSink final : public Sink {
   Status put_out(std::string_view sealed) override {
     auto portion = Portion::read(sealed);
     RETURN_IF_ERROR(portion);
-    if (portion->layout != layout_) {  // the script has changed; a file cannot mix layouts
+    // The script has changed the format or the columns. A file cannot mix layouts, so end the old
+    // one.
+    if (portion->layout != layout_) {
       portion->completes = portion->file.bytes + portion->rows.size() > 0;
     }
     const bool is_first = !std::exchange(has_put_, true);
@@ -358,7 +365,9 @@ class RotatingSink final : public Sink {
   OpenFile open_;
   std::string rows_;  // rows that are not sealed yet
   bool is_held_ = false;
-  bool has_put_ = false;  // the first put_out() may have to finish an interrupted rotation
+  // False until the first put_out(). That call runs even without rows, because it may have to
+  // finish publishing a file after a crash.
+  bool has_put_ = false;
 };
 
 Layout layout_of(const kernel::Table& table, const std::vector<kernel::Column>& columns) {
@@ -379,8 +388,8 @@ Layout layout_of(const kernel::Table& table, const std::vector<kernel::Column>& 
     files.options += option(table, "header") == "false" ? ", HEADER false" : ", HEADER true";
   }
   if (const auto keys = partition_columns(table); keys.ok() && !keys->empty()) {
-    // Use another extension, so that a pattern such as **/*.parquet does not match the hidden
-    // files.
+    // Give unfinished files the extension "part", so that a consumer's pattern such as **/*.parquet
+    // does not match them while they are in the hidden directory.
     files.options += ", FILE_EXTENSION 'part', WRITE_PARTITION_COLUMNS true";
     files.options += ", PARTITION_BY (" + *keys + ")";
   }

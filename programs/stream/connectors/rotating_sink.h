@@ -21,7 +21,8 @@
 
 namespace quorate::stream {
 
-// For `attempt`, see open_output().
+// Opens the sink. If `attempt` is set, a FileGuard (see sink.h) keeps earlier attempts of the job
+// from writing to the directory.
 [[nodiscard]] Result<std::unique_ptr<Sink>> open_rotating_sink(
     kernel::Engine& engine, const kernel::Table& table, const std::vector<kernel::Column>& columns,
     const std::optional<Attempt>& attempt);

@@ -21,8 +21,8 @@
 namespace quorate::stream {
 namespace {
 
-// An owner holds the lock for the duration of a write. If it is suspended meanwhile, that can take
-// arbitrarily long. So other attempts give up after this time, and are retried later.
+// The maximum wait for the lock on an owner file. A process holds that lock only during a write,
+// but may be suspended with it for arbitrarily long. The waiting attempt then fails and is retried.
 constexpr auto kLockedMax = std::chrono::seconds(10);
 constexpr auto kLockPause = std::chrono::milliseconds(5);
 
@@ -30,7 +30,7 @@ constexpr auto kLockPause = std::chrono::milliseconds(5);
 class OwnerFile {
  public:
   explicit OwnerFile(int descriptor) : descriptor_(descriptor) {}
-  ~OwnerFile() { ::close(descriptor_); }  // unlocks it
+  ~OwnerFile() { ::close(descriptor_); }  // closing also releases the lock
   OwnerFile(const OwnerFile&) = delete;
   OwnerFile& operator=(const OwnerFile&) = delete;
 
@@ -81,7 +81,9 @@ Result<std::unique_ptr<FileGuard>> FileGuard::claim(const std::string& path,
   const std::string owner = path + ".owner";
   const auto file = lock(owner, O_CREAT);
   RETURN_IF_ERROR(file);
-  RETURN_IF_ERROR(attempt.check());  // under the lock, so that we cannot displace a later attempt
+  // Check under the lock that this attempt still has the job. Otherwise a stale attempt could take
+  // the file back from its successor.
+  RETURN_IF_ERROR(attempt.check());
   if (!(*file)->write(attempt.name)) {
     return owner_error(owner);
   }
@@ -177,10 +179,10 @@ std::string may_be_infinite(const kernel::Column& column) {
   return has_numbers ? "regexp_matches(" + name + "::VARCHAR, '(?i)inf|nan')" : "";
 }
 
-// Returns SQL that converts the value to valid JSON. DuckDB writes non-finite numbers as bare
-// words. If the condition holds, a regular expression surrounds these with markers, which then
-// become quotes. Strings are matched too, so that their contents are skipped, and their empty
-// marker pairs are removed.
+// Returns SQL that converts the value to valid JSON. DuckDB writes NaN and Infinity as bare words,
+// which JSON does not allow, so they must be quoted if `condition` holds. A regular expression puts
+// chr(1) around each such word, and chr(1) is then replaced by a quote. The expression also matches
+// whole strings, to skip words inside them; the two adjacent chr(1) that this leaves are removed.
 std::string valid_json(const std::string& value, const std::string& condition) {
   const std::string text = "to_json(" + value + ")::VARCHAR";
   const std::string marked = "regexp_replace(" + text +
@@ -303,7 +305,8 @@ std::string key_expression(const kernel::Table& table) {
     return key;
   }
   const bool is_named = option(table, "connector") == "keys";
-  if (!is_named && table.key.size() > 1) {  // JSON, so that a source can parse the columns again
+  // A key of several columns is written as a JSON object, so that a source can split it again.
+  if (!is_named && table.key.size() > 1) {
     std::vector<kernel::Column> columns = table.columns;
     std::erase_if(columns, [&table](const kernel::Column& column) {
       return std::ranges::count(table.key, column.name) == 0;

@@ -57,9 +57,9 @@ struct Output {
   // Writes the text at this position, and truncates the output after it. This is idempotent. If it
   // is not set, the output cannot seek, so a restart may duplicate the last rows.
   std::function<Status(uint64_t, std::string_view)> put = {};
-  // For an output that deduplicates by position, such as a queue: the first position of this
-  // process, which is unique to it. If it is not set, writing starts at 0 or where the checkpoint
-  // ended.
+  // An output that deduplicates rows by their position, such as a queue, sets this to a start
+  // position that is unique to this process. Otherwise writing starts at 0, or where the rows of
+  // the restored checkpoint ended.
   std::optional<uint64_t> begin = {};
   // Returns how many positions a text occupies. The default is one per byte.
   std::function<uint64_t(std::string_view)> count = {};
@@ -77,16 +77,19 @@ class Sink : public Operator {
   // ---- With checkpoints, the sink buffers its rows. They become part of the next checkpoint, and
   // are written once it is complete. So each row appears exactly once, whenever the process dies.
 
-  // Enables this mode, in which flush() writes nothing. Call it before the first row.
+  // Makes the sink buffer its rows for seal(), so that flush() writes nothing. Call it before the
+  // first row.
   virtual void hold() {}
   [[nodiscard]] virtual size_t held_bytes() const { return 0; }
   // Removes the buffered rows and returns them for a checkpoint.
   [[nodiscard]] virtual Result<std::string> seal() { return std::string(); }
-  // Writes sealed rows. It must be idempotent, because it is repeated after a restart.
+  // Writes rows that seal() returned to the output, once their checkpoint is complete. It must be
+  // idempotent, because it is called again for the same rows after a restart.
   [[nodiscard]] virtual Status put_out(std::string_view) { return Status::success(); }
-  // Buffers the rows that another instance of this sink has sealed.
+  // Adds rows to this sink's buffer that seal() returned in a reader thread's copy of the sink.
   [[nodiscard]] virtual Status absorb(std::string_view) { return Status::success(); }
-  // Restores the position after these sealed rows when a job resumes.
+  // Called when a job resumes, with what seal() returned for its checkpoint. The sink then
+  // continues at the output position after those rows.
   [[nodiscard]] virtual Status resume(std::string_view) { return Status::success(); }
 
   // A sink that can display provisional results asks for them with wants_preview(). The rows
@@ -107,12 +110,14 @@ class NullSink final : public Sink {
 // "-Infinity" and "NaN", so they become strings, which a source parses as numbers again.
 [[nodiscard]] std::string json_value(const kernel::Column& column);
 // Returns a SQL expression for a JSON object with all columns. A retracted row gets the field
-// _deleted. REQUIRES: the column names are unique.
+// "_deleted": true.
+// REQUIRES: the column names are unique.
 [[nodiscard]] std::string json_expression(const std::vector<kernel::Column>& columns);
 
 // Returns a SQL expression for the key of a row, or "" if the table has no key.
 [[nodiscard]] std::string key_expression(const kernel::Table& table);
-// Returns a SQL expression for the value of that key. It is NULL for a deleted row.
+// Returns a SQL expression for the value to store under a row's key: the option `value`, or else
+// the row as JSON. It yields NULL for a deleted row.
 [[nodiscard]] std::string value_expression(const kernel::Table& table,
                                            std::vector<kernel::Column> columns);
 

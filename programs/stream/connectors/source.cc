@@ -60,7 +60,7 @@ class LineReader {
 
   const int descriptor_;
   const std::string name_;
-  const int64_t first_;  // the file offset at construction
+  const int64_t first_;  // the file offset at which reading began
   std::string buffer_;
   uint32_t sum_ = 0;    // checksum of the bytes before the buffer
   int64_t end_ = -1;    // file offset of the buffer's end; negative if not seekable
@@ -197,8 +197,8 @@ void LineReader::split_lines(std::vector<std::string_view>& lines, size_t max) {
 
 namespace {
 
-// read() returns after this time without input, so that windows by arrival time close and files
-// rotate while a pipe is idle.
+// read() returns after this time even if there is no input. The job can then close windows that go
+// by arrival time, and rotate its output files, while a pipe is idle.
 constexpr std::chrono::milliseconds kLineWait(100);
 
 class LineSource final : public Source {
@@ -275,7 +275,9 @@ class LineSource final : public Source {
                                                    "the file, or start the job without its state");
     }
     RETURN_IF_ERROR(checksum);
-    if (next_line > next_line_) {  // otherwise nothing was read, not even the header
+    // If the earlier process has read any line, call open() now: it must read the CSV header before
+    // the seek below skips it.
+    if (next_line > next_line_) {
       RETURN_IF_ERROR(open());
       next_line_ = next_line;
     }

@@ -14,7 +14,8 @@
 
 namespace quorate::stream {
 
-// Share: the part of a source that one of several readers is responsible for.
+// Share: says which parts of a source, such as Kafka partitions, one of `count` reader threads
+// reads. The parts are dealt out in round-robin order.
 struct Share {
   size_t index = 0;
   size_t count = 1;
@@ -52,8 +53,9 @@ class Source {
   [[nodiscard]] virtual bool is_ready() const { return true; }
   // Returns true if the source may wait for input indefinitely.
   [[nodiscard]] virtual bool may_block() const { return false; }
-  // Returns the watermark of the slowest partition, which caps the watermarks of rows. Without new
-  // rows, the watermark still advances to it. An unpartitioned source returns kEndOfTime.
+  // Returns an upper bound for the table's watermark, which is that of the slowest partition. The
+  // watermark of a row is capped at it, and the table's watermark advances to it even without new
+  // rows. An unpartitioned source returns kEndOfTime, which means no bound.
   [[nodiscard]] virtual kernel::Time limit() const { return kernel::kEndOfTime; }
   // Returns true if the whole source has been idle for a while. It then does not hold back other
   // readers.
@@ -76,8 +78,8 @@ class Source {
   // Returns the position of the next read(), for resume() in another process. Fails if the source
   // cannot be replayed.
   [[nodiscard]] virtual Result<std::string> position() const = 0;
-  // Restores a position. Call it before the first read(). If the source was split, each reader gets
-  // one call for every previous reader's position.
+  // Restores a position. Call it before the first read(). If the previous process had several
+  // reader threads, each new reader is called with all of their positions and picks out its share.
   [[nodiscard]] virtual Status resume(std::string_view position) = 0;
   // Called when the checkpoint with this position is complete, so that earlier rows will not be
   // read again.

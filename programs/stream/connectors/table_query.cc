@@ -91,8 +91,9 @@ bool has_word(const std::string& text, const std::string& word) {
   return at != std::string::npos;
 }
 
-// A deletion may have only its key fields. So computed columns are skipped for deletions, unless
-// the key may depend on them.
+// Wraps the expressions of computed columns so that they yield NULL for a deleted row. A deletion
+// may carry only its key fields, so evaluating them could fail. Columns that the key may depend on
+// are left unchanged.
 kernel::Table sparing_deletions(kernel::Table table) {
   std::string needed;  // the expressions that the key may depend on
   for (size_t i = table.computed.size(); table.is_changing && i-- > 0;) {
@@ -176,8 +177,9 @@ Status check_expressions(kernel::Engine& engine, const kernel::Table& table) {
     }
     const auto chain = engine.compile(columns, query);
     Status status = chain.status();
-    // Some casts only fail at run time, so try one row. Skip that for volatile expressions, because
-    // Python functions must not run yet.
+    // Some invalid casts fail only at run time, so generate one row as a test. Skip that for
+    // volatile expressions: they may call Python functions, which must not run while a script is
+    // checked.
     if (status.ok() && name == std::string_view("values") && !chain->is_volatile()) {
       kernel::NumberRows numbers;
       kernel::Batch first = numbers.batch(0, 1);

@@ -29,8 +29,8 @@ namespace quorate::stream {
 // of read_table() and the message metadata. The arrival time is left NULL for Feed to fill in.
 [[nodiscard]] std::string table_query(const kernel::Table& table, const std::string& from);
 
-// Returns the subquery by which a generator computes its rows from the column n of the table
-// `edge`.
+// Returns the subquery by which a generator computes its rows from the option `values`. The counter
+// is the column n of `edge`, the input table of Engine::compile().
 [[nodiscard]] std::string generated_rows(const kernel::Table& table);
 
 // Fails if an expression in the table's options is invalid. The error names the option.

@@ -16,7 +16,9 @@ namespace {
 using Clock = std::chrono::steady_clock;
 
 constexpr auto kPause = std::chrono::milliseconds(200);
-constexpr int kRestPerPreview = 4;  // previews take at most a fifth of the time
+// After computing a preview, wait this many times its duration before the next. Previews thus take
+// at most a fifth of the time.
+constexpr int kRestPerPreview = 4;
 constexpr size_t kPreviewRowsMax = 20;
 constexpr size_t kCellMax = 40;
 
@@ -184,7 +186,7 @@ class TableSink final : public Sink {
 Result<std::unique_ptr<Sink>> make_table_sink(kernel::Engine& engine,
                                               const std::vector<kernel::Column>& columns,
                                               Write write) {
-  // Columns are matched by number, because two columns of a query may have the same name.
+  // Rename the columns to c0, c1 and so on, because two columns of a query may have the same name.
   std::vector<kernel::Column> numbered;
   Row names;
   std::string list;

@@ -33,8 +33,9 @@ using Offsets = std::unique_ptr<rd_kafka_topic_partition_list_t,
 // The timeout of calls that wait for a broker.
 inline constexpr int kTimeoutMillis = 30'000;
 
-// Settings have librdkafka's names. The argument `settings` overrides the table's option
-// `settings`, which overrides QUORATE_KAFKA_SETTINGS.
+// Settings are pairs of a librdkafka property name and its value. connect() applies them in this
+// order, so that later ones win: QUORATE_KAFKA_SETTINGS, the table's option `settings`, and its
+// argument `settings`.
 using Settings = std::vector<std::pair<std::string, std::string>>;
 [[nodiscard]] Result<Client> connect(const kernel::Table& table, rd_kafka_type_t type,
                                      const Settings& settings);

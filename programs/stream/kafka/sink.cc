@@ -73,7 +73,8 @@ namespace {
 // The pause between retries while a broker is unavailable.
 constexpr auto kPauseBetweenTries = std::chrono::milliseconds(100);
 
-// The group's offset is stored for partition 0 of the topic.
+// Returns `offset` as an offset of the topic's partition 0. The sink's count of written records is
+// stored there for its consumer group; it is not a real position in that partition.
 Offsets offsets_of(const kernel::Table& table, uint64_t offset) {
   Offsets offsets(rd_kafka_topic_partition_list_new(1));
   rd_kafka_topic_partition_list_add(offsets.get(), topic_of(table).c_str(), 0)->offset =
@@ -101,8 +102,8 @@ Status produce(const kernel::Table& table, rd_kafka_topic_t* topic, std::string_
 
 }  // namespace
 
-// The outcome of a failed transaction is determined in the same way as after a crash: with a new
-// producer and the committed offset.
+// If a transaction fails, it may still have committed. The retry finds that out in the same way as
+// a restarted process: it creates a new producer and reads the committed record count.
 Status Transactions::put(const Part& part) {
   while (true) {
     const Status status = try_to_put(part);
@@ -156,7 +157,8 @@ Status Transactions::repeat(const Call& call) const {
 Status Transactions::open() {
   auto producer = connect(table_, RD_KAFKA_PRODUCER,
                           {{"transactional.id", id_},
-                           {"partitioner", "murmur2_random"},  // the default of the Java client
+                           // Map keys to partitions in the same way as Kafka's Java client.
+                           {"partitioner", "murmur2_random"},
                            {"retry.backoff.ms", "5"}});
   RETURN_IF_ERROR(producer);
   RETURN_IF_ERROR(
@@ -198,7 +200,8 @@ namespace {
 
 constexpr size_t kGatheredBytesMax = 16 << 20;
 
-// Each process uses a new id, because it counts its records from zero.
+// Returns a random transactional ID. Each process needs its own, because it counts its records from
+// zero and the committed count is stored under this ID.
 std::string new_id(const kernel::Table& table) {
   std::random_device random;
   std::string id = "quorate-" + topic_of(table) + "-";
@@ -260,7 +263,8 @@ class KafkaSink final : public Sink {
   void hold() override { is_held_ = true; }
   size_t held_bytes() const override { return records_.size(); }
 
-  // A new checkpoint supersedes the previous one, so the rows of that one must be committed first.
+  // Waits for the running transaction first. The new checkpoint replaces the previous one, whose
+  // rows could then no longer be written again after a crash.
   Result<std::string> seal() override {
     RETURN_IF_ERROR(await_send());
     std::string sealed;
@@ -293,8 +297,9 @@ class KafkaSink final : public Sink {
       return Status::success();
     }
     if (id != transactions_.id()) {
-      // A previous process sealed these rows. It may have written them, or may still be trying to.
-      // Using its id fences it and reveals the outcome.
+      // These rows come from the checkpoint of a previous process, which may have written them or
+      // may still be trying to. A producer with that process's ID fences it off, and can then read
+      // its committed count to see whether the rows must be written.
       return Transactions(table_, std::string(id)).put({reader.rest(), end});
     }
     send(std::string(reader.rest()), end);

@@ -21,7 +21,8 @@ namespace {
 using kernel::Time;
 using Clock = std::chrono::steady_clock;
 
-// The wait is short, so that checkpoints continue while no messages come.
+// The maximum wait for a message in read(). It is short, so that the job keeps taking checkpoints
+// while the topic is idle.
 constexpr int kWaitMillis = 20;
 // The timeout for requests that block the job's thread.
 constexpr int kAnswerMillis = 200;
@@ -228,7 +229,9 @@ class KafkaSource final : public Source {
     }
     Reader reader(position);
     const uint64_t skipped = reader.varint();
-    skipped_before_ += share_.index == 0 ? skipped : 0;  // each reader sees all positions
+    // Every reader thread is given all saved positions, so only the first adds up the skipped
+    // lines.
+    skipped_before_ += share_.index == 0 ? skipped : 0;
     for (size_t left = reader.count(25); left > 0; --left) {
       const auto id = static_cast<int32_t>(reader.varint());
       Progress partition;
@@ -248,7 +251,8 @@ class KafkaSource final : public Source {
   [[nodiscard]] bool is_ours(int32_t partition) const {
     return share_.has(static_cast<uint64_t>(partition));
   }
-  // Uses the end offset that the broker reported with the last fetch.
+  // Returns the number of unread messages in a partition. It uses the end offset that the broker
+  // reported with the last fetch, and so makes no request.
   [[nodiscard]] uint64_t lag_of(int32_t id, const Progress& partition) const {
     int64_t first = 0;
     int64_t end = 0;
@@ -259,8 +263,8 @@ class KafkaSource final : public Source {
                ? static_cast<uint64_t>(end - partition.next)
                : 0;
   }
-  // A partition is idle if it has been at its end for idle_, during which the brokers were
-  // reachable.
+  // Returns true if the partition is idle, so that it no longer holds back the watermark. It must
+  // have had no new message for the time idle_, during which the brokers must have been reachable.
   [[nodiscard]] bool is_silent(const Progress& partition) const {
     return partition.is_at_end && answered_at_ - std::max(partition.since, failed_at_) > idle_;
   }
@@ -291,7 +295,8 @@ class KafkaSource final : public Source {
     return failure(table_, error, rd_kafka_err2str(error));
   }
 
-  // A topic may get more partitions at any time.
+  // Asks the brokers for the topic's partitions and adds the new ones. This is repeated
+  // periodically, because a topic may get more partitions at any time.
   Status find_partitions(int timeout, bool from_end) {
     next_discovery_at_ = Clock::now() + kDiscoveryInterval;
     const rd_kafka_metadata_t* found = nullptr;
@@ -359,7 +364,9 @@ class KafkaSource final : public Source {
         failed_at_ = now;
       }
     }
-    const bool is_alone = share_.count == 1 && partitions_.size() == 1;  // it cannot delay others
+    // With a single partition, idleness does not matter, because there is no other partition to
+    // delay.
+    const bool is_alone = share_.count == 1 && partitions_.size() == 1;
     if (partitions_.empty() || is_alone || answer_.valid() || now < asked_at_ + kAskInterval) {
       return;
     }
@@ -399,7 +406,9 @@ class KafkaSource final : public Source {
     }
     partition.since = Clock::now();
     partition.is_at_end = false;
-    if (lines_.empty()) {  // past the stop offset, or a tombstone in an append-only table
+    // The first message yields no row and is skipped. It is past the stop offset, or has no value
+    // (a tombstone) in a table that has no deletions.
+    if (lines_.empty()) {
       partition.next = std::max(partition.next, first.offset + 1);
       return 1;
     }

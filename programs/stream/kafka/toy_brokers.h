@@ -4,7 +4,7 @@
 #pragma once
 
 #include <librdkafka/rdkafka.h>
-// This must come after the header above, which it depends on.
+// rdkafka_mock.h does not compile on its own, so it must come after the header above.
 #include <librdkafka/rdkafka_mock.h>
 
 #include <string>

@@ -108,9 +108,9 @@ class NumberRows {
 struct Shape {
   enum class Kind : uint8_t {
     kValue,   // a number, a string, or any other type without named fields
-    kObject,  // a STRUCT: one part for each name
-    kList,    // one part, which describes all elements
-    kMap,     // one part, which describes all values; any key is allowed
+    kObject,  // a STRUCT: parts[i] describes the field names[i]
+    kList,    // a LIST or ARRAY: parts[0] describes its elements
+    kMap,     // a MAP: parts[0] describes its values; any key is allowed
   };
   Kind kind = Kind::kValue;
   std::vector<std::string> names;

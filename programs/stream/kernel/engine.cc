@@ -21,8 +21,8 @@
 
 namespace quorate::stream::kernel {
 
-// The next functions handle what the declaration of a stream has besides names and types: a key,
-// computed columns and an event time. They throw DuckDB's exceptions.
+// The next functions process the parts of a stream's CREATE TABLE other than column names and
+// types: its key, computed columns and event time. They throw DuckDB's exceptions.
 
 // Moves the options, the key and the expressions of computed columns from `info` into `table`, so
 // that the statement creates only plain columns. A source evaluates computed columns once. DuckDB
@@ -181,8 +181,8 @@ std::string event_time_of(duckdb::ClientContext& context, const Table& table) {
   duckdb::vector<duckdb::unique_ptr<duckdb::ParsedExpression>> expressions;
   try {
     expressions = duckdb::Parser(context).ParseExpressionList(watermark->second);
-    // rethrow without the position, which is within the option
   } catch (const std::exception& error) {
+    // Rethrow without the error's position, which is relative to the option and not to the script.
     throw duckdb::BinderException("the option watermark of table %s: %s", table.name,
                                   duckdb::ErrorData(error).RawMessage());
   }
@@ -258,8 +258,8 @@ void take_declaration(duckdb::ClientContext& context, duckdb::CreateTableInfo& i
                           ? duckdb::ColumnDefinition(
                                 column.Name(), take_computed(context, info.columns, column, table))
                           : column.Copy());
-      // rethrow without the position, which is not in the script
     } catch (const std::exception& error) {
+      // Rethrow without the error's position, which refers to generated SQL and not to the script.
       throw duckdb::BinderException("table %s, column %s: %s", table.name,
                                     column.Name().GetIdentifierName(),
                                     duckdb::ErrorData(error).RawMessage());
@@ -288,8 +288,9 @@ void run(duckdb::Connection& connection, const std::string& sql) {
   connection.Query(sql)->ThrowIfError();
 }
 
-// Returns the optimizer rules to disable during planning: all except those that keep one plan node
-// per clause. All rules apply again when a query is executed.
+// Returns the names of the DuckDB optimizer rules to disable while a query is planned. Only a few
+// simple rules stay on, so that our planner sees about one plan node per SQL clause. The parts of
+// the plan that DuckDB executes later are optimized with all rules.
 std::string optimizers_off(duckdb::Connection& connection) {
   const auto rows = connection.Query(
       "SELECT string_agg(name, ',') FROM duckdb_optimizers() WHERE name NOT IN "
@@ -298,7 +299,8 @@ std::string optimizers_off(duckdb::Connection& connection) {
   return rows->Collection().GetValue(0, 0).ToString();
 }
 
-// `begin` is the offset of the statement in the script. It is used for errors without a position.
+// Formats a DuckDB error with its place in the script. If the error has no position, it points to
+// `begin`, the offset of the failing statement.
 std::string describe(const duckdb::ErrorData& error, std::string_view name, std::string_view script,
                      size_t begin) {
   const auto known = error.ExtraInfo().find("position");
@@ -393,12 +395,16 @@ struct Engine::Body {
   // The streams, and the tables that queries read. Plans point to these catalogue entries, so they
   // must not be dropped or replaced.
   std::map<const duckdb::CatalogEntry*, duckdb::QualifiedName> kept;
-  bool is_ordinary = false;  // the running statement must not use a stream
+  // Set while execute() runs a statement directly in DuckDB. Such a statement must not use a
+  // stream.
+  bool is_ordinary = false;
   std::function<bool(const Table&)> will_end = [](const Table&) { return false; };
   size_t macro_copies = 0;
   Outside* outside = nullptr;
   bool only_checks = false;
-  bool is_blind = false;  // validation mode has stopped checking; see only_check()
+  // Set in validation mode once a statement depended on the machine that will run the job. Later
+  // statements are then checked for syntax only (see only_check()).
+  bool is_blind = false;
 };
 
 Engine::Engine(std::unique_ptr<Body> body) : body_(std::move(body)) {}
@@ -408,11 +414,14 @@ Result<std::unique_ptr<Engine>> Engine::open() {
   std::unique_ptr<Body> body;
   RETURN_IF_ERROR(guarded([&] {
     body = std::make_unique<Body>();
-    // a job slot is one thread, and row order must be stable
+    // A job gets one thread. With more, DuckDB could also return rows in a different order each
+    // time.
     run(body->connection, "SET threads = 1");
     run(body->connection, "SET TimeZone = 'UTC'");
     run(body->connection, "SET autoinstall_known_extensions = false");
-    run(body->connection, "SET delim_join_as_cte = false");  // a subquery stays below its join
+    // Keep a correlated subquery as a child of its join, where the planner expects it, instead of
+    // letting DuckDB turn it into a CTE.
+    run(body->connection, "SET delim_join_as_cte = false");
     body->optimizers_off = optimizers_off(body->connection);
     let_the_clock_run(body->connection);
     add_window_functions(body->connection);
@@ -440,7 +449,9 @@ duckdb::unique_ptr<duckdb::LogicalOperator> Engine::Body::plan(
       inline_ctes(*planner.plan);
       duckdb::Optimizer optimizer(*planner.binder, *connection.context);
       plan = optimizer.Optimize(std::move(planner.plan));
-      inline_ctes(*plan);  // the optimizer adds a CTE for mode() next to other aggregates
+      // Mark CTEs for inlining again, because the optimizer may have added one. It does that when
+      // mode() is used together with other aggregates.
+      inline_ctes(*plan);
       plan = duckdb::CTEInlining(optimizer).Optimize(std::move(plan));
       plan->ResolveOperatorTypes();
       for (size_t i = 0; result != nullptr && i < planner.names.size(); ++i) {
@@ -473,9 +484,11 @@ const duckdb::CatalogEntry& Engine::Body::look_up(Table& table) {
   return *entry;
 }
 
-// `definition` is the text that follows the name in CREATE TABLE.
+// Creates the table T_late or T_skipped, which receives the late rows or skipped lines of a stream
+// T. `definition` is the text that follows the name in CREATE TABLE.
 void Engine::Body::add_companion(const std::string& name, const std::string& definition) {
-  const auto known = tables.find(name);  // exists if the stream is being replaced
+  // The table exists already if its stream is being replaced.
+  const auto known = tables.find(name);
   const bool replaces = known != tables.end() && known->second.is_companion;
   run(connection, std::string(replaces ? "CREATE OR REPLACE" : "CREATE") + " TABLE " +
                       duckdb::SQLIdentifier::ToString(name) + definition);
@@ -517,7 +530,7 @@ void Engine::Body::plan_query(duckdb::unique_ptr<duckdb::SQLStatement> parsed, S
   auto plan = this->plan(std::move(parsed), &statement.plan);
   if (plan->type == duckdb::LogicalOperatorType::LOGICAL_INSERT) {
     const Table* const target = find_stream(tables, plan->Cast<duckdb::LogicalInsert>().table);
-    if (target != nullptr) {  // EXPLAIN can be about an ordinary table
+    if (target != nullptr) {  // The target may be an ordinary table, in an EXPLAIN of an INSERT.
       check_target(*target);
       statement.target = target->name;
       statement.plan.columns = target->columns;
@@ -582,7 +595,9 @@ void Engine::Body::keep(const duckdb::CatalogEntry& table) {
 void Engine::Body::keep_tables_of(const duckdb::LogicalOperator& plan) {
   if (plan.type == duckdb::LogicalOperatorType::LOGICAL_GET) {
     if (const auto table = plan.Cast<duckdb::LogicalGet>().GetTable();
-        table && table->IsDuckTable()) {  // other kinds of entries change with each transaction
+        // Only DuckDB's own tables have a stable catalogue entry that check_kept() can compare.
+        // Entries of other kinds are created again in each transaction.
+        table && table->IsDuckTable()) {
       keep(*table);
     }
   }
@@ -607,7 +622,8 @@ void Engine::Body::check_kept() {
 }
 
 void Engine::Body::execute(duckdb::unique_ptr<duckdb::SQLStatement> statement) {
-  // its rows may be dropped
+  // A statement that returns rows is an error below, because nobody would see them. CALL is exempt,
+  // since it is run for its side effects.
   const bool is_call = statement->type == duckdb::StatementType::CALL_STATEMENT;
   is_ordinary = true;
   const auto result = connection.Query(std::move(statement));
@@ -640,7 +656,9 @@ void Engine::Body::create(duckdb::unique_ptr<duckdb::SQLStatement> parsed, State
   statement.kind = Statement::Kind::kTable;
   Table& table = statement.table;
   take_declaration(*connection.context, info.Cast<duckdb::CreateTableInfo>(), table);
-  std::erase_if(kept, [&](const auto& each) {  // a stream can replace another one
+  // Allow CREATE OR REPLACE of a stream: check_kept() must not object when the old stream and its
+  // T_late and T_skipped tables disappear.
+  std::erase_if(kept, [&](const auto& each) {
     const Table* const stream = find_stream(tables, *each.first);
     return stream != nullptr &&
            (stream->name == table.name || stream->name == late_table(table.name) ||
@@ -682,7 +700,9 @@ Statement Engine::Body::read(duckdb::unique_ptr<duckdb::SQLStatement> parsed) {
       read_query(std::move(parsed->Cast<duckdb::ExplainStatement>().stmt), statement);
       statement.kind = Statement::Kind::kExplain;
       break;
-    case duckdb::StatementType::MULTI_STATEMENT: {  // a PIVOT that has to look up its columns first
+    // DuckDB expands a PIVOT into several statements if it must look up the column names first. The
+    // last statement is the actual query.
+    case duckdb::StatementType::MULTI_STATEMENT: {
       auto& parts = parsed->Cast<duckdb::MultiStatement>().statements;
       for (size_t i = 0; i + 1 < parts.size(); ++i) {
         execute(std::move(parts[i]));

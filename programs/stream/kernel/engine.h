@@ -18,8 +18,9 @@
 
 namespace quorate::stream::kernel {
 
-// The last column of a changing table: true if the row deletes its key. The column is not in the
-// catalogue, so queries cannot refer to it. An updating result has such a column too.
+// The name of the hidden last column of a changing table (one that is read as upserts and
+// deletions). It is true if the row deletes its key. The column is not in DuckDB's catalogue, so
+// queries cannot refer to it. The result of an updating query has such a column too.
 inline constexpr const char* kDeleted = "_deleted";
 
 struct Computed {
@@ -46,9 +47,11 @@ struct Table {
   std::vector<std::string> key;  // the columns of the PRIMARY KEY
 
   std::vector<Computed> computed;
-  std::vector<std::string> inputs;  // the columns that computed columns refer to
-  std::vector<Column> message;      // the message metadata that they refer to, such as _key
-  std::string arrival;              // name of the column AS (_arrival); it is not in `computed`
+  std::vector<std::string> inputs;  // the columns that the expressions in `computed` use
+  std::vector<Column> message;      // the message metadata that those expressions use, such as _key
+  // The column declared AS (_arrival), which holds the time when a row was read. It is not listed
+  // in `computed`. Empty if there is none.
+  std::string arrival;
 };
 
 // Returns a subquery with the columns of `from`, followed by the table's computed columns.
@@ -108,8 +111,9 @@ class Engine {
   // Limits the total state of all queries. A query that exceeds the limit fails.
   [[nodiscard]] Status limit_memory(uint64_t bytes);
 
-  // Tells the planner which tables are bounded. A query over bounded tables emits only its final
-  // rows. By default, all tables are unbounded. Call it before read().
+  // Tells the planner which tables are bounded, that is, have an end that a query can wait for. A
+  // query over bounded tables emits only its final result, instead of updates along the way. By
+  // default, all tables are unbounded. Call it before read().
   void know_ends(std::function<bool(const Table&)> will_end);
   // Returns the setting memory_limit: the maximum size of all state, in bytes.
   [[nodiscard]] uint64_t memory_limit() const;

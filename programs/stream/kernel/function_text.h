@@ -25,7 +25,7 @@ struct FunctionText {
 
 // Adds the function to the catalogue. `outside` runs it, and must outlive the database.
 void create_function(duckdb::Connection& connection, FunctionText text, Outside& outside);
-// Adds get_key() in the same way.
+// Adds the SQL function get_key() to the catalogue. `outside` performs its lookups.
 void add_lookups(duckdb::Connection& connection, Outside& outside);
 // Returns true for a call of a Python function or of get_key().
 [[nodiscard]] bool runs_outside(const duckdb::BoundFunctionExpression& call);

@@ -24,8 +24,9 @@ Positions first_positions(size_t count) {
   return positions;
 }
 
-// Turns an error into an exception that code_of() maps back to a code. Invalid input fails the job
-// permanently. Any other error may be transient, so the job is restarted.
+// Returns the value, or throws a DuckDB exception that code_of() in guarded.h maps back to an error
+// code. kInvalidArgument stays permanent and fails the job. Any other error may be transient, so it
+// is thrown as an I/O error, after which the job is restarted.
 template <class T>
 T value_or_throw(Result<T> result) {
   if (result.ok()) {
@@ -243,8 +244,8 @@ void get_keys(Outside& outside, duckdb::DataChunk& input, duckdb::Vector& result
   }
 }
 
-// Registers the function as volatile, so that DuckDB calls it once per row and never during
-// planning.
+// Registers a function that is evaluated outside DuckDB. It is marked volatile, so that DuckDB
+// evaluates it for every row and never folds it into a constant during planning.
 void add_outside(duckdb::Connection& connection, duckdb::ScalarFunction function) {
   function.SetVolatile();
   function.SetFallible();
@@ -293,8 +294,8 @@ void add_python(duckdb::Connection& connection, FunctionText& text, Outside& out
 void create_function(duckdb::Connection& connection, FunctionText text, Outside& outside) {
   try {
     add_python(connection, text, outside);
-    // rethrow without the position, which is not in the script
   } catch (const std::exception& error) {
+    // Rethrow without the error's position, which does not refer to the script.
     throw duckdb::BinderException("function %s: %s", text.function.name,
                                   duckdb::ErrorData(error).RawMessage());
   }

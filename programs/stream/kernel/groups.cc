@@ -146,7 +146,7 @@ Rows results_of(const Aggregation& aggregation) {
                                        aggregation.context, result_types(aggregation)));
 }
 
-// Changes: the tables that were filled between two barriers.
+// Changes: the groups that were updated between two checkpoints, waiting to be serialized.
 struct Groups::Changes {
   Tables tables;
   Scope scope = Scope::kNothing;  // what the snapshot must contain
@@ -165,7 +165,7 @@ struct Groups::Saved {
   // Serializes each pending snapshot, and merges its changes into `tables`.
   void merge_changes();
   void absorb(Tables& fresh);
-  // Merges everything into the hash tables.
+  // Merges the pending changes, the exported groups and `fresh` into the hash tables of `tables`.
   void gather(Tables& fresh);
 };
 
@@ -265,7 +265,8 @@ void Groups::Saved::gather(Tables& fresh) {
 
 void Groups::Saved::merge_changes() {
   for (const std::shared_ptr<Changes>& one : std::exchange(changes, {})) {
-    // An incremental snapshot is serialized before the merge, a full snapshot after it.
+    // An incremental snapshot holds only these changes, so it is serialized before they are merged
+    // into `tables`. A full snapshot is serialized after the merge.
     if (one->scope == Scope::kChanges) {
       one->bytes = to_bytes(one->tables, one->is_first);
     }
@@ -369,7 +370,7 @@ Snapshot Groups::snapshot(Scope scope) {
 
 Status Groups::import(const Pieces& pieces) {
   return guarded([&] {
-    // Start at the last full piece, which supersedes all earlier ones.
+    // Skip to the last full snapshot (first byte 1), because it supersedes all pieces before it.
     const auto is_whole = [](std::string_view piece) { return piece.starts_with('\1'); };
     auto piece = std::find_if(pieces.rbegin(), pieces.rend(), is_whole).base();
     for (piece -= piece == pieces.begin() ? 0 : 1; piece != pieces.end(); ++piece) {

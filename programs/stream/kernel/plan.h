@@ -16,22 +16,30 @@ namespace quorate::stream::kernel {
 struct Column {
   std::string name;
   std::string type;
-  bool marks_deletion = false;  // the last column of an updating result; true retracts the row
+  // True for the extra last column of an updating result. A row in which that column is true
+  // retracts an earlier row.
+  bool marks_deletion = false;
 };
 
 // Assigns rows to windows by the timestamp in `column`. A window covers [begin, begin + size).
 struct Window {
-  Time size = 0;   // 0: all rows are one window, which ends with the input
-  Time slide = 0;  // if less than `size`, rows are grouped into panes of this length
+  Time size = 0;  // 0: all rows are one window, which ends with the input
+  // The distance between the starts of windows. If it is less than `size`, the windows overlap, and
+  // rows are grouped into "panes" of this length that several windows share.
+  Time slide = 0;
   size_t column = 0;
-  Time offset = 0;  // value of the column minus the start of its window or pane
-  // If true, all rows between two watermark advances form one window. Used for complete sessions.
+  // Subtracting this from the column gives the start of the window or pane. It is `size` if the
+  // column is window_end, and otherwise 0.
+  Time offset = 0;
+  // If true, time is ignored: all rows that arrive between two advances of the watermark form one
+  // window. This is used after a session operator, which emits each session completely at once.
   bool is_whole = false;
 
   [[nodiscard]] bool is_timed() const { return size > 0; }
 };
 
-// The earlier rows of a key that a window function needs for future rows, in event time order.
+// Memory: which earlier rows of a key a window function (OVER) must keep, in event time order, to
+// compute its result for future rows.
 struct Memory {
   bool has_all = false;
   size_t first = 0;  // this many of the oldest rows
@@ -46,18 +54,18 @@ struct Node {
     kAggregate,  // aggregation by window; adds two columns, begin and end
     kExpand,     // copies a row into each window that contains its pane
     kUnion,      // UNION ALL of the inputs
-    kTimed,      // the rows whose column times[0] is neither NULL nor infinite
+    kTimed,      // drops rows whose timestamp in column times[0] is NULL or infinite
     kUnique,     // passes rows on; fails if two rows of a window have the same sink key
     kSession,    // the rows of ended sessions, with session start and end
     kJoin,       // runs `query` over new rows of one input and all rows of the other
-    kLookup,     // joins each batch with fixed tables
+    kLookup,     // joins rows with ordinary tables, which do not change
     kQuery,      // runs `query` per window; the windows of all inputs have the same size
-    // These work in rounds (operators/rounds.h).
+    // The remaining kinds buffer rows and process them in micro-batches (operators/rounds.h).
     kLimit,         // the first rows
     kOver,          // OVER and ORDER BY, evaluated once the watermark has passed a row
     kTotals,        // aggregation without a window
-    kPartitions,    // query over all rows of the keys that have changed
-    kUpdatingJoin,  // the same for a join
+    kPartitions,    // reruns `query` over all rows of each key that has changed
+    kUpdatingJoin,  // reruns a join for each key that has changed
     kUpsert,        // a changing table: each row replaces the one of its key
     kChanges,       // the end of an updating query: emits the net changes
   };
@@ -72,41 +80,55 @@ struct Node {
   // Usually one entry. kQuery and kJoin have one per input. For a join, `column` is the event time
   // and `size` is how long rows are retained (0: forever).
   std::vector<Window> windows;
-  // For an aggregation: only the rows with the maximum of this column in each window are needed.
+  // If set, the query needs only those result rows of this aggregation in which this column has its
+  // maximum within the window. The other rows may be dropped.
   std::optional<size_t> greatest;
-  bool left_waits = false;   // join: left rows wait until the watermark is `delay` past them
+  // For a join: a left row is joined only once the watermark is `delay` past its event time.
+  bool left_waits = false;
   bool is_interval = false;  // an interval join, which drops late rows
   bool counts_late = true;   // false if another node already counts the same late rows
   Time delay = 0;            // how far the output watermark lags behind that of the inputs
-  // True if the sink needs rows in order. Sessions are then emitted in the order of their ends, a
-  // lookup runs `in_order`, and the key check buffers rows until all inputs of a union have caught
-  // up.
+  // True if the sink replaces rows by key, so that their order matters. A session node then emits
+  // sessions in the order of their ends, and a lookup runs `in_order` instead of `query`. A kUnique
+  // node after a UNION ALL buffers rows until all inputs have closed their window.
   bool is_ordered = false;
-  // like `query`, but sorts by an extra last input column with the row number
+  // For a lookup: a variant of `query` that keeps the order of its input. It expects the row number
+  // as an extra last column and sorts by it.
   std::shared_ptr<Query> in_order;
-  // For an ASOF join that discards old rows: finds the newest right row of each key. Its input is
-  // the result of `map`, which appends the keys to right rows.
+  // For an ASOF join that discards old rows: a query that finds the newest right row of each key,
+  // which must be kept. Its input is the output of `map`, which appends the join keys to right
+  // rows.
   std::shared_ptr<Query> newest;
   std::vector<size_t> times;  // kExpand: the columns that identify the window
 
-  // ---- For nodes that work in rounds
-  // If true, rows have an extra BOOLEAN column. A row in which it is true retracts an earlier equal
-  // row.
+  // ---- For the kinds from kLimit on
+  // If is_updating is true, output rows have an extra BOOLEAN column. A row in which it is true
+  // retracts an earlier equal row.
   bool is_updating = false;
-  // row format of each input; for totals, the formats of results and states
+  // The encoding of the stored rows of each input. kTotals instead has two entries: the encoding of
+  // its results and that of its aggregate states.
   std::vector<RowFormat> formats;
   RowFormat result;
-  std::vector<Time> ttls;            // per input: idle time after which a key expires; 0: never
-  std::vector<size_t> keys;          // the columns that identify a row; totals and upserts
-  bool is_one_group = false;         // totals without GROUP BY, which have a row even without input
-  bool gives_upserts = false;        // totals: emit upserts instead of retractions
-  std::optional<size_t> result_key;  // partitions: the hash column; unset for a single partition
-  bool keeps_result_only = false;    // partitions: rows that have left the result never return
-  std::array<bool, 2> is_linear = {};  // updating join: see Planner::is_linear()
-  Memory memory;                       // over
-  uint64_t offset = 0;                 // limit
+  std::vector<Time> ttls;    // per input: idle time after which a key expires; 0: never
+  std::vector<size_t> keys;  // kTotals, kUpsert: the columns that identify a row
+  // The node has no key, as in an aggregate without GROUP BY, and may have a row even without
+  // input.
+  bool is_one_group = false;
+  // kTotals: a new result replaces the old one by key, so the old one is not retracted.
+  bool gives_upserts = false;
+  // kPartitions: the result column with the hash of the key. Unset if the node has no key.
+  std::optional<size_t> result_key;
+  // kPartitions: store only the result and not the input. That is enough if a row that has dropped
+  // out of the result can never return, as in a top-n over append-only input.
+  bool keeps_result_only = false;
+  // kUpdatingJoin: for each side, whether its changed rows can be joined on their own, without the
+  // other rows of their key (see Planner::is_linear()).
+  std::array<bool, 2> is_linear = {};
+  Memory memory;        // kOver: the earlier rows to keep
+  uint64_t offset = 0;  // kLimit: OFFSET; the next field is LIMIT
   uint64_t limit = 0;
-  std::optional<Chain> sink_key;  // changes, unique: computes the sink key of each row as a string
+  // kChanges, kUnique: computes each row's key in the target table, as a string.
+  std::optional<Chain> sink_key;
 };
 
 struct Plan {

@@ -21,7 +21,8 @@ std::string list_of(const Expressions& expressions) {
   return text;
 }
 
-// The clauses that DuckDB can run over the rows of a window, or of the whole input.
+// Returns true for the kinds of plan nodes that DuckDB can run for us over the rows of a window, or
+// of the whole input. A query with any other kind is rejected.
 bool is_known_clause(LogicalOperatorType type) {
   using enum LogicalOperatorType;
   constexpr LogicalOperatorType kKnown[] = {LOGICAL_GET,
@@ -56,9 +57,10 @@ bool is_known_clause(LogicalOperatorType type) {
   return std::find(std::begin(kKnown), std::end(kKnown), type) != std::end(kKnown);
 }
 
-// Returns true for the filter by which a window function drops rows without a timestamp. It needs
-// an operator of its own, which counts these rows. The exception is a filter within a correlated
-// subquery or a CTE: it may depend on the clauses `above`, and must stay in one query with them.
+// Returns true for the filter by which tumble() and hop() drop rows without a timestamp. That
+// filter gets a streaming operator of its own, so that the dropped rows can be counted. The
+// exception is a filter inside a correlated subquery or a CTE. It may depend on its ancestors
+// (`above`), and so must stay in one DuckDB query with them.
 bool counts_timeless_rows(const LogicalOperator& clause,
                           const std::vector<LogicalOperator*>& above) {
   using enum LogicalOperatorType;
@@ -93,14 +95,16 @@ std::vector<Node> Planner::run(duckdb::unique_ptr<LogicalOperator> plan) {
     node.inputs = {flow.node};
     node.result = format_of(plan->types);
     node.is_updating = true;
-    // an existing node was reused, but the result must be the last node
   } else if (flow.node + 1 != nodes_.size()) {
+    // The result comes from a node that was reused and is not the last one. Append a node that
+    // copies it, because the sink is connected to the last node.
     map(flow.node, {}, columns_of(flow), "result");
   }
   return std::move(nodes_);
 }
 
-// A query runs many times, each time from a copy of its plan, so all scans must be copyable.
+// Rejects the plan nodes that we cannot run. DuckDB runs a query many times, each time from a copy
+// of its plan, so a scan that cannot be copied is rejected too.
 void Planner::check(const LogicalOperator& clause) const {
   switch (clause.type) {
     case LogicalOperatorType::LOGICAL_INSERT:
@@ -162,26 +166,28 @@ void Planner::cut_inputs(LogicalOperator& clause) {
 }
 
 std::optional<Planner::Flow> Planner::choose(LogicalOperator& clause) {
-  // `open` are the inputs that read a stream but have no operator yet.
+  // `open` are the inputs of this clause that read a stream but have no streaming node yet.
   std::vector<LogicalOperator*> open = inputs_of(clause);
   std::erase_if(open, [this](const auto* one) { return flows_.contains(one) || is_fixed(*one); });
   if (auto flow = open.empty() ? make(clause) : std::nullopt) {
     return flow;
   }
   const bool needs_operator = counts_timeless_rows(clause, path_);
-  // If the clause can run per window, leave it to a query that an ancestor creates.
+  // If DuckDB can run the clause for each window separately, create no node now. A clause further
+  // up will include it in a per-window query.
   if (!needs_operator && apart(clause)) {
     return std::nullopt;
   }
-  // An aggregate such as list() depends on an ORDER BY below it, so both stay in one query.
+  // If the input is bounded, the clause may also join its inputs in one DuckDB query. An aggregate
+  // must do so, because a function such as list() depends on an ORDER BY below it.
   const bool is_aggregate = clause.type == LogicalOperatorType::LOGICAL_AGGREGATE_AND_GROUP_BY;
   if (!needs_operator && !is_live(clause) &&
       std::any_of(open.begin(), open.end(),
                   [&](LogicalOperator* one) { return is_aggregate || !apart(*one); })) {
     return std::nullopt;
   }
-  // The clause cannot be in one query with its inputs. Make them queries of their own, and try
-  // again.
+  // The clause cannot share a DuckDB query with its inputs. Turn each input into a query node, and
+  // then try again to give the clause a streaming node.
   for (LogicalOperator* const input : open) {
     flows_[input] = close(*input);
   }
@@ -193,7 +199,8 @@ std::optional<Planner::Flow> Planner::choose(LogicalOperator& clause) {
   if (flow || !is_live(clause)) {
     return flow;
   }
-  // A fixed table that cannot be read by a lookup is treated as a stream that ends immediately.
+  // The clause needs an operator that takes all its inputs as streams. Turn each ordinary table
+  // among them into a query node, which emits the table's rows once and then ends.
   for (LogicalOperator* const input : inputs_of(clause)) {
     if (!flows_.contains(input)) {
       flows_[input] = close(*input);
@@ -207,8 +214,9 @@ std::optional<Planner::Flow> Planner::make(LogicalOperator& clause) {
   using enum LogicalOperatorType;
   const std::vector<LogicalOperator*> inputs = inputs_of(clause);
   const auto first = inputs.empty() ? flows_.end() : flows_.find(inputs[0]);
-  // A stateless operator can only retract a row if it computes the same row again, which a volatile
-  // expression does not.
+  // To retract a row, a stateless operator must compute exactly the same output again. A volatile
+  // expression such as now() does not, so the clause is left to an operator that stores its
+  // results.
   if (const auto flows = flows_below(clause);
       is_volatile(clause) &&
       std::any_of(flows.begin(), flows.end(), [](const Flow* one) { return one->is_updating(); })) {
@@ -249,7 +257,9 @@ std::optional<Planner::Flow> Planner::make_waiting(LogicalOperator& clause) {
     case LogicalOperatorType::LOGICAL_WINDOW:
     case LogicalOperatorType::LOGICAL_ORDER_BY: return over(clause);
     case LogicalOperatorType::LOGICAL_LIMIT: return limit(clause.Cast<duckdb::LogicalLimit>());
-    case LogicalOperatorType::LOGICAL_COMPARISON_JOIN: return join(clause);  // windows differ
+    // make() skips a join on window bounds, in favor of a per-window query. If that was impossible,
+    // for example because the two windows differ in size, plan it as an ordinary join.
+    case LogicalOperatorType::LOGICAL_COMPARISON_JOIN: return join(clause);
     default: return std::nullopt;
   }
 }
@@ -267,7 +277,8 @@ Planner::Flow Planner::source(duckdb::LogicalGet& scan) {
   Expressions columns;
   for (size_t i = 0; i < flow.columns.size(); ++i) {
     const auto& index = scan.GetColumnIndex(flow.columns[i]);
-    if (index.IsVirtualColumn()) {  // count(*) asks for rows, not for columns
+    // For count(*), DuckDB scans a virtual column whose value does not matter. Supply NULL.
+    if (index.IsVirtualColumn()) {
       columns.push_back(constant(duckdb::Value(flow.types[i])));
       continue;
     }
@@ -360,7 +371,8 @@ Planner::Flow Planner::project(duckdb::LogicalProjection& clause, Flow& input) {
     if (session && expression.Equals(session->key)) {
       times_.set(flow.columns[i], {TimeColumn::Kind::kKey, 0, 0});
     } else if (const auto time = times_.of(expression)) {
-      // Rows are held until their session ends. Their other windows may close meanwhile.
+      // A session operator holds rows until their session ends. By then the watermark may have
+      // passed their other time columns, which can therefore no longer define windows.
       times_.set(flow.columns[i], session ? TimeColumn{TimeColumn::Kind::kLater, 0, 0} : *time);
     }
   }
@@ -372,8 +384,9 @@ Planner::Flow Planner::project(duckdb::LogicalProjection& clause, Flow& input) {
   return flow;
 }
 
-// UNNEST normally emits a row per element. For the UNNEST that hop() generates, each row is only
-// tagged with its pane, so that it is aggregated once instead of once per window.
+// Recognizes the UNNEST by which hop() would copy a row into each of its sliding windows. The row
+// is instead tagged with its pane (a slice as long as the slide), so that it is aggregated once and
+// not once per window. Returns nullopt for any other UNNEST.
 std::optional<Planner::Flow> Planner::panes(duckdb::LogicalUnnest& clause, Flow& input) {
   if (clause.expressions.size() != 1) {
     return std::nullopt;
@@ -383,7 +396,8 @@ std::optional<Planner::Flow> Planner::panes(duckdb::LogicalUnnest& clause, Flow&
   if (!time || !time->names_window()) {
     return std::nullopt;
   }
-  expand(input);  // a flow can be in the panes of only one sliding window
+  // Rows can be tagged with the panes of only one sliding window, so expand any earlier one first.
+  expand(input);
   Flow flow{0, clause.GetColumnBindings(), clause.types};
   time->window = flow.columns.back().ToString();
   Expressions columns = columns_of(input);
@@ -417,10 +431,12 @@ std::optional<Planner::Flow> Planner::unite(duckdb::LogicalSetOperation& clause)
   if (is_updating) {
     return as_updating(flow);
   }
-  // A column stays a time column only if it is of the same kind and size in all inputs.
+  // A column of the union still counts as an event time or a window bound only if it is the same
+  // kind of time, with the same size, in all inputs.
   for (size_t i = 0; i < flow.columns.size(); ++i) {
     auto time = times_.of(inputs[0].columns[i]);
-    // The inputs emit their sessions at different times, so the sessions of a union are incomplete.
+    // Session columns lose their meaning: each input emits its sessions at different times, so a
+    // later operator could not tell when it has all rows of a session.
     bool same = time && !time->names_session() && time->kind != TimeColumn::Kind::kKey;
     for (size_t input = 1; same && input < inputs.size(); ++input) {
       const auto other = times_.of(inputs[input].columns[i]);
@@ -496,7 +512,8 @@ void Planner::expand_unless_named(const Expressions& computed,
 size_t Planner::map(size_t input, Expressions conditions, Expressions columns, std::string text) {
   std::string signature =
       "map " + std::to_string(input) + " if " + list_of(conditions) + " then " + list_of(columns);
-  for (const auto& column : columns) {  // the text of a constant does not show its type
+  // Add the types, because constants of different types can have the same text.
+  for (const auto& column : columns) {
     signature += " " + column->GetReturnType().ToString();
   }
   Node node;
@@ -599,7 +616,8 @@ std::optional<Planner::Flow> Planner::aggregate(duckdb::LogicalAggregate& clause
   node.kind = Node::Kind::kAggregate;
   node.aggregation = aggregation;
   node.windows.emplace_back();
-  node.windows[0].is_whole = times_.close_together(clause.groups);  // unless a window is timed
+  // The loop below overwrites this if the GROUP BY has a tumbling or sliding window.
+  node.windows[0].is_whole = times_.close_together(clause.groups);
   for (const auto& group : clause.groups) {
     if (const auto time = window_of(*group)) {
       node.windows[0] = {time->size, time->slide, arranged.size(),
@@ -637,9 +655,10 @@ std::optional<Planner::Flow> Planner::aggregate(duckdb::LogicalAggregate& clause
   return arrange_result(clause, add(std::move(node), signature), aggregation->keys.size());
 }
 
-// A group is complete when the shortest of its windows closes. Its other windows become ordinary
-// keys. Rows stay in their panes only if the shortest window is the sliding one and no aggregate
-// reads its bounds.
+// Decides which window completes the groups if GROUP BY names several: the shortest one. The
+// columns of the others become ordinary keys. Rows stay aggregated by pane (a slice of a sliding
+// window) only if the shortest window is the sliding one and no aggregate function reads its
+// bounds. Otherwise they are first copied into each of their windows.
 void Planner::choose_window(const duckdb::LogicalAggregate& clause, Flow& input) {
   expand_unless_named(clause.groups, {}, input);
   std::optional<TimeColumn> shortest;
@@ -658,7 +677,8 @@ void Planner::choose_window(const duckdb::LogicalAggregate& clause, Flow& input)
   times_.keep_only(shortest->window, input.columns);
 }
 
-// A session counts as an ordinary key, because all of its rows arrive together.
+// Returns the tumbling or sliding window whose bound this GROUP BY expression is, if any. The bound
+// of a session counts as an ordinary key, because all rows of a session arrive together.
 std::optional<TimeColumn> Planner::window_of(const duckdb::Expression& group) const {
   const auto time = times_.of(group);
   return time && time->names_window() && !time->names_session() ? time : std::nullopt;
@@ -709,7 +729,8 @@ Planner::Flow Planner::arrange_result(duckdb::LogicalAggregate& clause, size_t n
   Expressions columns;
   size_t key = 0;
   forget_times(flow);
-  const size_t begin = keys + clause.expressions.size();  // the window end is the next column
+  // The node outputs the keys, the aggregates, and then the window's start (at this index) and end.
+  const size_t begin = keys + clause.expressions.size();
   for (size_t i = 0; i < clause.groups.size(); ++i) {
     auto time = window_of(*clause.groups[i]);
     if (!time) {
@@ -723,7 +744,7 @@ Planner::Flow Planner::arrange_result(duckdb::LogicalAggregate& clause, size_t n
     }
     columns.push_back(
         reference(flow.types[i], begin + (time->kind == TimeColumn::Kind::kEnd ? 1 : 0)));
-    time->slide = time->size;  // the panes are merged
+    time->slide = time->size;  // after the aggregation, the column names a whole window, not a pane
     times_.set(flow.columns[i], *time);
   }
   for (size_t i = 0; i < clause.expressions.size(); ++i) {
@@ -775,7 +796,8 @@ void Planner::note_greatest(const duckdb::LogicalComparisonJoin& join,
                             const duckdb::Expression& value, const duckdb::Expression& greatest) {
   const auto rows = origin_of(value);
   const auto maximum = origin_of(greatest);
-  // Between a scan and the join, a clause such as LIMIT might need all rows.
+  // Both inputs of the join must come directly from streaming nodes. A clause in between, such as
+  // LIMIT, might depend on the rows that would be dropped.
   const bool is_direct =
       std::all_of(join.children.begin(), join.children.end(),
                   [this](const auto& one) { return flows_.contains(one.get()); });
@@ -799,12 +821,13 @@ bool Planner::is_maximum(const Origin& greatest, const Origin& value) const {
     return aggregation.functions[number]->Function().GetName().GetIdentifierName();
   };
   const auto window = origin_of(top.inputs[0], top.windows[0].column);
+  // Only counts qualify, because greatest_rows() needs a BIGINT that is never NULL.
   return one.is_one_group && one.functions.size() == 1 && greatest.column == 1 &&
          name(one, 0) == "max" && !one.functions[0]->GetFilter() &&
          origin_of(top.inputs[0], 1) == value && window && window->node == value.node &&
          function < counts.aggregation->functions.size() &&
          (name(*counts.aggregation, function) == "count" ||
-          name(*counts.aggregation, function) == "count_star");  // a BIGINT that is never NULL
+          name(*counts.aggregation, function) == "count_star");
 }
 
 // True if the join compares the windows of both aggregations.
@@ -854,7 +877,7 @@ std::optional<Planner::Origin> Planner::origin_of(const duckdb::Expression& colu
   return std::nullopt;
 }
 
-// Counts the operators and scans that consume the rows of this node, directly or through maps.
+// Counts the nodes and query inputs that consume this node's rows, directly or through projections.
 size_t Planner::uses_of(size_t node) const {
   const auto is_used = [&](size_t input) {
     while (nodes_[input].kind == Node::Kind::kMap) {
@@ -1036,7 +1059,8 @@ std::optional<Planner::Apart> Planner::apart_by(const TimeColumn& window,
                                                 duckdb::LogicalOperator& clause) {
   const std::vector<Flow*> inputs = flows_below(clause);
   if (window.names_session() && inputs.size() > 1) {
-    return std::nullopt;  // the sessions of other inputs end at other times
+    // Sessions of different inputs end at different times, so one run cannot see them together.
+    return std::nullopt;
   }
   Apart result{{}, times_};
   for (const Flow* const input : inputs) {
@@ -1103,7 +1127,8 @@ void Planner::add_scans(const duckdb::LogicalOperator& clause,
   }
   Flow& flow = found->second;
   expand(flow);
-  draft.scans.emplace_back(1'000'000 + draft.scans.size());  // larger than any index of the binder
+  // The scan needs a table index that is larger than any that DuckDB has assigned.
+  draft.scans.emplace_back(1'000'000 + draft.scans.size());
   draft.inputs.push_back(flow);
   copy = duckdb::make_uniq<duckdb::LogicalColumnDataGet>(
       draft.scans.back(), flow.types,
@@ -1127,8 +1152,9 @@ std::shared_ptr<Query> Planner::query_of(Draft draft, Expressions columns) const
   return std::make_shared<Query>(std::move(body));
 }
 
-// DuckDB has rewritten the subquery as a query over the distinct correlated values of the left
-// rows. This function turns these values into a flow.
+// Turns a correlated subquery into an ordinary join. DuckDB has already rewritten the subquery to
+// read the distinct values that it takes from the outer (left) rows. feed_subquery() replaces that
+// input by a stream of those values.
 void Planner::decorrelate(duckdb::LogicalComparisonJoin& join) {
   duckdb::LogicalOperator& left = *join.children[0];
   if (!is_null_safe(join) || join.delim_flipped) {
@@ -1146,8 +1172,9 @@ void Planner::decorrelate(duckdb::LogicalComparisonJoin& join) {
   join.duplicate_eliminated_columns.clear();
 }
 
-// `may_repeat` is true if only the existence of rows matters, so that duplicate values are
-// harmless.
+// Replaces each place where the subquery reads the outer query's values (LOGICAL_DELIM_GET) by a
+// stream of those values. They are deduplicated unless `may_repeat` is true, which means that only
+// the existence of a result row matters, as in EXISTS.
 void Planner::feed_subquery(duckdb::unique_ptr<duckdb::LogicalOperator>& clause,
                             const duckdb::LogicalComparisonJoin& join, bool may_repeat) {
   using enum duckdb::LogicalOperatorType;

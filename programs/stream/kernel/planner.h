@@ -47,14 +47,15 @@ namespace quorate::stream::kernel {
 void refuse_row_ids(const duckdb::LogicalOperator& clause,
                     const std::map<std::string, Table>& streams);
 
-// Returns the part of a node's signature that distinguishes windows.
+// Returns a text that identifies the window. It becomes part of a node's signature, the string by
+// which the planner recognizes equal nodes and creates them only once.
 [[nodiscard]] inline std::string signature_of(const Window& window) {
   return " by " + std::to_string(window.size) + " " + std::to_string(window.slide) + " " +
          std::to_string(window.offset) + (window.is_whole ? " whole" : "");
 }
 
-// Returns the binding of a column that the planner adds. Its table index is larger than any that
-// DuckDB's binder assigns.
+// Returns the identifier ("binding") of a column that the planner adds to DuckDB's plan. Its table
+// index is larger than any that DuckDB assigns, so it cannot collide with an existing column.
 [[nodiscard]] inline duckdb::ColumnBinding own_column(size_t number) {
   return {duckdb::TableIndex(4'000'000), duckdb::ProjectionIndex(number)};
 }
@@ -88,7 +89,8 @@ class Planner {
 
  private:
   using Expressions = duckdb::vector<duckdb::unique_ptr<duckdb::Expression>>;
-  // The output of a node, with the column bindings of the clause that the node implements.
+  // Flow: the rows that a streaming node outputs. `columns` gives DuckDB's identifier (binding) of
+  // each column, so that the expressions of later clauses can be resolved against it.
   struct Flow {
     // Returns the index of the column, after adding it if it is missing.
     size_t add(const duckdb::ColumnBinding& column, const duckdb::LogicalType& type);
@@ -99,15 +101,16 @@ class Planner {
     duckdb::vector<duckdb::ColumnBinding> columns;
     duckdb::vector<duckdb::LogicalType> types;
   };
-  // A copy of a subplan in which each flow is replaced by a scan. Its expressions still refer to
-  // the columns of the flows.
+  // Draft: a copy of a part of DuckDB's plan, which will become a Query. Each subtree that a
+  // streaming node computes (a Flow) is replaced by a placeholder scan. The expressions still refer
+  // to the columns of those flows, until query_of() rebinds them to the scans.
   struct Draft {
     duckdb::unique_ptr<duckdb::LogicalOperator> plan;
     std::vector<Flow> inputs;
     std::vector<duckdb::TableIndex> scans;
   };
-  // Describes a subplan that can run for each window separately: the window of each input, and the
-  // time columns.
+  // Apart: the result of apart() for a subplan that can run for each window separately. It has the
+  // window of each input, and says which columns of the subplan hold window bounds or event times.
   struct Apart {
     std::vector<Window> windows;
     WindowColumns times;
@@ -117,7 +120,8 @@ class Planner {
 
   // Throws if a query cannot have this clause.
   void check(const duckdb::LogicalOperator& clause) const;
-  // Plans the clause and its inputs. Assigns the clause a flow, unless it is fixed or will become
+  // Plans the clause and its inputs, bottom up. If the clause gets a streaming node, its output is
+  // recorded in flows_. It gets none if it reads no stream, or if it is left to be run by DuckDB as
   // part of a per-window query.
   void cut(duckdb::LogicalOperator& clause);
   void cut_inputs(duckdb::LogicalOperator& clause);
@@ -131,11 +135,13 @@ class Planner {
   std::optional<Flow> panes(duckdb::LogicalUnnest& clause, Flow& input);
   std::optional<Flow> unite(duckdb::LogicalSetOperation& clause);
   size_t add_union(const std::vector<size_t>& inputs);
-  // Copies each row from its pane into every window that contains the pane. Afterwards the time
-  // columns identify windows instead of panes.
+  // Adds a node that copies each row into every sliding window that contains it. Until then, a row
+  // exists once and its window columns identify only its pane (a slice as long as the slide). Does
+  // nothing if the flow has no such columns.
   void expand(Flow& flow);
-  // Expands the input of a clause, unless the clause passes on at least one pane column and
-  // computes nothing from pane columns.
+  // Calls expand() on the input of a clause, unless that can be postponed. It can be if the clause
+  // passes on a column that identifies the pane and computes nothing from such a column. `computed`
+  // are the clause's expressions, and `handed_on` the columns that it outputs unchanged.
   void expand_unless_named(const Expressions& computed,
                            const duckdb::vector<duckdb::ColumnBinding>& handed_on, Flow& input);
   // Marks the timestamps of the flow as no longer usable as event time, because its rows are
@@ -146,7 +152,8 @@ class Planner {
   size_t add(Node node, const std::string& signature);
   [[nodiscard]] duckdb::unique_ptr<duckdb::Expression> resolve(const duckdb::Expression& expression,
                                                                const Flow& input) const;
-  // References to all columns: columns_of() by index, names_of() by binding.
+  // These functions return an expression for each column. columns_of() refers to a column by its
+  // position, and names_of() by its DuckDB binding.
   [[nodiscard]] static Expressions columns_of(const Flow& flow);
   [[nodiscard]] static Expressions names_of(const Flow& flow);
   [[nodiscard]] static Expressions names_of(duckdb::LogicalOperator& clause);
@@ -158,18 +165,20 @@ class Planner {
   // together with a child.
   [[nodiscard]] std::vector<duckdb::LogicalOperator*> inputs_of(
       duckdb::LogicalOperator& clause) const;
-  // Returns true if the clause reads no stream and does not depend on enclosing clauses. `ctes` and
-  // `is_correlated` say what is defined within the subplan that is being checked.
+  // Returns true if the clause (a node of DuckDB's plan) reads no stream and does not depend on
+  // enclosing clauses, so that its result never changes. The other parameters serve the recursion:
+  // `ctes` are the CTEs defined so far, and `is_correlated` is true inside a correlated subquery.
   [[nodiscard]] bool is_fixed(const duckdb::LogicalOperator& clause,
                               std::vector<duckdb::TableIndex> ctes = {},
                               bool is_correlated = false) const;
   [[nodiscard]] bool is_live(const duckdb::LogicalOperator& clause) const;
-  // The nearest flows at or below the clause.
+  // Returns the outputs of the nearest streaming nodes at or below the clause.
   [[nodiscard]] std::vector<Flow*> flows_below(const duckdb::LogicalOperator& clause);
   [[nodiscard]] std::optional<Apart> apart(duckdb::LogicalOperator& clause);
   [[nodiscard]] std::optional<Apart> apart_by(const TimeColumn& window,
                                               duckdb::LogicalOperator& clause);
-  // Creates a query node from the clause and all clauses below it that have no flow.
+  // Creates a kQuery node that lets DuckDB run this clause, together with all clauses below it that
+  // have no streaming node. It runs once per window if possible, and otherwise at the end of input.
   Flow close(duckdb::LogicalOperator& clause);
   [[nodiscard]] Draft draft_of(const duckdb::LogicalOperator& clause);
   void add_scans(const duckdb::LogicalOperator& clause,
@@ -180,7 +189,7 @@ class Planner {
   void feed_subquery(duckdb::unique_ptr<duckdb::LogicalOperator>& clause,
                      const duckdb::LogicalComparisonJoin& join, bool may_repeat);
 
-  // ---- Operators that work in rounds
+  // ---- Operators that process rows in micro-batches (operators/rounds.h)
 
   Flow update(duckdb::LogicalOperator& clause);
   Flow upsert(const Table& table, Flow rows);
@@ -194,8 +203,9 @@ class Planner {
   [[nodiscard]] Expressions keys_of_set(const duckdb::LogicalOperator& set,
                                         duckdb::LogicalOperator& input) const;
   [[nodiscard]] Time ttl_of(size_t node) const;
-  // Disables the TTL of a node that keeps all rows under one key, which is never idle. Throws if a
-  // TTL was requested and the state would grow without bound.
+  // Turns off state_ttl for a node without a key. All its rows count as one key, which never
+  // becomes idle. Throws if the user set a TTL and `grows` says that the state would grow without
+  // bound.
   static void never_expire(Node& node, bool grows);
   [[nodiscard]] std::optional<int64_t> rank_limit(duckdb::LogicalOperator& clause) const;
   [[nodiscard]] std::optional<duckdb::ColumnBinding> time_order(
@@ -211,7 +221,8 @@ class Planner {
   };
   // Plans a join whose rows are final. Returns nullopt if the join would have to retract rows.
   std::optional<Flow> join(duckdb::LogicalOperator& clause);
-  // Plans a clause that has one stream input and processes each of its rows independently.
+  // Plans a clause that has one stream as input and processes each of its rows independently, such
+  // as UNNEST or a join with an ordinary table.
   Flow lookup(duckdb::LogicalOperator& clause, const std::string& text);
   std::shared_ptr<Query> lookup_in_order(duckdb::LogicalOperator& clause);
   Node join_node(Draft draft, Expressions columns, const std::string& text);
@@ -226,8 +237,9 @@ class Planner {
   [[nodiscard]] Window event_time_in(const Flow& input) const;
   [[nodiscard]] Window event_time_at(const duckdb::ColumnBinding& column, Flow input) const;
   void keep_newest(const duckdb::LogicalComparisonJoin& join, const Flow& right, Node& node) const;
-  // Returns true if the result of the join is the union of its results for each single row of this
-  // side.
+  // Returns true if the rows of this side (0: left, 1: right) can be joined one at a time, without
+  // knowing the other rows of that side. That holds for the left side of a LEFT JOIN, for example,
+  // but not for its right side.
   [[nodiscard]] static bool is_linear(const duckdb::LogicalOperator& join, size_t side);
   // Returns the equality keys of each side. Rows with different keys do not affect each other.
   [[nodiscard]] static std::array<Expressions, 2> keys_of_join(const duckdb::LogicalOperator& join);
@@ -238,11 +250,13 @@ class Planner {
   // ---- Aggregates
 
   std::optional<Flow> aggregate(duckdb::LogicalAggregate& clause, Flow& input);
-  // Marks the aggregations of which the top query needs only the rows with the maximum value.
+  // Looks for an aggregation of which the query uses only the rows with the highest count in each
+  // window, and sets Node::greatest there so that the other rows are dropped early.
   void find_greatest(const duckdb::LogicalOperator& clause);
   void note_greatest(const duckdb::LogicalComparisonJoin& join, const duckdb::Expression& value,
                      const duckdb::Expression& greatest);
-  struct Origin {  // the node and column that a value comes from, ignoring maps
+  // The node and column that computed a value, before any projections that only copy it.
+  struct Origin {
     size_t node = 0;
     size_t column = 0;
     bool operator==(const Origin&) const = default;
@@ -253,7 +267,7 @@ class Planner {
   [[nodiscard]] bool joins_windows(const duckdb::LogicalComparisonJoin& join, size_t one,
                                    size_t other) const;
   [[nodiscard]] size_t uses_of(size_t node) const;
-  // The steps of aggregate().
+  // The following functions are the steps of aggregate().
   void choose_window(const duckdb::LogicalAggregate& clause, Flow& input);
   [[nodiscard]] std::optional<TimeColumn> window_of(const duckdb::Expression& group) const;
   [[nodiscard]] Expressions arrange_keys(const duckdb::LogicalAggregate& clause, const Flow& input,
@@ -271,11 +285,12 @@ class Planner {
 
   WindowColumns times_;
   std::vector<Node> nodes_;
-  // node by signature, so that equal subplans are computed once
+  // The index of each node by its signature, a text that describes what the node computes. Equal
+  // subplans have equal signatures, and so are computed only once.
   std::map<std::string, size_t> known_;
   std::map<const duckdb::LogicalOperator*, Flow> flows_;
   std::vector<duckdb::LogicalOperator*> path_;  // the ancestors of the clause that is being planned
-  std::vector<Flow*> scans_;                    // the inputs of the top query
+  std::vector<Flow*> scans_;                    // the inputs of the plan's last query node
 };
 
 }  // namespace quorate::stream::kernel

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// The part of Planner that handles joins, sessions and the operators that work in rounds.
+// The part of Planner that handles joins, sessions, and the operators that process rows in
+// micro-batches called rounds (operators/rounds.h).
 //
 // Most operators that work in rounds store their rows by the hash of a key, and run the clause
 // itself over the rows of the changed keys. That is correct if rows with different keys do not
@@ -16,7 +17,7 @@
 
 namespace quorate::stream::kernel {
 
-// Joins and sessions. Their operators run a query while rows arrive.
+// Joins and sessions come first. Their operators run a DuckDB query repeatedly as rows arrive.
 namespace {
 
 using duckdb::JoinType;
@@ -55,7 +56,9 @@ std::optional<Planner::Flow> Planner::join(duckdb::LogicalOperator& clause) {
     }
   }
   if (type_of_join(clause) != JoinType::INNER) {
-    return std::nullopt;  // an outer join would have to retract rows
+    // An outer join emits unmatched rows and must retract them when a match arrives. The caller
+    // falls back to an updating join for that.
+    return std::nullopt;
   }
   Node node = join_node(draft_of(clause), names_of(clause), text_of_join(clause));
   node.windows = {event_time_in(*inputs[0]), event_time_in(*inputs[1])};
@@ -78,8 +81,8 @@ Planner::Flow Planner::lookup(duckdb::LogicalOperator& clause, const std::string
   return flow;
 }
 
-// DuckDB may return the rows of a join in the order of the fixed table. This variant of the query
-// sorts them back into input order.
+// Returns a variant of a lookup's query that keeps the order of the stream's rows, by sorting on an
+// extra column with the row number. Otherwise DuckDB may return them in the other table's order.
 std::shared_ptr<Query> Planner::lookup_in_order(duckdb::LogicalOperator& clause) {
   Flow& input = *flows_below(clause)[0];
   const Flow before = input;
@@ -106,8 +109,8 @@ Node Planner::join_node(Draft draft, Expressions columns, const std::string& tex
   return node;
 }
 
-// A left row is emitted before the join's output watermark passes it, so its time is still an event
-// time.
+// Plans an ASOF JOIN of two streams. The join emits a left row before its output watermark passes
+// that row, so the left time column can still be used as the event time afterwards.
 std::optional<Planner::Flow> Planner::as_of_join(duckdb::LogicalComparisonJoin& join) {
   const auto condition = std::find_if(join.conditions.begin(), join.conditions.end(),
                                       [this](const auto& one) { return matches_only_past(one); });
@@ -131,8 +134,9 @@ std::optional<Planner::Flow> Planner::as_of_join(duckdb::LogicalComparisonJoin& 
   return flow;
 }
 
-// Matching pairs are emitted immediately. For each outer side, a separate anti join holds a row
-// until no match can arrive any more.
+// Plans a join whose condition limits the distance between two event times. An inner join emits
+// matching pairs immediately. For each side of an outer join, a separate anti join emits the
+// unmatched rows once no match can arrive any more. The result is the union of these joins.
 Planner::Flow Planner::interval_join(duckdb::LogicalComparisonJoin& join,
                                      const Interval& interval) {
   const JoinType type = join.join_type;
@@ -196,7 +200,8 @@ Node Planner::interval_node(duckdb::LogicalComparisonJoin& join, Interval interv
   node.is_interval = true;
   node.left_waits = type != JoinType::INNER;
   node.delay = std::max<Time>({interval.upper, node.left_waits ? 0 : -interval.lower, 0});
-  // A row is retained as long as it can match. The minimum is 1, because 0 means forever.
+  // Here `size` is how long each side keeps a row: as long as a match for it can still arrive. The
+  // minimum is 1, because 0 means forever.
   windows[0].size = std::max<Time>(interval.upper, 1);
   windows[1].size = std::max<Time>((node.left_waits ? node.delay : 0) - interval.lower, 1);
   node.windows = std::move(windows);
@@ -209,7 +214,7 @@ std::optional<Planner::Interval> Planner::interval_of(
   if (!is_null_safe(join)) {
     return std::nullopt;
   }
-  std::vector<Interval> found;  // for each pair of event times
+  std::vector<Interval> found;  // the bounds found so far for each pair of time columns
   for (const duckdb::JoinCondition& condition : join.conditions) {
     const auto left = condition.IsComparison() ? shift_of(condition.GetLHS()) : std::nullopt;
     const auto right = left ? shift_of(condition.GetRHS()) : std::nullopt;
@@ -296,8 +301,9 @@ Window Planner::event_time_at(const duckdb::ColumnBinding& column, Flow input) c
           .column = input.add(column, duckdb::LogicalType::TIMESTAMP)};
 }
 
-// The newest right row of a key stays valid however old it is, so it must survive cleanup. If the
-// join has conditions besides keys and event time, any row may be the match, and all rows are kept.
+// An ASOF join discards right rows after the option `keep`, but the newest row of each key stays
+// valid however old it is. This sets up the query that finds those rows. If the join has conditions
+// besides keys and event time, any row may be the match, so no row is discarded.
 void Planner::keep_newest(const duckdb::LogicalComparisonJoin& join, const Flow& right,
                           Node& node) const {
   Expressions columns = columns_of(right);
@@ -320,7 +326,7 @@ void Planner::keep_newest(const duckdb::LogicalComparisonJoin& join, const Flow&
     }
     types.push_back(column->GetReturnType());
   }
-  // The subquery keeps the columns of the input in their order.
+  // With the subquery, DuckDB's plan keeps the input columns in their original order.
   node.newest = make_query_(
       types, "SELECT " + names + " FROM (SELECT * FROM edge) QUALIFY row_number() OVER (" + keys +
                  " ORDER BY c" + std::to_string(node.windows[1].column) + " DESC NULLS LAST) = 1");
@@ -328,8 +334,8 @@ void Planner::keep_newest(const duckdb::LogicalComparisonJoin& join, const Flow&
       std::make_unique<Map::Body>(context_, Expressions(), std::move(columns)));
 }
 
-// A session is a run of rows with the same key in which each row follows the previous one within
-// the gap.
+// Adds the node that finds sessions. A session is a sequence of rows with the same key, in which
+// each row follows the previous one within the gap.
 size_t Planner::add_session(const Session& session, Flow& input) {
   const auto time = times_.of(session.time);
   if (!time || time->kind != TimeColumn::Kind::kEvent) {
@@ -403,7 +409,8 @@ ExpressionList common_partitions(const duckdb::LogicalOperator& clause) {
   return keys;
 }
 
-// Keys must be deterministic: a key is computed when its row arrives, and again in each round.
+// Returns true if no key is volatile. A key is computed when its row arrives and again whenever the
+// query reruns over that row, and must have the same value each time.
 bool are_repeatable(const ExpressionList& keys) {
   return std::none_of(keys.begin(), keys.end(), [](const auto& key) { return key->IsVolatile(); });
 }
@@ -483,7 +490,8 @@ bool add_frame(const duckdb::BoundWindowExpression& call, Memory& memory) {
   return true;
 }
 
-// Like add_frame(), but for any window function.
+// Records in `memory` which earlier rows a window function of any kind needs. Returns false if the
+// function may need later rows, as lead() does.
 bool add_needs(const duckdb::BoundWindowExpression& call, Memory& memory) {
   using Type = duckdb::ExpressionType;
   switch (call.GetExpressionType()) {
@@ -501,8 +509,8 @@ bool add_needs(const duckdb::BoundWindowExpression& call, Memory& memory) {
   }
 }
 
-// Returns true if the result depends on the order of rows with equal times. Such a function must
-// see these rows in the same order in each round.
+// Returns true if the function's result depends on the order of rows with equal times, as for
+// row_number(). The caller then adds a tie-breaker, so that each run sees them in the same order.
 bool counts_rows(const duckdb::BoundWindowExpression& call) {
   const bool is_of_rows = call.WindowEnd() == duckdb::WindowBoundary::CURRENT_ROW_ROWS ||
                           call.WindowEnd() == duckdb::WindowBoundary::EXPR_PRECEDING_ROWS;
@@ -605,7 +613,9 @@ Planner::Flow Planner::update(duckdb::LogicalOperator& clause) {
     case ClauseType::LOGICAL_DISTINCT:
       return partitions(clause, copy_of(clause.Cast<duckdb::LogicalDistinct>().distinct_targets));
     case ClauseType::LOGICAL_LIMIT: return partitions(clause, {});
-    case ClauseType::LOGICAL_PROJECTION:  // volatile, e.g. now(): results must be stored
+    // A projection or filter gets here only if it is volatile, as with now(). Its results are
+    // stored, because recomputing a row in order to retract it would give a different row.
+    case ClauseType::LOGICAL_PROJECTION:
     case ClauseType::LOGICAL_FILTER: return partitions(clause, names_of(*inputs[0]));
     case ClauseType::LOGICAL_UNION:
     case ClauseType::LOGICAL_EXCEPT:
@@ -613,7 +623,9 @@ Planner::Flow Planner::update(duckdb::LogicalOperator& clause) {
     case ClauseType::LOGICAL_ORDER_BY:
       if (const auto& below = *inputs[0]; below.type == ClauseType::LOGICAL_DISTINCT &&
                                           below.Cast<duckdb::LogicalDistinct>().order_by) {
-        return flows_.at(&below);  // DISTINCT ON has used the order to choose its rows
+        // This ORDER BY only told the DISTINCT ON below it which row to choose, so it needs no
+        // node.
+        return flows_.at(&below);
       }
       throw Obstacle{
           "ORDER BY needs all rows. Leave it out, add a LIMIT, or order by the event time"};
@@ -623,8 +635,8 @@ Planner::Flow Planner::update(duckdb::LogicalOperator& clause) {
   }
 }
 
-// Adds `clause` as an input of `node`. Afterwards its flow has the columns that the node stores:
-// those of the clause, and the hash of the keys.
+// Makes `clause` an input of `node`, which stores rows by the hash of `keys`. A projection appends
+// that hash to each row. The entry of flows_ for the clause then describes these extended rows.
 void Planner::add_keyed_input(duckdb::LogicalOperator& clause, const Expressions& keys,
                               Node& node) {
   Flow& input = flows_.at(&clause);
@@ -637,7 +649,8 @@ void Planner::add_keyed_input(duckdb::LogicalOperator& clause, const Expressions
   Expressions columns = columns_of(as_updating(input));
   columns.back() = is_updating ? std::move(columns.back()) : constant(duckdb::Value(false));
   columns.insert(columns.end() - 1, hash_of(std::move(values)));
-  // The values for a subquery never expire. If they arrived again, it would emit its rows twice.
+  // The outer values that feed a correlated subquery must never expire. If an expired value arrived
+  // again, the subquery would emit its rows for that value a second time.
   const bool may_expire = !is_updating && clause.type != ClauseType::LOGICAL_DELIM_GET;
   node.ttls.push_back(may_expire ? ttl_of(input.node) : 0);
   input = {map(input.node, {}, std::move(columns), "hash of the key"), clause.GetColumnBindings(),
@@ -671,9 +684,9 @@ duckdb::unique_ptr<duckdb::Expression> Planner::hash_of(Expressions values) cons
   return hash;
 }
 
-// Returns the TTL of state that derives from this node, or 0 unless all source tables have one.
-// After a window, even a busy key only gets rows when the window closes, so the TTL is extended by
-// the window.
+// Returns the state_ttl for state that is built from this node's rows: the longest TTL of its
+// source tables, or 0 (never expire) if one has none. A window delivers rows only when it closes,
+// so even a busy key looks idle for that long. The TTL is extended by the window to allow for it.
 Time Planner::ttl_of(size_t node) const {
   const Node& one = nodes_[node];
   Time longest = one.kind == Node::Kind::kSource ? tables_.at(one.table).state_ttl : 0;
@@ -700,6 +713,7 @@ void Planner::never_expire(Node& node, bool grows) {
   node.ttls.assign(node.ttls.size(), 0);
 }
 
+// Adds the node that keeps the newest row of each key of a changing table.
 // REQUIRES: the last columns of `rows` are the key columns, followed by the deletion flag.
 Planner::Flow Planner::upsert(const Table& table, Flow rows) {
   Node node;
@@ -770,7 +784,8 @@ Planner::Flow Planner::partitions(duckdb::LogicalOperator& clause, const Express
   return add_rounds(std::move(node), std::move(result), clause);
 }
 
-// `result` has the output columns of the node, without the retraction flag.
+// Appends `node` to the plan, followed by a projection to the columns of `clause`. `result` lists
+// the node's output columns, without the retraction flag.
 Planner::Flow Planner::add_rounds(Node node, Flow result, duckdb::LogicalOperator& clause) {
   Flow flow{0, clause.GetColumnBindings(), clause.types};
   if (node.is_updating) {
@@ -814,7 +829,8 @@ std::optional<int64_t> Planner::rank_limit(duckdb::LogicalOperator& clause) cons
   return std::nullopt;
 }
 
-// Returns the first ORDER BY column if it is ascending and follows the watermark.
+// Returns the first ORDER BY column if it is ascending and is an event time or the bound of a
+// tumbling or sliding window. The watermark then tells when all earlier rows have arrived.
 std::optional<duckdb::ColumnBinding> Planner::time_order(
     const duckdb::vector<duckdb::BoundOrderByNode>& orders) const {
   if (orders.empty() || orders[0].type != duckdb::OrderType::ASCENDING ||
@@ -858,7 +874,8 @@ std::optional<Planner::Flow> Planner::over(duckdb::LogicalOperator& clause) {
   const TimeColumn time = *times_.of(*column);
   node.windows = {{.column = input.add(*column, duckdb::LogicalType::TIMESTAMP)}};
   node.delay = time.kind == TimeColumn::Kind::kBegin ? time.size : 0;
-  // negative for rows that were already emitted
+  // The operator numbers the rows in this extra column. Rows that it has emitted before get
+  // negative numbers: the window function uses them as context, and the filter below removes them.
   const duckdb::ColumnBinding position = own_column(2);
   input.add(position, duckdb::LogicalType::BIGINT);
 

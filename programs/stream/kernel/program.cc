@@ -93,9 +93,9 @@ bool is_unrepeatable(const duckdb::Expression& expression) {
 
 }  // namespace
 
-// DuckDB treats the current time as a constant of each query. A job would use that constant for as
-// long as it runs. After a restart the constant would differ, and the plan would no longer match
-// the saved state. Volatile functions are evaluated when rows pass instead.
+// Marks now() and similar functions as volatile, so that they are evaluated whenever rows are
+// processed. DuckDB would otherwise replace them by a constant at planning time. The job would use
+// that constant forever, and after a restart its plan would no longer match the saved state.
 void let_the_clock_run(duckdb::Connection& connection) {
   connection.context->RunFunctionInTransaction([&context = *connection.context] {
     for (const std::string name :
@@ -107,7 +107,8 @@ void let_the_clock_run(duckdb::Connection& connection) {
                     duckdb::Identifier(name))
           .Cast<duckdb::ScalarFunctionCatalogEntry>()
           .functions.ApplyToFunctions([is_local](duckdb::ScalarFunction& function) {
-            if (function.GetSignature().GetParameterCount() < 2) {  // age(a, b) needs no clock
+            // age(a, b) does not read the clock, unlike age(a).
+            if (function.GetSignature().GetParameterCount() < 2) {
               function.SetVolatile();
             }
             if (is_local) {

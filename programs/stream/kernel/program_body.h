@@ -54,7 +54,8 @@ struct Map::Body {
   duckdb::ExpressionExecutor project_;
   duckdb::SelectionVector selection_;
   duckdb::DataChunk output_;
-  // Functions such as now() need a transaction, and return its start time.
+  // If true, run() wraps each batch in a transaction, because functions such as now() return the
+  // start time of the current transaction.
   bool is_volatile_ = false;
 };
 
@@ -69,11 +70,14 @@ struct RowFormat::Body {
 struct Aggregation {
   duckdb::ClientContext& context;
   duckdb::vector<duckdb::LogicalType> keys;  // at least one; a constant if there is no GROUP BY
-  duckdb::vector<duckdb::LogicalType> arguments;  // of the functions in order, then their filters
+  // The types of the arguments of all functions in order, followed by one BOOLEAN per FILTER
+  // clause.
+  duckdb::vector<duckdb::LogicalType> arguments;
   std::vector<duckdb::unique_ptr<duckdb::BoundAggregateExpression>> functions;
   duckdb::vector<duckdb::LogicalType> results;
   bool without_keys = false;  // no GROUP BY: there is one group even without input
-  bool is_one_group = false;  // no key besides the window: the only key is that constant
+  // True if the query groups by nothing but the window. `keys` then holds a single dummy constant.
+  bool is_one_group = false;
 };
 
 // Returns two formats: that of the aggregation's results, and that of its states.

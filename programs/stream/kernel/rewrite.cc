@@ -96,7 +96,7 @@ bool move_into(Clause& clause, Condition& condition) {
              join_of_type(*clause, duckdb::JoinType::LEFT) == nullptr) {
     return false;
   }
-  // For the remaining join types, a condition can only be pushed into the left side.
+  // For MARK, SEMI and LEFT joins, a condition can only be pushed into the left side.
   return provides(*clause->children[0], *condition) && move_into(clause->children[0], condition);
 }
 

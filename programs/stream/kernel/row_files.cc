@@ -52,7 +52,8 @@ Status each_batch(std::string_view bytes, const Visit& visit) {
 }
 
 Status copy_rows(duckdb::DuckDB& database, const RowFiles& files, const Produce& rows) {
-  duckdb::Connection connection(database);  // closing it drops the temporary table
+  // A separate connection is used, because closing it drops the temporary table.
+  duckdb::Connection connection(database);
   std::unique_ptr<duckdb::Appender> appender;
   RETURN_IF_ERROR(rows([&](Batch& batch) {
     return guarded([&] {

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// A snapshot piece of Rows lists the removals since the previous piece, each as a count and
-// delta-encoded row indexes. The new rows follow, if there are any.
+// An incremental snapshot of Rows first lists the remove() calls since the previous snapshot, each
+// as a count and delta-encoded row indexes. The new rows follow, if there are any.
 #include <algorithm>
 #include <utility>
 
@@ -25,7 +25,8 @@ duckdb::unique_ptr<ColumnDataCollection> rows_from(const ColumnDataCollection& r
   duckdb::DataChunk chunk;
   rows.InitializeScanChunk(chunk);
   duckdb::idx_t index = rows.ChunkCount();
-  for (uint64_t begin = rows.Count(); begin > first;) {  // search backwards: few rows are new
+  // Search backwards for the chunk that contains row `first`, because it is usually near the end.
+  for (uint64_t begin = rows.Count(); begin > first;) {
     rows.FetchChunk(--index, chunk);
     begin -= chunk.size();
     if (begin < first) {
@@ -54,7 +55,7 @@ void write_removals(const std::vector<std::vector<uint64_t>>& removals, Writer& 
   }
 }
 
-// Reads one removal, and erases the entries at its indexes from `numbers`.
+// Replays one remove() call: reads its row indexes, and erases those entries from `numbers`.
 void apply_removal(Reader& reader, std::vector<uint64_t>& numbers) {
   uint64_t place = 0;
   for (uint64_t left = reader.count(1); left > 0; --left) {

@@ -40,14 +40,16 @@ using Produce = std::function<Status(const Visit& visit)>;
   return Status(Reason::kShortOfMemory).saying("the job needs more memory than its limit");
 }
 
-// Scope: what a snapshot contains. kChanges is relative to the previous snapshot of any scope.
+// Scope: what a snapshot contains: the full state, the changes since the previous snapshot, or
+// nothing. Even a kNothing snapshot resets the point from which changes are counted.
 enum class Scope : uint8_t { kAll, kChanges, kNothing };
 
 // Snapshot: serializes the state as of a barrier. It is called once, on any thread, and must return
 // before the engine is destroyed.
 using Snapshot = std::function<Result<std::string>()>;
 
-// The pieces of one state, oldest first. Pieces before the last complete one are ignored.
+// A full snapshot and the incremental snapshots after it, oldest first. If several of these
+// "pieces" are full snapshots, everything before the last full one is ignored.
 using Pieces = std::vector<std::string_view>;
 
 class Rows {
@@ -97,15 +99,16 @@ class StateTable;
 [[nodiscard]] Status merge_states(const Aggregation& aggregation, const Produce& states_in_order,
                                   const Visit& results, const Visit& states);
 
-// The groups of one pane or window.
+// Groups: the aggregate states of a GROUP BY for one window, or for one pane (a slice of time that
+// several sliding windows share).
 class Groups {
  public:
   // Groups are hash-partitioned into this many parts, which can be merged one at a time.
   static constexpr size_t kParts = 64;
   // Merging this many rows takes about two milliseconds.
   static constexpr size_t kRowsPerStep = 65'536;
-  // Each part has a fixed cost. A pane with fewer rows takes at least twice as long to merge in
-  // parts as in one step.
+  // Panes are merged part by part only if they average at least this many rows. Each part has a
+  // fixed cost, so for smaller panes that would take at least twice as long as a single merge.
   static constexpr size_t kRowsToDivide = 16'384;
 
   // `expected` estimates the number of groups. `is_shared` means that the groups will be merged
@@ -120,24 +123,26 @@ class Groups {
   [[nodiscard]] size_t groups() const;
   // Returns the number of entries that a merge would process. A group may be counted several times.
   [[nodiscard]] size_t rows() const;
-  // Columns: keys, arguments, filters, as the planner arranged them.
+  // Aggregates a batch. Its columns must be the group keys, the arguments of the aggregate
+  // functions, and the results of their FILTER clauses, in this order.
   [[nodiscard]] Status push(Batch& batch);
   // Merges a copy of the parts [first, end) of `other` into this object.
   [[nodiscard]] Status merge(Groups& other, size_t first = 0, size_t end = kParts);
   // Partitions the groups ahead of time, which the first partial merge() would otherwise do. It may
   // run on another thread if no other thread uses the object meanwhile.
   [[nodiscard]] Status divide();
-  // Returns true if snapshots have moved so many groups out of the hash table that finish() would
-  // be slow.
+  // Each snapshot moves the updated groups out of the active hash table, and finish() must merge
+  // them back. Returns true if there are so many that finish() would be slow; see gather().
   [[nodiscard]] bool is_scattered() const { return moved_ >= kRowsPerStep; }
-  // Merges these groups back. It may run on another thread if no other thread uses the object
-  // meanwhile.
+  // Merges the groups that snapshots have moved out back into one hash table, so that finish() is
+  // fast. It may run on another thread if no other thread uses the object meanwhile.
   [[nodiscard]] Status gather();
   // Visits the final rows: the keys of each group, followed by its aggregate values.
   [[nodiscard]] Status finish(const Visit& visit);
 
-  // Like finish(), but visits aggregate states instead of values. For a DISTINCT aggregate,
-  // `select` receives batches of keys and values, and returns the rows to count.
+  // Like finish(), but visits the intermediate state of each aggregate instead of its value. For a
+  // DISTINCT aggregate, `select` receives batches of group keys and values, and returns the rows to
+  // include. The caller uses it to leave out values that it has counted before.
   using Select = std::function<std::vector<uint32_t>(size_t function, const Batch& values)>;
   [[nodiscard]] Status drain(const Select& select, const Visit& visit);
   // Estimates the memory usage without waiting for other threads.

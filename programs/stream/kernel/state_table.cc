@@ -57,7 +57,8 @@ class Sorter final : public duckdb::PartitionedColumnData {
     state.fixed_partition_entries.resize(Groups::kParts);
   }
 
-  // Uses middle bits of the hash, because DuckDB's hash table uses the lowest and the highest ones.
+  // Chooses a row's part from middle bits of its hash. DuckDB's hash table uses the lowest and the
+  // highest bits, which must therefore not be equal for all rows of a part.
   void ComputePartitionIndices(State& state, DataChunk& rows) override {
     rows.Hash(keys_, hashes_);
     duckdb::UnaryExecutor::Execute<duckdb::hash_t, duckdb::idx_t>(
@@ -160,7 +161,9 @@ void StateTable::absorb(StateTable& other) {
 
 void StateTable::gather() {
   if (exported_rows() > 0) {
-    export_table();  // newer states are merged last: first() and list() depend on the order
+    // Export the hash table first, so that its newer states are merged after the older ones.
+    // Aggregates such as first() and list() depend on that order.
+    export_table();
     open(exported_rows());
     for (const auto& rows : std::exchange(exported_, {})) {
       combine(*rows);
@@ -244,6 +247,7 @@ duckdb::unique_ptr<ColumnDataCollection> StateTable::export_states(HashTable& ta
   return std::move(parts.front());
 }
 
+// Distributes exported rows over the parts by the hash of their keys.
 // REQUIRES: the keys in `rows` are unique. Sorter may reorder duplicates, and some aggregates
 // depend on the order.
 void StateTable::add_parts(const ColumnDataCollection& rows) {
@@ -292,8 +296,9 @@ void StateTable::combine(DataChunk& rows) {
   }
 }
 
-// Avoids AggregateStateSpilling::ImportStates(), which first converts the states to rows. That
-// takes twice as long and consumes its input.
+// Merges the exported states of one aggregate into the states that `targets` points to. DuckDB's
+// AggregateStateSpilling::ImportStates() is not used, because it first converts the states to rows.
+// That takes twice as long and consumes the input.
 void StateTable::combine_states(const duckdb::AggregateObject& function,
                                 const duckdb::AggregateStateLayout& layout, const Vector& exported,
                                 size_t count, Vector& targets) {

@@ -18,8 +18,9 @@ class StateTable {
   using Collections = duckdb::vector<duckdb::unique_ptr<duckdb::ColumnDataCollection>>;
   using Types = duckdb::vector<duckdb::LogicalType>;
 
-  // The first `group_keys` keys identify the group. A DISTINCT table has its values as further
-  // keys.
+  // The first `group_keys` of `keys` are the GROUP BY columns. In the table of a DISTINCT
+  // aggregate, the aggregate's arguments follow as further keys, so that each value is stored once
+  // per group.
   StateTable(duckdb::ClientContext& context, Types keys, size_t group_keys, Types arguments,
              const std::vector<duckdb::BoundAggregateExpression*>& functions)
       : context_(context),
@@ -37,7 +38,8 @@ class StateTable {
   // Creates the groups for these keys without aggregating a row.
   void touch(duckdb::DataChunk& keys);
 
-  // Returns all groups in exported form. The table keeps them.
+  // Moves all groups from the hash table into columnar ("exported") form, and returns them. They
+  // still belong to this table.
   [[nodiscard]] const Collections& exported();
   [[nodiscard]] Types exported_types();
   // Like exported(), but partitioned into Groups::kParts collections. The table stays partitioned
@@ -86,10 +88,12 @@ class StateTable {
   const Types arguments_;
   const duckdb::vector<duckdb::BoundAggregateExpression*> functions_;
   duckdb::unique_ptr<HashTable> table_;
-  Collections exported_;    // older than table_; one collection, or one per part
+  // The groups that were moved out of table_, in columnar form; they are older than those in it.
+  // There is one collection, or one per part after parts() was called.
+  Collections exported_;
   size_t merged_rows_ = 0;  // size of exported_ when it last had no duplicate keys
   size_t expected_ = 0;
-  std::vector<duckdb::data_t> states_;  // for combine_states()
+  std::vector<duckdb::data_t> states_;  // a buffer that combine_states() reuses
 };
 
 }  // namespace quorate::stream::kernel

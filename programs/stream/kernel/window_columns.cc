@@ -9,12 +9,12 @@
 namespace quorate::stream::kernel {
 namespace {
 
-constexpr const char* kIsTime = "stream_is_time";              // (time)
-constexpr const char* kBegin = "stream_window_begin";          // (time, slide)
-constexpr const char* kEnd = "stream_window_end";              // (begin, size)
-constexpr const char* kBegins = "stream_window_begins";        // (pane, slide, size), a list
-constexpr const char* kSessionBegin = "stream_session_begin";  // (time, gap, key)
-constexpr const char* kSessionEnd = "stream_session_end";      // the same
+constexpr const char* kIsTime = "stream_is_time";              // takes (time)
+constexpr const char* kBegin = "stream_window_begin";          // takes (time, slide)
+constexpr const char* kEnd = "stream_window_end";              // takes (begin, size)
+constexpr const char* kBegins = "stream_window_begins";        // takes (pane, slide, size)
+constexpr const char* kSessionBegin = "stream_session_begin";  // takes (time, gap, key)
+constexpr const char* kSessionEnd = "stream_session_end";      // takes (time, gap, key)
 
 constexpr const char* kNeedsStream =
     "this window needs a stream with an event time of type TIMESTAMP, before any join: a table "
@@ -23,8 +23,8 @@ constexpr const char* kNeedsStream =
 struct WindowMacro {
   const char* name;
   const char* parameters;
-  const char* columns;  // added to those of the source
-  bool has_end;         // false: the end is computed from the begin
+  const char* columns;  // the SELECT items that it adds to the source's columns
+  bool has_end;         // if false, window_end is computed as window_start + size
 };
 constexpr WindowMacro kWindowMacros[] = {
     {"tumble", "size", "stream_window_begin(event_time, size) AS window_start", false},
@@ -139,8 +139,8 @@ void is_time(DataChunk& input, ExpressionState&, Vector& result) {
       input.data[0], result, [](timestamp_t time) { return time.IsFinite(); });
 }
 
-// Only runs for rows that are not from a stream. For streams, the planner replaces the call by
-// panes.
+// Returns the list of the starts of all sliding windows that contain a pane. This runs only for
+// ordinary tables. For streams, Planner::panes() replaces the call.
 void window_begins(DataChunk& input, ExpressionState&, Vector& result) {
   for (duckdb::idx_t row = 0; row < input.size(); ++row) {
     const duckdb::Value pane = input.GetValue(0, row);
@@ -195,7 +195,8 @@ bool begins_window(const duckdb::Expression& expression) {
   return found;
 }
 
-// The columns of the new window replace those of an earlier one, which would otherwise hide them.
+// Creates the SQL macro for tumble(), hop() or session(). It drops any window_start and window_end
+// columns of its source, which would otherwise hide the new columns of the same names.
 void create_macro(duckdb::Connection& connection, const WindowMacro& macro,
                   const std::string& name) {
   std::string query =
@@ -240,14 +241,15 @@ std::optional<TimeColumn> WindowColumns::of(const duckdb::Expression& expression
           "its CREATE TABLE names");
     }
     const Time slide = constant_length(*call->GetChildren()[1]);
-    // The rows of an upstream window are emitted just before the watermark passes its end. They are
-    // on time if the new window does not close before that.
+    // The new window may be based on a bound of an earlier window. That window emits its rows just
+    // before the watermark passes its end, so the new window must not close before then.
     const bool is_in_time =
         time->kind == TimeColumn::Kind::kEvent ||
         (time->names_window() && !time->names_session() &&
          (time->kind == TimeColumn::Kind::kEnd || (!time->is_sliding && slide % time->size == 0)));
     if (!is_in_time) {
-      return std::nullopt;  // an ordinary column, whose groups are never known to be complete
+      // The rows could be late, so treat the column as an ordinary one whose groups never close.
+      return std::nullopt;
     }
     return TimeColumn{TimeColumn::Kind::kBegin, slide, slide,
                       column_of(*call->GetChildren()[0])->ToString()};
@@ -302,8 +304,9 @@ bool WindowColumns::names_window(const duckdb::Expression& expression) const {
   return time && time->names_window();
 }
 
-// Sessions of different keys may start together but end at different times, so a session start
-// needs the key too. Sessions that end together are emitted together.
+// Sessions of different keys may start together but end at different times. A session's start
+// therefore counts only together with its key. Its end is enough, because sessions that end
+// together are emitted together.
 bool WindowColumns::close_together(
     const duckdb::vector<duckdb::unique_ptr<duckdb::Expression>>& keys) const {
   bool has_begin = false;
@@ -340,7 +343,8 @@ bool WindowColumns::joins_by_window(const duckdb::LogicalComparisonJoin& join) c
          std::any_of(join.conditions.begin(), join.conditions.end(), compares_windows);
 }
 
-// Propagates time columns that the clause copies from its input.
+// For each of `expressions` that just copies a time column, records that the corresponding output
+// column of the clause is such a time column too.
 void WindowColumns::hand_on(
     duckdb::LogicalOperator& clause,
     const duckdb::vector<duckdb::unique_ptr<duckdb::Expression>>& expressions) {
@@ -352,8 +356,8 @@ void WindowColumns::hand_on(
   }
 }
 
-// An outer join sets these columns to NULL for unmatched rows of any window, so they no longer
-// identify a window.
+// Marks the time columns that an outer join can set to NULL. Unmatched rows of all windows have
+// that same NULL, so such a column no longer identifies a window.
 void WindowColumns::mark_optional(duckdb::LogicalComparisonJoin& join) {
   using duckdb::JoinType;
   const JoinType type = join.join_type;
@@ -384,7 +388,7 @@ bool WindowColumns::are_apart(duckdb::LogicalOperator& clause, const IsInput& is
     case duckdb::LogicalOperatorType::LOGICAL_ORDER_BY: return true;
     case duckdb::LogicalOperatorType::LOGICAL_PROJECTION:
       hand_on(clause, clause.expressions);
-      // A new window needs an operator of its own.
+      // A projection that assigns rows to a new window cannot be part of a per-window query.
       return std::none_of(clause.expressions.begin(), clause.expressions.end(),
                           [](const auto& one) { return begins_window(*one); });
     case duckdb::LogicalOperatorType::LOGICAL_AGGREGATE_AND_GROUP_BY: {
@@ -490,7 +494,8 @@ void add_window_functions(duckdb::Connection& connection) {
   add(kBegin, {LogicalType::TIMESTAMP, LogicalType::INTERVAL}, LogicalType::TIMESTAMP,
       window_begin);
   add(kIsTime, {LogicalType::TIMESTAMP}, LogicalType::BOOLEAN, is_time);
-  // These overloads give a better error message than "no such function".
+  // These overloads accept any other type and fail with kNeedsStream, which is a more helpful
+  // message than DuckDB's "no such function".
   add(kIsTime, {LogicalType::ANY}, LogicalType::BOOLEAN, not_in_a_stream);
   add(kBegin, {LogicalType::ANY, LogicalType::INTERVAL}, LogicalType::TIMESTAMP, not_in_a_stream);
   add(kEnd, {LogicalType::TIMESTAMP, LogicalType::INTERVAL}, LogicalType::TIMESTAMP, window_end);

@@ -14,15 +14,18 @@ namespace quorate::stream::kernel {
 
 struct TimeColumn {
   enum class Kind {
-    kEvent,  // the event time; size: how long a join keeps the row
-    kLater,  // a former event time; a join or session has delayed the row
+    kEvent,  // the event time; `size` is then how long a join keeps the row
+    // An event time whose row was delayed, as by a join. The watermark may have passed it already.
+    kLater,
     kBegin,
     kEnd,
     kKey,  // the key of a session
   };
   Kind kind = Kind::kEvent;
-  Time size = 0;   // 0: the window is a session
-  Time slide = 0;  // if less than `size`, the column identifies a pane until Planner::expand()
+  Time size = 0;  // for kBegin and kEnd, the window's length; 0 for a session
+  // If this is less than `size`, the column still identifies a pane (one slice of a sliding
+  // window). Planner::expand() turns it into a column that identifies the window.
+  Time slide = 0;
   // Identifies the window. A row can be in several, if one window is applied to the result of
   // another. The start and end columns of a window have the same identifier.
   std::string window = {};
@@ -50,7 +53,8 @@ class WindowColumns {
   // on.
   [[nodiscard]] bool computes_with_pane(const duckdb::Expression& expression) const;
 
-  // Returns true if all rows with equal values of `keys` become complete at the same watermark.
+  // Returns true if `keys` include a window bound, so that all rows with equal keys belong to one
+  // window and become complete at the same watermark.
   [[nodiscard]] bool close_together(
       const duckdb::vector<duckdb::unique_ptr<duckdb::Expression>>& keys) const;
   [[nodiscard]] bool joins_by_window(const duckdb::LogicalComparisonJoin& join) const;
@@ -80,7 +84,8 @@ struct Shift {
 // column. Otherwise returns null.
 [[nodiscard]] const duckdb::ColumnBinding* time_checked_by(const duckdb::Expression& condition);
 
-// False for `x IN (...)` as a value: a NULL in any row of the subquery affects its result.
+// Returns false for a join that computes `x IN (subquery)` as a value. A NULL in any row of the
+// subquery changes that value from false to NULL, so rows with different keys affect each other.
 [[nodiscard]] bool is_null_safe(const duckdb::LogicalComparisonJoin& join);
 [[nodiscard]] bool is_in_all_sets(const duckdb::LogicalAggregate& clause, size_t group);
 

@@ -15,8 +15,8 @@ kernel::Groups& AggregateOperator::pane(Time begin) {
   if (found != panes_.end()) {
     return found->second;
   }
-  // Size the new pane like the newest one. That pane must not be read while another thread
-  // partitions it.
+  // Expect as many groups in the new pane as the newest pane has. While another thread is
+  // partitioning the panes, they must not be read, so the count saved before that is used.
   const size_t expected = is_dividing()    ? closing_->groups
                           : panes_.empty() ? 0
                                            : panes_.rbegin()->second.groups();
@@ -45,7 +45,9 @@ Status AggregateOperator::push(size_t, Batch& batch) {
 }
 
 Status AggregateOperator::push_pane(Time begin, Batch& rows) {
-  if (begin < open_from(begin)) {  // the last window that contains a pane starts with it
+  // The last window that contains a pane is the one that starts with it. If even that window has
+  // closed, the rows are late.
+  if (begin < open_from(begin)) {
     late_rows_ += rows.rows();
     return Status::success();
   }
@@ -78,9 +80,11 @@ Status AggregateOperator::on_time(Time time) {
     return Status::success();
   }
   while (!panes_.empty() && first_open() <= time - window_.size) {
-    if (is_behind()) {  // only one window closes at a time
-      // Advance the downstream watermark now. With a backlog, some window is always closing, so
-      // downstream operators would otherwise never see it advance.
+    // The previous window is still closing. Only one closes at a time, so finish it now.
+    if (is_behind()) {
+      // Also pass its end downstream as the watermark. While the job works off a backlog, some
+      // window is always closing, so downstream operators would otherwise never see the watermark
+      // advance.
       const Time end = (closing_ ? closing_->begin : gathering_->begin) + window_.size;
       RETURN_IF_ERROR(close_now());
       RETURN_IF_ERROR(tell_time(end));
@@ -115,8 +119,8 @@ Status AggregateOperator::finish_gathered() {
   return finish(window->groups, window->begin);
 }
 
-// The wait for the other thread is limited to about the duration of a step, so that rows keep
-// flowing.
+// Does the next step of closing a window. If the background thread is not done yet, this waits only
+// for a millisecond, so that the job can go on processing rows.
 Status AggregateOperator::on_catch_up() {
   const std::future<Status>& work = closing_ ? closing_->divided : gathering_->done;
   if (work.valid() && work.wait_for(std::chrono::milliseconds(1)) != std::future_status::ready) {
@@ -172,7 +176,8 @@ Status AggregateOperator::close_part() {
 }
 
 Status AggregateOperator::give(Closing window) {
-  panes_.erase(panes_.begin(), panes_.upper_bound(window.begin));  // later windows do not need them
+  // Drop the window's first pane and all older ones, which no later window contains.
+  panes_.erase(panes_.begin(), panes_.upper_bound(window.begin));
   RETURN_IF_ERROR(window.results.each([&](Batch& rows) {
     return kernel::with_window(rows, window.begin, window.begin + window_.size,
                                [this](Batch& result) { return emit(result); });
@@ -188,8 +193,8 @@ Status AggregateOperator::close_now() {
   return Status::success();
 }
 
-// Finishes the closing window before one of its panes changes, because it must not include late
-// rows.
+// Called before rows are added to `pane`. If the window that is being closed contains that pane, it
+// is finished first, because rows that arrive after the watermark must not become part of it.
 Status AggregateOperator::close_before_change(Time pane) {
   if (!closing_ || pane >= closing_->begin + window_.size) {
     return Status::success();
@@ -257,7 +262,8 @@ Status AggregateOperator::restore(const FoundState& state) {
     RETURN_IF_ERROR(close_before_change(key.first));
     RETURN_IF_ERROR(pane(key.first).import(pieces));
   }
-  // A window was closing at the barrier. Its partial results were not saved, so it starts over.
+  // A window was being closed when the checkpoint was taken. Its partial results were not saved, so
+  // closing starts over.
   if (reader.left() > 0) {
     begin_closing(static_cast<Time>(reader.u64()));
   }

@@ -54,10 +54,10 @@ class AggregateOperator final : public Operator {
   }
 
  private:
-  // The sliding window that is being closed. New rows are late for it.
+  // The sliding window that is being closed in steps. Rows that arrive now are not part of it.
   struct Closing {
     Time begin = 0;
-    size_t part = 0;  // the next part to merge
+    size_t part = 0;  // the next of the Groups::kParts hash partitions to merge
     size_t step = kernel::Groups::kParts;
     int64_t greatest = std::numeric_limits<int64_t>::min();
     kernel::Rows results;
@@ -65,11 +65,12 @@ class AggregateOperator final : public Operator {
     std::future<Status> divided = {};  // valid while the partitioning thread may use the panes
   };
 
-  // A tumbling window whose groups another thread is merging. New rows are late for it.
+  // A tumbling window that has closed, while another thread merges its groups into one hash table.
+  // Rows that arrive for it now are late.
   struct Gathering {
     Time begin = 0;
     kernel::Groups groups;
-    // declared last, so that the thread is joined before `groups` is destroyed
+    // Declared last, so that its destructor waits for the thread before `groups` is destroyed.
     std::future<Status> done;
   };
 

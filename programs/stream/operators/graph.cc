@@ -181,7 +181,8 @@ Result<std::vector<FoundOperator>> read_states(const std::vector<std::string_vie
 }  // namespace
 
 Graph::Graph(const kernel::Plan& plan, Operator& sink) {
-  // The greatest common divisor of all slides. Lookups use it (join.h).
+  // Compute the greatest common divisor of all window slides, so that every window ends at a
+  // multiple of it. LookupOperator never buffers rows across such a time.
   Time grain = 0;
   for (const kernel::Node& node : plan.nodes) {
     grain = node.windows.empty() ? grain : std::gcd(grain, node.windows.front().slide);
@@ -200,7 +201,8 @@ Graph::Graph(const kernel::Plan& plan, Operator& sink) {
   }
   operators_.back()->connect(sink, 0);
   last_ = operators_.size() - 1;
-  // is_done() asks the operator in front of the final maps, such as a LIMIT.
+  // Skip the projections at the end, so that is_done() asks an operator that can finish early, such
+  // as a LIMIT.
   while (plan.nodes[last_].kind == kernel::Node::Kind::kMap) {
     last_ = plan.nodes[last_].inputs[0];
   }

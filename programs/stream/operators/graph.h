@@ -36,7 +36,8 @@ class Graph {
   [[nodiscard]] bool is_done() const { return operators_[last_]->is_done(); }
   // The memory of each operator, by node.
   [[nodiscard]] std::vector<size_t> bytes() const;
-  // Runs the queries over fixed tables, unless the restored state already includes their rows.
+  // Runs the queries that read only ordinary tables, and so emit all their rows at the start. After
+  // a restore, those that have already run do nothing.
   [[nodiscard]] Status begin() const;
   // Signals the end of input to all sources.
   [[nodiscard]] Status end_inputs() const;
@@ -62,7 +63,7 @@ class Graph {
   std::vector<std::unique_ptr<Operator>> operators_;  // by node
   std::map<std::string, Operator*> sources_;
   std::vector<Operator*> fixed_;
-  size_t last_ = 0;  // the last operator that is no map
+  size_t last_ = 0;  // index of the last operator before the final projections
 };
 
 }  // namespace quorate::stream

@@ -9,10 +9,11 @@
 namespace quorate::stream {
 namespace {
 
-// After each run, a join pauses for this many times the duration of the run.
+// After joining its buffered rows, the operator only buffers for this many times the duration of
+// that run. Joining thus takes about a quarter of the time.
 constexpr int kRestPerJoin = 3;
-// The pause ends early once this many rows have arrived, or as many as are stored if that is more.
-// Otherwise each run during a backlog would be larger than the previous one.
+// The join runs early once this many rows are buffered, or as many as it has stored if that is
+// more. Without this limit, each run during a backlog would take longer and so buffer more rows.
 constexpr size_t kWaitingRowsMax = 32'768;
 constexpr size_t kLookupRowsMax = 131'072;
 
@@ -25,7 +26,9 @@ Status append(const kernel::Rows& rows, kernel::Rows& target) {
 Status JoinOperator::push(size_t input, Batch& batch) {
   arrived_ += batch.rows();
   if (!node_.is_interval) {
-    if (!node_.left_waits && windows_[input].size > 0) {  // forget() drops rows with a NULL time
+    // Count the rows whose event time is NULL as lost, because forget() will discard them as
+    // expired.
+    if (!node_.left_waits && windows_[input].size > 0) {
       timeless_rows_ += static_cast<uint64_t>(
           std::ranges::count(batch.times(windows_[input].column), kernel::kBeginOfTime));
     }
@@ -144,7 +147,7 @@ Status JoinOperator::keep_newest(const kernel::Rows& old) {
   return node_.newest->run({&keyed.front()}, [this](Batch& rows) { return kept_[1].push(rows); });
 }
 
-// The section key is {0, side} for joined rows and {1, side} for buffered rows.
+// The section with the key {0, side} holds kept_[side], and {1, side} holds fresh_[side].
 Result<SavedState> JoinOperator::save(Scope scope) {
   SavedState state;
   Writer writer(state.values);

@@ -31,7 +31,8 @@ class JoinOperator final : public Operator {
 
   [[nodiscard]] Status push(size_t input, Batch& batch) override;
   [[nodiscard]] Status flush_deferred() override;
-  // Without a watermark, nothing else triggers a run while the source keeps delivering rows.
+  // Buffered rows are normally joined when the watermark advances. If the inputs have no watermark,
+  // this periodic call does it, or they would wait for as long as the source keeps delivering rows.
   [[nodiscard]] Status update() override {
     return now() == kernel::kBeginOfTime ? flush_deferred() : Status::success();
   }
@@ -75,7 +76,7 @@ class JoinOperator final : public Operator {
   const kernel::Node& node_;
   const std::shared_ptr<kernel::Query> query_;
   const std::vector<kernel::Window> windows_;
-  std::vector<kernel::Rows> kept_;   // by side
+  std::vector<kernel::Rows> kept_;   // for each side, the stored rows that future rows may match
   std::vector<kernel::Rows> fresh_;  // by side: rows that have not been joined yet
   std::vector<Time> forgotten_to_ = {kernel::kBeginOfTime, kernel::kBeginOfTime};
   Time joined_to_ = kernel::kBeginOfTime;
@@ -88,8 +89,8 @@ class JoinOperator final : public Operator {
 // flushes the buffer at a barrier, and therefore has no state.
 class LookupOperator final : public Operator {
  public:
-  // Windows end at multiples of `grain`. Rows are never buffered across such a time, so buffering
-  // does not change which rows are late.
+  // All windows of the query end at multiples of `grain`. The buffer is flushed before the
+  // watermark passes such a time, so buffering never makes a row late for a downstream window.
   LookupOperator(const kernel::Node& node, Time grain)
       : Operator(1),
         is_ordered_(node.is_ordered),

@@ -6,7 +6,7 @@
 namespace quorate::stream {
 namespace {
 
-// These texts go into reports that are stored in the Raft log, so they must be short.
+// The limit for keys and step names in load reports, which are stored in the Raft log.
 constexpr size_t kTextBytesMax = 200;
 
 }  // namespace
@@ -117,7 +117,7 @@ Status Operator::emit(Batch& batch) {
   for (const auto& [next, input] : next_) {
     RETURN_IF_ERROR(next->receive(input, batch));
   }
-  // The caller is being measured. Subtract the time that the downstream operators took.
+  // This function runs inside measured(), so subtract the time that the downstream operators took.
   work_.time -= std::chrono::steady_clock::now() - begin;
   return Status::success();
 }

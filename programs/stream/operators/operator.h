@@ -36,7 +36,8 @@ class Keys {
   [[nodiscard]] Hot hottest() const;
 
  private:
-  static constexpr size_t kKeysMax = 1'000;  // a hot key will be among the first ones seen
+  // Only this many distinct keys are counted. A frequent key is almost certainly among the first.
+  static constexpr size_t kKeysMax = 1'000;
   static constexpr uint64_t kRowsLeast = 50;
   std::map<std::string, uint64_t> rows_;
   uint64_t all_ = 0;
@@ -75,11 +76,12 @@ using kernel::Time;
   return time / grain - (time % grain < 0 ? 1 : 0);
 }
 
-// The state of an operator as it is written to a checkpoint: a few scalar values, and sections
-// (such as panes) that each have a snapshot (kernel/state.h). A section that is missing has been
-// dropped.
+// SavedState: the state of an operator for a checkpoint. `values` holds a few scalars and is always
+// saved in full. Large data, such as the groups of one window, is split into `sections` that are
+// saved incrementally (kernel/state.h). A section that a later state lacks has been deleted.
 struct SavedState {
-  using Key = std::pair<Time, size_t>;  // {pane start or a tag, input or other index}
+  // Each operator defines its own keys, for example {start of the window, number of the input}.
+  using Key = std::pair<Time, size_t>;
   std::string values = {};
   std::map<Key, kernel::Snapshot> sections = {};
 };
@@ -119,18 +121,18 @@ class Operator {
   // meaning for sessions.
   [[nodiscard]] virtual Status end_window(Time) { return Status::success(); }
 
-  // Returns true while the operator still has rows to emit for the current watermark. The watermark
-  // is only passed downstream after that.
+  // Returns true while the operator still has rows to emit for the current watermark, as when it
+  // closes a large window in steps. The watermark is passed downstream only after those rows.
   [[nodiscard]] virtual bool is_behind() const { return false; }
   // True if save() would have to wait for another thread now.
   [[nodiscard]] virtual bool delays_barrier() const { return false; }
-  // Does about a millisecond of the work that is_behind() reports.
+  // Does about a millisecond of the work that is outstanding while is_behind() is true.
   [[nodiscard]] Status catch_up();
 
   // Processes rows that were buffered for efficiency. Called when the source has no rows available.
   [[nodiscard]] virtual Status flush_deferred() { return Status::success(); }
 
-  // Runs a round, which brings an updating result up to date (rounds.h).
+  // Processes the buffered rows and emits the resulting changes (a "round", see rounds.h).
   [[nodiscard]] virtual Status update() { return Status::success(); }
   // Returns true if so many rows are buffered that update() should be called now.
   [[nodiscard]] virtual bool is_full() const { return false; }
@@ -139,13 +141,14 @@ class Operator {
   // Estimates the memory usage of the state.
   [[nodiscard]] virtual size_t bytes() const { return 0; }
 
-  // Returns the state, excluding watermarks. The scope applies to the sections; values are always
-  // complete.
+  // Returns the state, excluding watermarks. `Scope` says whether its sections are full or
+  // incremental snapshots; SavedState::values is always complete.
   [[nodiscard]] virtual Result<SavedState> save(Scope) { return SavedState(); }
   // Merges saved state into the operator. Only called if that state is not empty.
   [[nodiscard]] virtual Status restore(const FoundState&) { return Status::success(); }
-  // Compacts the pieces of a section into one. May run concurrently with other calls. Only called
-  // for operators whose state has sections.
+  // Merges the full and incremental snapshots of one section into a single full snapshot, for
+  // compaction. It may run on another thread, concurrently with other calls. Only operators whose
+  // state has sections need to override it.
   [[nodiscard]] virtual Result<std::string> join_pieces(const SavedState::Key&,
                                                         const kernel::Pieces&) const {
     return Status(Code::kCorrupted, "this operator keeps nothing");
@@ -154,15 +157,16 @@ class Operator {
   // values.
   using ShowRows = std::function<Status(Batch&)>;
   [[nodiscard]] virtual Status show(size_t, const ShowRows&) { return Status::success(); }
-  // Drops the state after it has been moved to another instance. The watermarks are kept.
+  // Drops the state, but keeps the watermarks. A reader thread calls this after it has saved the
+  // state for the main job.
   virtual void clear() { late_rows_ = timeless_rows_ = 0; }
 
-  // Save and restore the watermarks, which decide which rows are late, and the counters of dropped
-  // rows.
+  // These two functions save and restore the watermarks, which decide which rows are late, and the
+  // counters of dropped rows.
   void save_time(Writer& writer) const;
   void restore_time(Reader& reader);
 
-  // Counts the time of a call into this operator as its work.
+  // Runs `call` and adds its duration to this operator's Work.
   template <class Call>
   [[nodiscard]] Status measured(const Call& call) {
     const auto begin = std::chrono::steady_clock::now();

@@ -106,8 +106,8 @@ std::string OverOperator::take_ready(uint64_t hash, std::string_view records) {
   return sorted;
 }
 
-// Rows with equal times are kept or dropped together, because the query may order them by further
-// columns.
+// Rows with equal times are kept or dropped together. The query may order them by further columns,
+// so it is unknown here which of them are the first or the last.
 std::string OverOperator::needed(std::string_view records) const {
   const kernel::Memory& memory = node_.memory;
   Rows all;

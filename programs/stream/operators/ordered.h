@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Round-based operators that process rows in order, so that their output is final.
+// Operators that buffer rows and process them in order (see rounds.h). They never retract a row.
 #pragma once
 
 #include <string>
@@ -37,8 +37,9 @@ class LimitOperator final : public RoundOperator {
 
  private:
   [[nodiscard]] Status round() override;
-  // Signals the end of input downstream after the last row. In a reader thread (parts.h), no rows
-  // pass, and the operator must not end anything.
+  // Once the limit is reached, tells downstream operators that the input has ended. passed_ > 0
+  // excludes the copy in a reader thread (parts.h), which only buffers rows and must not end the
+  // input, even with LIMIT 0.
   [[nodiscard]] Time done_to() const override {
     return is_done() && passed_ > 0 ? kernel::kEndOfTime : done_to_;
   }

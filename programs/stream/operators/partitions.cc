@@ -24,7 +24,7 @@ void Partitions::append(uint64_t hash, std::string_view records, kernel::Time ti
 
 void Partitions::replace(uint64_t hash, std::string_view records, kernel::Time time) {
   if (find(hash) == records) {
-    // Only the time changes, which is cheaper to log than a replacement.
+    // The records are unchanged, so only update the time. That keeps the next snapshot smaller.
     return append(hash, {}, time);
   }
   note(Edit::kReplace, hash, records, time);
@@ -148,7 +148,8 @@ kernel::Snapshot Partitions::snapshot(kernel::Scope scope) {
   };
 }
 
-// Removals are applied together at the end, because each one scans its whole partition.
+// Replays the logged edits of the snapshots. All removals from a partition are applied together at
+// the end, because each removal would otherwise scan the whole partition.
 Status Partitions::import(const kernel::Pieces& pieces) {
   Partitions found;
   std::unordered_map<uint64_t, std::string> removed;

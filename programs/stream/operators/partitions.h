@@ -47,8 +47,9 @@ class HashIndex {
   // REQUIRES: the hash is present.
   void move(uint64_t hash, size_t position) { slots_[slot_of(hash)].position = position; }
 
-  // Uses backward-shift deletion: later entries move into the gap, unless the gap is before their
-  // home slot. REQUIRES: the hash is present.
+  // Removes a hash by backward-shift deletion: the following entries move back into the gap, unless
+  // that would put one before the slot that its hash selects.
+  // REQUIRES: the hash is present.
   void erase(uint64_t hash) {
     size_t gap = slot_of(hash);
     for (size_t next = wrap(gap + 1); slots_[next].position != kNone; next = wrap(next + 1)) {
@@ -80,7 +81,8 @@ class HashIndex {
     return slot;
   }
 
-  std::vector<Slot> slots_ = std::vector<Slot>(4);  // a power of two; at most half are used
+  // The size is a power of two, and at most half of the slots are used.
+  std::vector<Slot> slots_ = std::vector<Slot>(4);
   size_t count_ = 0;
 };
 
@@ -102,7 +104,7 @@ class Partitions {
     std::string records;                       // never empty
     kernel::Time time = kernel::kBeginOfTime;  // watermark at the last edit
   };
-  // Partitions with their hashes. They are in insertion order as long as none is removed.
+  // The partitions, each with its hash. They stay in insertion order until one is removed.
   using List = std::vector<std::pair<uint64_t, Partition>>;
 
   void append(uint64_t hash, std::string_view records, kernel::Time time);
@@ -112,8 +114,8 @@ class Partitions {
   [[nodiscard]] bool remove(uint64_t hash, std::string_view records, kernel::Time time);
   // Removes and returns all partitions.
   [[nodiscard]] List drain();
-  // Returns the partitions whose last edit was before `time`. Partitions that were edited before
-  // there was a watermark are stamped with `now`.
+  // Returns the hashes of the partitions that were last changed before the watermark `time`. A
+  // partition that was changed before there was any watermark counts as changed at `now`.
   [[nodiscard]] std::vector<uint64_t> idle_since(kernel::Time time, kernel::Time now);
 
   [[nodiscard]] kernel::Snapshot snapshot(kernel::Scope scope);
@@ -141,7 +143,7 @@ class Partitions {
   HashIndex index_;
   size_t record_bytes_ = 0;
   bool is_new_ = true;  // the next snapshot is a full one, so edits are not logged
-  std::string edits_;   // since the last snapshot
+  std::string edits_;   // the log of changes since the last snapshot
 };
 
 }  // namespace quorate::stream

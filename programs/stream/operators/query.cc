@@ -31,7 +31,8 @@ Status QueryOperator::push(size_t input, Batch& batch) {
 Status QueryOperator::on_time(Time time) {
   const kernel::Window& window = windows_.front();
   if (!window.is_timed() && !window.is_whole && time == kernel::kEndOfTime) {
-    (void)rows_of(0);  // a query such as count(*) has a result even without input
+    // Make sure that the query runs even if no row arrived, since count(*) has a result then too.
+    (void)rows_of(0);
   }
   const auto is_complete = [&](Time begin) {
     return window.is_timed() ? begin <= time - window.size

@@ -6,10 +6,11 @@
 namespace quorate::stream {
 namespace {
 
-// After each round, the operator pauses for this many times the duration of the round.
+// After a round, an advancing watermark triggers no new round for this many times the round's
+// duration. Rows are only buffered meanwhile, so that each round covers many of them.
 constexpr int kRestPerRound = 3;
-// The pause ends early once this many rows have arrived, or as many as the last round read if that
-// is more. Otherwise each round during a backlog would be larger than the previous one.
+// A round runs early once this many rows are buffered, or as many as the last round read if that is
+// more. Without this limit, each round during a backlog would take longer and buffer more rows.
 constexpr size_t kRoundRowsMax = 131'072;
 // Each scan for expired keys reads all keys, so scans must be rare.
 constexpr Time kSweepsPerTtl = 4;
@@ -131,7 +132,7 @@ Status RoundOperator::run_round() {
   return Status::success();
 }
 
-// The section key is {1, input} for buffered rows and {0, index} for kept_.
+// The section with the key {0, i} holds kept_[i], and {1, i} holds waiting_[i].
 Result<SavedState> RoundOperator::save(Scope scope) {
   SavedState state;
   Writer(state.values).u64(static_cast<uint64_t>(done_to_));
@@ -148,7 +149,7 @@ Status RoundOperator::restore(const FoundState& state) {
   for (const auto& [key, pieces] : state.sections) {
     std::vector<Partitions>& all = key.first == 1 ? waiting_ : kept_;
     if (key.first > 1) {
-      continue;  // the section belongs to the subclass
+      continue;  // a subclass has saved this section and restores it itself
     }
     if (key.second >= all.size()) {
       return Status(Code::kCorrupted, "the state of a query is damaged");

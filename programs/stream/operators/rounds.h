@@ -8,8 +8,8 @@
 // An operator with final output also runs a round on its own when the watermark advances. It holds
 // the watermark back while it has buffered rows.
 //
-// In a reader thread (parts.h), a round never processes rows. They stay buffered, and move to the
-// main job as state.
+// In a reader thread (parts.h), rows are only buffered. They are passed to the main job as part of
+// the saved state, and the main job processes them.
 #pragma once
 
 #include <chrono>
@@ -41,8 +41,8 @@ class Difference {
 
 class RoundOperator : public Operator {
  public:
-  // By default, a batch has the columns of the input format, which end with the hash of the key,
-  // followed by the retraction flag.
+  // Buffers a batch. This default expects the columns of node_.formats[input], the last of which is
+  // the hash of the key, followed by a BOOLEAN that is true for a retraction.
   [[nodiscard]] Status push(size_t input, Batch& batch) override;
   [[nodiscard]] Status update() override;
   [[nodiscard]] Status flush_deferred() override {
@@ -70,13 +70,14 @@ class RoundOperator : public Operator {
 
   [[nodiscard]] virtual Status round() = 0;
 
-  // Buffers a row as a record with the prefix `head`.
+  // Buffers an encoded row under the hash of its key, until the next round. `head` is stored in
+  // front of the row, for example "+" for an insertion and "-" for a retraction.
   void wait(size_t input, uint64_t hash, std::string_view head, std::string_view row);
-  // Splits records by their one-byte prefix: "-" marks a retraction.
+  // Splits buffered rows into insertions and retractions by their first byte ("+" or "-").
   [[nodiscard]] static Changes changes_in(std::string_view records);
   [[nodiscard]] Status apply(const Changes& changes, uint64_t hash, Partitions& kept);
-  // Returns the partitions of kept_[kept] that have been idle for `ttl`. It only scans a few times
-  // per TTL, and returns nothing in between.
+  // Returns the key hashes in kept_[kept] that have not changed for `ttl` of event time. Finding
+  // them takes a full scan, so that is done only a few times per TTL; other calls return nothing.
   [[nodiscard]] std::vector<uint64_t> expired(size_t kept, Time ttl);
   // Runs the query of the node over these rows of each input.
   [[nodiscard]] Status run(const std::vector<Rows>& inputs, const kernel::Visit& visit);
@@ -84,10 +85,11 @@ class RoundOperator : public Operator {
   [[nodiscard]] Status give(const Difference& difference);
 
   const kernel::Node& node_;
-  std::vector<Partitions> waiting_;  // by input
+  std::vector<Partitions> waiting_;  // for each input, the rows buffered for the next round
   std::vector<Partitions> kept_;
-  size_t arrived_ = 0;                   // rows since the last round
-  size_t reread_ = 0;                    // rows that the query read in the last round
+  size_t arrived_ = 0;  // rows since the last round
+  // stored and new rows that the last round passed to the query
+  size_t reread_ = 0;
   bool is_first_ = true;                 // no round has run in this process yet
   Time done_to_ = kernel::kBeginOfTime;  // watermark at the last round
 
@@ -99,7 +101,8 @@ class RoundOperator : public Operator {
   [[nodiscard]] Status run_round();
 
   Clock::time_point next_;
-  std::unordered_map<size_t, Time> last_sweep_;  // by index into kept_
+  // when expired() last scanned each element of kept_
+  std::unordered_map<size_t, Time> last_sweep_;
   std::string record_;
 };
 

@@ -10,11 +10,12 @@
 namespace quorate::stream {
 namespace {
 
-// Each scan for ended sessions reads all buffered rows, so the scans per gap are limited.
+// The operator looks for ended sessions at most this many times per session gap of event time,
+// because each search reads all buffered rows.
 constexpr Time kSweepsPerGap = 4;
 
-// The comparison is strict. A row exactly one gap after the previous one still belongs to the
-// session, and it is not late while the watermark equals its time.
+// Returns true if a session that ends at `end` is complete at the watermark `time`. The comparison
+// is strict, because a row at exactly `end` would still belong to the session and is not late yet.
 bool is_over(Time end, Time time) { return end < time; }
 
 }  // namespace
@@ -44,7 +45,9 @@ void SessionOperator::note(uint64_t key, Time time) {
   const auto [found, is_new] = spans_.try_emplace(key, Span{time, end});
   Span& first = found->second;
   if (is_new || time > first.end) {
-    return;  // a later session is only tracked after the first one has been emitted
+    // Only the earliest session of a key is tracked. The rows of a later one are pushed again after
+    // the earliest has been emitted, and are noted then.
+    return;
   }
   if (end < first.begin) {
     first = {time, end};
@@ -62,7 +65,9 @@ Status SessionOperator::on_time(Time time) {
   std::vector<kernel::Rows> over = query_->make_inputs();
   RETURN_IF_ERROR(take_over(time, over.front()));
   if (over.front().count() == 0) {
-    return Status::success();  // keep closed_to_: a reader thread may still hold earlier sessions
+    // Do not advance closed_to_. A reader thread may still hold rows of sessions that have ended,
+    // and they would count as late when they arrive.
+    return Status::success();
   }
   std::map<Time, std::string> by_end;
   RETURN_IF_ERROR(query_->run({&over.front()},
@@ -104,7 +109,9 @@ Status SessionOperator::sort_out(Batch& sessions, Time time, std::map<Time, std:
     }
     if (end == kernel::kBeginOfTime) {
       timeless_rows_ += rows.rows();
-    } else if (is_over(end, closed_to_)) {  // the rest of its session has been emitted
+      // This session should have been emitted by an earlier search, so its rows have arrived too
+      // late.
+    } else if (is_over(end, closed_to_)) {
       late_rows_ += rows.rows();
     } else if (is_over(end, time)) {
       result = is_ordered_ ? kernel::append_batch(rows, by_end[end]) : emit(rows);

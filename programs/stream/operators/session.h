@@ -61,9 +61,11 @@ class SessionOperator final : public Operator {
 
   const std::shared_ptr<kernel::Query> query_;
   const kernel::Window window_;
-  const bool is_ordered_;           // emit sessions by end time, and report each end as a window
-  std::vector<kernel::Rows> rows_;  // one element: the rows of open sessions
-  std::unordered_map<uint64_t, Span> spans_;  // by hash of the key
+  // If true, sessions are emitted in the order of their end times, with a call of end_window()
+  // downstream after each end time.
+  const bool is_ordered_;
+  std::vector<kernel::Rows> rows_;            // one element: the rows of open sessions
+  std::unordered_map<uint64_t, Span> spans_;  // the earliest open session of each key, by hash
   Time closed_to_ = kernel::kBeginOfTime;     // sessions that end before this time are closed
 };
 

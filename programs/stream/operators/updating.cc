@@ -12,14 +12,17 @@
 namespace quorate::stream {
 namespace {
 
-// Indexes into kept_ of TotalsOperator. Each group has two records, its result and its state, which
-// begin with the marks below.
+// TotalsOperator uses two elements of kept_. kept_[kGroups] has two records per group, its last
+// result and its aggregate state, which begin with kResultMark and kStateMark.
 constexpr size_t kGroups = 0;
-constexpr size_t kValues = 1;  // DISTINCT values: group hash, function index, group and value
+// kept_[kValues] has the values that DISTINCT aggregates have seen. Each record consists of the
+// hash of the group, the index of the function, and the group's key with the value.
+constexpr size_t kValues = 1;
 constexpr char kResultMark = 'r';
 constexpr char kStateMark = 's';
 constexpr SavedState::Key kFreshGroups = {2, 0};
-// The hash table of a round should not be much larger than the CPU caches.
+// A round is forced once this many groups have new rows, so that their hash table does not grow
+// much larger than the CPU caches.
 constexpr size_t kFreshGroupsMax = 262'144;
 
 void add_marked(char mark, std::string_view bytes, std::string& records) {
@@ -43,7 +46,7 @@ bool has_record(std::string_view records, std::string_view head, std::string_vie
   return found;
 }
 
-// Returns the row in a record of UpsertOperator.
+// Returns the row of an UpsertOperator record, which consists of a length-prefixed key and the row.
 std::string_view behind_key(std::string_view record) {
   Reader reader(record);
   (void)reader.bytes();
@@ -237,10 +240,11 @@ void TotalsOperator::clear() {
   fresh_ = kernel::Groups(node_.aggregation);
 }
 
-// With keeps_result_only, the stored result is also the input of the next round. That works because
-// its rows begin with the input columns.
+// With keeps_result_only, the input rows are not stored, and the previous result serves as input
+// instead. That works because the result rows begin with all input columns.
 Status PartitionsOperator::round() {
-  // A clause without keys may have a result even without input, so it runs in the first round.
+  // A clause without keys, such as an aggregate without GROUP BY, may have a result even without
+  // input. Its only partition (hash 0) is therefore always computed in the first round.
   std::vector<uint64_t> hashes(is_first_ && node_.is_one_group && node_.is_updating ? 1 : 0, 0);
   std::vector<Partitions::List> waiting;
   Rows further;
@@ -253,7 +257,8 @@ Status PartitionsOperator::round() {
       }
       RETURN_IF_ERROR(apply(changes_in(rows.records), hash, kept_[input]));
       for (size_t other = 0; other < waiting_.size(); ++other) {
-        kept_[other].append(hash, {}, now());  // all inputs of a key expire together
+        // Refresh the key's time in every input, so that its rows expire together.
+        kept_[other].append(hash, {}, now());
       }
     }
   }
@@ -332,7 +337,8 @@ Status UpdatingJoinOperator::round() {
   Difference difference;
   RETURN_IF_ERROR(add_join(keys, false, difference));
   for (const auto& [hash, key] : keys) {
-    for (const size_t side : {0, 1}) {  // touch both sides, so that they expire together
+    // apply() refreshes the key's time even on an unchanged side, so both sides expire together.
+    for (const size_t side : {0, 1}) {
       RETURN_IF_ERROR(apply(key.sides[side], hash, kept_[side]));
     }
   }
@@ -433,7 +439,8 @@ Status ChangesOperator::round() {
   const Rows added = difference.rows(false);
   // Retracted keys are collected first. A new row with such a key is an update, and the keys that
   // remain are deletions.
-  std::unordered_map<std::string, std::pair<uint64_t, size_t>> freed;  // by key: hash and row
+  // For each retracted key, its hash and the index of its row in `gone`.
+  std::unordered_map<std::string, std::pair<uint64_t, size_t>> freed;
   RETURN_IF_ERROR(each_key(gone, [&](size_t row, uint64_t hash, const std::string& key) {
     freed[key] = {hash, row};
     return Status::success();

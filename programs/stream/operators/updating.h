@@ -28,7 +28,8 @@ class TotalsOperator final : public RoundOperator {
   void clear() override;
 
  private:
-  // The old and new records of a partition that add() is updating.
+  // The stored data for one hash of group keys, before and after add() has merged new states into
+  // it.
   struct Group {
     uint64_t hash = 0;
     std::string_view before;
@@ -41,7 +42,7 @@ class TotalsOperator final : public RoundOperator {
   [[nodiscard]] Status add(Batch& states);
   [[nodiscard]] Status expire();
 
-  kernel::Groups fresh_;  // the rows since the last round
+  kernel::Groups fresh_;  // aggregates the rows that have arrived since the last round
   std::vector<Group> groups_ = std::vector<Group>(kernel::kBatchRowsMax);  // scratch space of add()
   Sample sample_;
 };
@@ -61,9 +62,9 @@ class PartitionsOperator final : public RoundOperator {
   [[nodiscard]] Status compute(const std::vector<uint64_t>& hashes, const Rows& further);
 };
 
-// UpdatingJoinOperator joins the rows of the changed keys before and after a round, and emits the
-// difference. If only one side of a key has changed and the join is linear in that side, only the
-// changed rows of that side are joined.
+// UpdatingJoinOperator joins the rows of each changed key before and after the changes, and emits
+// the difference. As a shortcut, if only one side of a key has changed and its rows can be joined
+// independently of each other (Node::is_linear), only the changed rows of that side are joined.
 class UpdatingJoinOperator final : public RoundOperator {
  public:
   explicit UpdatingJoinOperator(const kernel::Node& node) : RoundOperator(node, 2) {}

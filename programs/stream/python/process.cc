@@ -122,7 +122,8 @@ Status PythonProcess::spawn() {
   ::posix_spawn_file_actions_addclosefrom_np(&actions, kChildSocket + 1);
   posix_spawnattr_t attributes;
   ::posix_spawnattr_init(&attributes);
-  ::posix_spawnattr_setflags(&attributes, POSIX_SPAWN_SETPGROUP);  // so stop() kills its children
+  // The child gets its own process group, so that stop() also kills any processes that it starts.
+  ::posix_spawnattr_setflags(&attributes, POSIX_SPAWN_SETPGROUP);
   const char* const words[] = {program_.c_str(), "-uc", kFunctionProgram, nullptr};
   const int error = ::posix_spawnp(&child_, words[0], &actions, &attributes,
                                    const_cast<char* const*>(words), child_environment().data());
@@ -194,7 +195,7 @@ int PythonProcess::stop() {
   int state = 0;
   if (child_ != 0) {
     ::kill(-child_, SIGKILL);
-    ::kill(child_, SIGKILL);  // it may have left its process group
+    ::kill(child_, SIGKILL);  // in case the child has left its process group
     while (::waitpid(child_, &state, 0) < 0 && errno == EINTR) {
     }
     ::close(socket_);

@@ -59,8 +59,9 @@ class PythonProcess {
   const std::string program_;
   const kernel::PythonFunction function_;
   std::chrono::seconds timeout_;
-  std::recursive_mutex mutex_;  // a script can configure DuckDB to use more threads
-  int child_ = 0;               // process id; 0 if not running
+  // Serializes calls. They are normally on one thread, but a script can give DuckDB more threads.
+  std::recursive_mutex mutex_;
+  int child_ = 0;  // process id; 0 if not running
   int socket_ = -1;
 };
 

@@ -59,7 +59,8 @@ struct Assignment {
   uint64_t interval_ms = 0;
   uint64_t parallel = 1;
   std::string runner = {};
-  // The checkpoint to resume from, or 0. Its bytes are either in `state` or in the file `place`.
+  // The number of the checkpoint to resume from, or 0 if there is none. A small checkpoint is in
+  // `state`; for a large one, `place` is the path of its file.
   uint64_t number = 0;
   std::string place = {};
   std::string state = {};
@@ -91,10 +92,12 @@ struct Assignment {
 // Fails with kLeaseLost if the cluster has given the job to another attempt, or has ended it.
 [[nodiscard]] Status check_assignment(Client& client, const Assignment& assignment);
 
-// Returns the fence for the attempt's reads and writes in the cluster. The token increases with
-// each attempt. Once a later attempt has used the fence, requests of this one are rejected.
+// Returns the fencing token that this attempt attaches to its reads and writes in the cluster. Each
+// new attempt of a job has a higher token. Once that has been used, requests of older attempts are
+// rejected.
 [[nodiscard]] Fence fence_of(const Assignment& assignment);
-// Maps the rejection of a fenced request to kLeaseLost.
+// Converts the error for a request with an outdated fencing token to kLeaseLost. Any other status
+// is returned unchanged.
 [[nodiscard]] Status under_fence(const Status& status);
 
 // Tells the cluster how the attempt ended.

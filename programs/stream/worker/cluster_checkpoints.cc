@@ -65,13 +65,14 @@ void CheckpointStore::remove(const std::string& place) {
 
 namespace {
 
-// The limit for buffered sink rows if there is no file store. These rows are part of the
-// checkpoint, and a job with a backlog would otherwise produce more than a log entry holds, even
-// compressed.
+// Without a file store, a checkpoint is taken as soon as the sinks buffer this many bytes. Buffered
+// rows are part of the checkpoint, which must then fit into a Raft log entry. A job that works off
+// a backlog would otherwise exceed that size, even with compression.
 constexpr size_t kHeldBytesMax = 256 << 10;
 constexpr uint64_t kUnpackedBytesMax = 64 << 20;
 
-// Long enough for several elections. After this time, the attempt fails.
+// Reporting a checkpoint to the cluster is retried for this long, which covers several leader
+// elections. After that, the attempt fails.
 constexpr auto kCheckpointTimeout = std::chrono::seconds(60);
 constexpr auto kPause = std::chrono::milliseconds(50);
 
@@ -82,8 +83,8 @@ std::string name_in(std::string_view place) {
   return std::string(place.substr(place.rfind('/') + 1));
 }
 
-// A state that is too large for the log may fit after compression. The magic number of zstd
-// distinguishes the two forms.
+// Compresses a checkpoint that is too large for a Raft log entry. Returns "" on failure. unpacked()
+// recognizes a compressed checkpoint by the magic number of zstd.
 std::string packed(const std::string& state) {
   std::string bytes(ZSTD_compressBound(state.size()), '\0');
   const size_t size =
@@ -106,7 +107,8 @@ Result<std::string> unpacked(const std::string& state) {
   return bytes;
 }
 
-// Builds the request without the state and its path. Its strings are views into both arguments.
+// Builds the request that reports a completed checkpoint to the cluster, except for the state or
+// its path. The request holds string views into both arguments, which must outlive it.
 verbs::Complete completion_of(const Checkpoint& checkpoint, const Assignment& assignment) {
   const Load& load = checkpoint.load;
   verbs::Complete complete = {
@@ -219,8 +221,8 @@ class ClusterCheckpoints final : public Checkpoints {
   }
 
  private:
-  // The path includes the submission time, because another cluster may use the same store and job
-  // name.
+  // Returns the folder for this job's checkpoint files. It includes the job's submission time,
+  // because another cluster may use the same store for a job of the same name.
   [[nodiscard]] std::string directory() const {
     return assignment_.worker.checkpoints + "/" + percent_encode(assignment_.worker.pool) + "/" +
            percent_encode(assignment_.job) + "/" + std::to_string(assignment_.submitted_at_ms);
@@ -246,7 +248,7 @@ class ClusterCheckpoints final : public Checkpoints {
   Client& client_;
   const Assignment& assignment_;
   CheckpointStore store_;
-  bool has_files_;  // there may be files to clean up, even of an earlier attempt
+  bool has_files_;  // the folder may contain files to delete, even from an earlier attempt
 };
 
 }  // namespace

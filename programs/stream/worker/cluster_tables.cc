@@ -21,7 +21,7 @@ namespace {
 
 using Clock = std::chrono::steady_clock;
 
-// The number of pipelined writes. Concurrent writes share Raft rounds.
+// This many writes are sent before waiting for their responses, so that Raft can batch them.
 constexpr size_t kWritesAtOnce = 4'096;
 // Limits the keys per request, since each value in the response may be large.
 constexpr size_t kLookupsAtOnce = 256;
@@ -30,11 +30,12 @@ constexpr auto kPauseWhileFull = std::chrono::milliseconds(100);
 // is waiting.
 constexpr auto kKeyedTimeout = std::chrono::seconds(5);
 
-// The keyspace or the queue has reached its quota, or a node is short of memory.
+// Returns true if a write was rejected because the keyspace or queue has reached its quota, or
+// because a node is short of memory.
 bool is_full(Code code) { return code == Code::kResourceExhausted || code == Code::kQuotaExceeded; }
 
-// Sends all items. A full destination applies backpressure like a slow one: the rejected items are
-// retried until `timeout`.
+// Sends all items with `send` and waits for the responses. Items that are rejected because the
+// destination is full are retried until `timeout`, which slows the job down instead of failing it.
 template <class Item, class Send>
 Status send_items(std::vector<Item> items, const Send& send, Clock::duration timeout) {
   const auto begin = Clock::now();
@@ -67,8 +68,8 @@ Status send_items(std::vector<Item> items, const Send& send, Clock::duration tim
   return Status::success();
 }
 
-// Each row sets a key. Only the last row of each key between two checkpoints is kept, so writing
-// the rows again is idempotent.
+// KeySink writes each row as a key of the cluster. Of the rows between two checkpoints, only the
+// last one for each key is written, so writing them again after a restart gives the same result.
 class KeySink final : public Sink {
  public:
   KeySink(Client& client, const Fence& fence, std::string table, kernel::Chain encode, Duration ttl)
@@ -146,14 +147,15 @@ class KeySink final : public Sink {
  private:
   using Row = std::pair<std::string_view, std::string_view>;
 
-  // Writes are idempotent, so a later attempt can continue once there is room. A job without a
-  // fence has no later attempts, and waits indefinitely.
+  // Writes the rows. If the keyspace stays full, a job on a worker fails after kKeyedTimeout, and
+  // its next attempt writes the rows again. A local job (no fence) is not restarted, so it waits
+  // forever.
   Status write(std::vector<Row> rows) {
     const Fence* const fence = fence_.token == 0 ? nullptr : &fence_;
     const auto send = [&](const Row& row) {
       const auto& [key, value] = row;
-      // Values start with a marker byte, which distinguishes the empty string from NULL (a
-      // deletion).
+      // The encoding prefixes each value with "=". An empty `value` therefore means NULL, which
+      // deletes the key, while "=" is the empty string.
       return value.empty() ? client_.remove(key, fence)
                            : client_.set(key, value.substr(1), {.ttl = ttl_, .fence = fence});
     };
@@ -200,8 +202,9 @@ Result<std::unique_ptr<Sink>> open_keys(Client& client, const Fence& fence, kern
 //   place:  0 ...        4,096 ...     8,192 ...          262,144 ...
 //   slot:   0            1             2                  0
 //
-// Each slot uses its own writer name, and all rows of a writer go to one partition of the queue.
-// The slot depends only on the place, so a resent row goes to the same partition.
+// The places are dealt out to 64 slots in blocks of 4,096, which spreads the rows over the queue's
+// partitions: each slot has its own writer name, and all rows of a writer go to one partition. The
+// slot depends only on the place, so a resent row reaches the partition that can deduplicate it.
 class QueueWriter {
  public:
   QueueWriter(Client& client, std::string queue, bool is_csv)
@@ -241,8 +244,9 @@ class QueueWriter {
     return rows;
   }
 
-  // Each process starts at a random place, and so has its own writer names. Otherwise its rows
-  // would be dropped as duplicates of those of another process.
+  // Returns a random first sequence number ("place") for this process. Writer names are derived
+  // from it, so the queue does not mistake this process's rows for duplicates of another process's
+  // rows.
   static uint64_t begin_of_places() {
     std::random_device random;
     return ((uint64_t{random()} << 32) + random()) / kPlacesPerWriter * kPlacesPerWriter;
@@ -350,8 +354,9 @@ Result<std::unique_ptr<Sink>> ClusterTables::open_sink(kernel::Engine& engine,
   return open_keys(**client, fence_, engine, table, columns);
 }
 
-// A connection is bound to one keyspace, so each keyspace needs its own client. Fences work in all
-// of them, because every Raft group remembers the tokens of its writes.
+// Returns the client for a keyspace, and connects on first use; a connection is bound to one
+// keyspace. The job's fencing token works in all keyspaces, because every Raft group remembers the
+// tokens of its writes.
 Result<Client*> ClusterTables::client_of(const std::string& keyspace) {
   if (keyspace.empty()) {
     return &client_;
@@ -360,7 +365,8 @@ Result<Client*> ClusterTables::client_of(const std::string& keyspace) {
   if (!keyspaces_.contains(keyspace)) {
     auto client = connect(cluster_, keyspace);
     RETURN_IF_ERROR(client);
-    // Without this, a wrong name would be found only when the first rows are written.
+    // Check the keyspace now. A wrong name would otherwise fail only when the first rows are
+    // written.
     if (const Status status = (*client)->command({"PING"}).wait().status(); !status.ok()) {
       return status.saying("keyspace " + keyspace + ": " + status.message());
     }

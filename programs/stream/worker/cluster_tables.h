@@ -16,8 +16,8 @@ namespace quorate::stream {
 
 class ClusterTables final : public Cluster {
  public:
-  // For a job that no worker has started. The arguments of both constructors must outlive this
-  // object.
+  // This constructor is for a job that runs locally, and the next for a job that a worker runs. The
+  // arguments of both must outlive this object.
   ClusterTables(Client& client, const WorkerOptions& cluster)
       : client_(client), cluster_(cluster) {}
   ClusterTables(Client& client, const Assignment& assignment);
@@ -41,8 +41,8 @@ class ClusterTables final : public Cluster {
   // their tables concurrently.
   std::map<std::string, std::unique_ptr<Client>> keyspaces_;
   const Assignment* const assignment_ = nullptr;
-  // Rejects the writes of this attempt once a later one has written. Token 0 means that there is no
-  // fence.
+  // The fencing token for this attempt's writes. The cluster rejects them once a later attempt of
+  // the job has written. Token 0 means that writes are not fenced.
   const Fence fence_ = {};
 };
 

@@ -145,7 +145,8 @@ Result<json::object> Gateway::run(const std::string& statement, Code refusal) {
     RETURN_IF_ERROR(status);
     const std::string state = text_at(*status, "status");
     if (state != "INITIALIZED" && state != "PENDING" && state != "RUNNING") {
-      auto result = call("GET", operation + "/result/0");  // has the error after a failure
+      // If the operation has failed, this request returns its error.
+      auto result = call("GET", operation + "/result/0");
       return result.ok() || state != "ERROR"
                  ? std::move(result)
                  : Result<json::object>(Status(refusal, result.status().message()));
@@ -255,7 +256,9 @@ Result<std::string> start(flink::Gateway& gateway, const Assignment& assignment)
       RETURN_IF_ERROR(gateway.stop(job.id));
     }
   }
-  JobFunctions functions("", nullptr);  // lets translate() reject functions with a clear error
+  // With this, a script that uses Python or get_key() can be parsed, so that translate() can reject
+  // it with a clear message.
+  JobFunctions functions("", nullptr);
   const auto engine = kernel::Engine::open();
   RETURN_IF_ERROR(engine);
   RETURN_IF_ERROR((*engine)->connect(functions));
@@ -327,8 +330,8 @@ Status follow_in_flink(Client& client, const Assignment& assignment) {
   }
   std::signal(SIGTERM, [](int) { is_unwanted = true; });
   OpenGateway gateway = open(assignment);
-  // The state is the id followed by the job's name, because a job may be submitted with the state
-  // of another job.
+  // The stored checkpoint is "FLINK_ID NAME". The name must be checked, because a job can be
+  // submitted with the checkpoint of another job, whose Flink ID it must not adopt.
   const std::string owner = " " + name_of(assignment);
   Result<std::string> id = assignment.state;
   if (id->ends_with(owner)) {

@@ -6,8 +6,9 @@
 
 namespace quorate::stream {
 
-// Returns when the job has ended. The job's id in Flink is stored as its first checkpoint, so that
-// the next attempt monitors the same job.
+// Submits the job to Flink and returns when it has ended. Flink's ID for the job is stored in the
+// cluster as a checkpoint, so that a later attempt monitors the same job instead of starting
+// another.
 [[nodiscard]] Status follow_in_flink(Client& client, const Assignment& assignment);
 
 }  // namespace quorate::stream

@@ -356,7 +356,8 @@ Result<Options> kafka_options(const kernel::Table& table) {
                       option(table, "start") == "latest" ? "latest-offset" : "earliest-offset"},
                      {"sink.delivery-guarantee", "exactly-once"},
                      {"sink.transactional-id-prefix", "quorate-" + table.name},
-                     // This must exceed the duration of a checkpoint, but not the brokers' maximum.
+                     // The timeout of Flink's Kafka transactions must be longer than a checkpoint
+                     // takes, but must not exceed the maximum that the brokers allow.
                      {"properties.transaction.timeout.ms", "600000"},
                      {"properties.isolation.level", "read_committed"}};
   if (option(table, "stop") == "latest") {
@@ -368,7 +369,8 @@ Result<Options> kafka_options(const kernel::Table& table) {
     if (column == table.columns.end()) {
       return no_counterpart("a key that is not a column");
     }
-    // Both formats write the key as text, like our own sink. `raw` would write a number in binary.
+    // Write the key as text, like our own sink. The format `raw` does that for a string but would
+    // write a number in binary, so other types use `csv`.
     options["key.format"] = column->type == "VARCHAR" ? "raw" : "csv";
     options["key.fields"] = key;
   }
@@ -458,7 +460,8 @@ Result<std::vector<std::string>> translate(const std::vector<kernel::Statement>&
     }
     for (const kernel::Node& node : statement.plan.nodes) {
       if (node.kind == kernel::Node::Kind::kSource && !tables.contains(node.table)) {
-        return no_counterpart("the table " + node.table);  // late rows or skipped lines
+        // A source that the script has not declared is a T_late or T_skipped table.
+        return no_counterpart("the table " + node.table);
       }
     }
     tables.insert(statement.table.name);

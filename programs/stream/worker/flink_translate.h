@@ -26,7 +26,7 @@ struct Word {
   std::string text = {};  // strings and quoted names are stored without their quotes
   bool is_behind_space = false;
 
-  // matches an unquoted name or a symbol, ignoring case
+  // Returns true if this token is the given keyword or symbol, ignoring case. Quoted text never is.
   [[nodiscard]] bool is(std::string_view word) const;
 };
 using Words = std::vector<Word>;

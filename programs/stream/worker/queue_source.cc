@@ -22,17 +22,19 @@ using Clock = std::chrono::steady_clock;
 // The messages of a killed process are redelivered after this time.
 constexpr Duration kMessageLease = Duration::seconds(3);
 constexpr auto kExtendInterval = std::chrono::seconds(1);
-// After this time, all such messages have been redelivered and read.
+// This long after a start, the source assumes that all messages which an earlier process had
+// received have been redelivered. It must be longer than kMessageLease.
 constexpr auto kAllAreBack = std::chrono::seconds(4);
 // read() returns after this time without messages, so that checkpoints continue.
 constexpr Duration kReceiveWait = Duration::millis(20);
 // An empty queue is polled again after this time, even if another source always has rows.
 constexpr auto kRetryInterval = std::chrono::milliseconds(100);
-// The partitions of a queue are created one by one, so a new queue may be incomplete. If it still
-// is after this many tries, it is broken.
+// A new queue reports an error until all of its partitions have been created. The source asks this
+// many times before it gives up.
 constexpr int kTriesWhileCreated = 50;
-// How often an attempt without a fence checks that it still owns the job. The cluster starts
-// another attempt after a second of silence.
+// Reads from a partitioned queue cannot be fenced, so the source asks the cluster this often
+// whether this attempt still owns the job. The cluster waits a second before it starts another
+// attempt.
 constexpr auto kAskInterval = std::chrono::milliseconds(200);
 // How often the source checks for empty partitions. An empty partition holds back the watermark by
 // one to two intervals, so that a batch in flight to several partitions is not late.
@@ -66,10 +68,10 @@ class QueueSource final : public Source {
         fence_(assignment == nullptr ? Fence() : fence_of(*assignment)),
         expects_returns_(assignment != nullptr && assignment->attempt > 1) {}
 
-  // Finds out whether the queue is partitioned, and whether another consumer holds messages that
-  // will be redelivered. A resubmitted job cannot know that about its predecessor otherwise. `ours`
-  // is the number of in-flight messages that this source holds. Must be called before the other
-  // functions.
+  // Finds out whether the queue is partitioned, and whether another consumer has unacknowledged
+  // messages that will be redelivered. That is the only way for a resubmitted job to learn about
+  // the messages of its predecessor. `ours` is the number of unacknowledged messages that this
+  // source has received. It must be called once before the other functions.
   Status check_other_readers(size_t ours) {
     auto partitions = queue_.partitions().wait();
     for (int tries = 1;
@@ -106,7 +108,7 @@ class QueueSource final : public Source {
     const Duration wait = is_ready() ? Duration() : kReceiveWait;
     is_ready_ = false;
     read_at_ = Clock::now();
-    // Backpressure: wait until a checkpoint releases messages.
+    // Backpressure: receive nothing more until a completed checkpoint lets us acknowledge messages.
     if (held_.size() >= kHeldMessagesMax) {
       std::this_thread::sleep_for(std::chrono::milliseconds(1));
       return true;
@@ -144,9 +146,9 @@ class QueueSource final : public Source {
   }
 
   bool is_ready() const override { return is_ready_ || Clock::now() - read_at_ > kRetryInterval; }
-  // Redelivered messages of an earlier process are older than those read meanwhile. The watermark
-  // is held back until they have arrived, so that they are not late. After that, it follows the
-  // slowest partition.
+  // Holds the watermark back until the unacknowledged messages of an earlier process have been
+  // redelivered. They are older than the messages read meanwhile, and would otherwise be late.
+  // After that, the watermark follows the slowest partition.
   kernel::Time limit() const override {
     return all_are_back_ && Clock::now() >= *all_are_back_
                ? *std::min_element(times_.begin(), times_.end())
@@ -186,7 +188,9 @@ class QueueSource final : public Source {
     Messages done;
     RETURN_IF_ERROR(each_receipt(position, [&](std::string_view receipt) {
       if (const auto held = held_.find(message_of(receipt)); held != held_.end()) {
-        done.push_back({.receipt = held->second});  // the newest receipt, if redelivered
+        // Use the receipt from held_, which is newer than the checkpoint's if the message was
+        // redelivered.
+        done.push_back({.receipt = held->second});
       }
     }));
     settled_.forget_old();
@@ -210,16 +214,21 @@ class QueueSource final : public Source {
                         .wait();
     if (messages.status().code() == Code::kInvalidArgument && fence() != nullptr) {
       RETURN_IF_ERROR(check_other_readers(0));
-      return is_divided_ ? Messages() : messages;  // it was partitioned while it was empty
+      // A partitioned queue rejects fenced reads. If the queue has been partitioned since the last
+      // check, return no messages; the next read omits the fence.
+      return is_divided_ ? Messages() : messages;
     }
     RETURN_IF_ERROR(under_fence(messages));
     if (!all_are_back_) {
-      // From now on, the fence keeps earlier attempts out. They may have received messages until
-      // just now, so check again.
+      // This was the first read, whose fencing token now locks out earlier attempts of the job.
+      // They may have received messages until just now, so check again for messages that will be
+      // redelivered.
       RETURN_IF_ERROR(check_other_readers(messages->size()));
       all_are_back_ = Clock::now() + (expects_returns_ ? kAllAreBack : Clock::duration());
     } else if (!has_read_ && !messages->empty()) {
-      RETURN_IF_ERROR(check_other_readers(messages->size()));  // the queue may be new
+      // These are the first messages. The queue may have been created since the last check, so find
+      // out whether it is partitioned.
+      RETURN_IF_ERROR(check_other_readers(messages->size()));
     }
     has_read_ = has_read_ || !messages->empty();
     return messages;
@@ -263,8 +272,8 @@ class QueueSource final : public Source {
     return visit(rows);
   }
 
-  // A receipt identifies the queue, the message and the delivery. Dropping the last part gives a
-  // stable id.
+  // Returns an ID of the message that stays the same when it is redelivered. A receipt names the
+  // queue, the message and the delivery, so the last part is dropped.
   static std::string message_of(std::string_view receipt) {
     return std::string(receipt.substr(0, receipt.rfind('-')));
   }
@@ -280,8 +289,9 @@ class QueueSource final : public Source {
                          : Status(Code::kCorrupted, "the position in a queue is damaged");
   }
 
-  // A stale receipt means that an earlier process has acknowledged the message, or that a dying one
-  // has received it. In the latter case it will be redelivered, so it is remembered in settled_.
+  // Acknowledges messages. A receipt is stale if an earlier process has acknowledged the message
+  // already, or has received it again just before dying. In the second case the message will be
+  // redelivered, so it is remembered in settled_ to keep it from producing a second row.
   Status acknowledge(const Messages& messages) {
     for (size_t begin = 0; begin < messages.size(); begin += kernel::kBatchRowsMax) {
       const auto first = messages.begin() + static_cast<ptrdiff_t>(begin);
@@ -345,11 +355,13 @@ class QueueSource final : public Source {
   // The latest watermark of each partition. A message's partition is its id modulo the number of
   // partitions.
   std::vector<kernel::Time> times_ = {kernel::kBeginOfTime};
-  std::optional<Pending<std::vector<QueuePartition>>> partitions_query_;  // in flight
+  // the pending request for the partitions' message counts
+  std::optional<Pending<std::vector<QueuePartition>>> partitions_query_;
   Clock::time_point next_query_at_;
   kernel::Time latest_at_query_ = kernel::kBeginOfTime;
   bool has_read_ = false;  // a message has been received
-                           // when redeliveries are over; unset before the first receive()
+                           // The time by which all messages of earlier processes have been
+                           // redelivered. It is unset before the first receive().
   std::optional<Clock::time_point> all_are_back_;
   bool is_ready_ = true;  // the last read() found messages
   Clock::time_point read_at_;

@@ -47,8 +47,9 @@ std::optional<std::string> read_from_worker() {
   return read_all(bytes.data(), size) ? std::optional(bytes) : std::nullopt;
 }
 
-// Exits when the worker dies, since the job's lease is no longer renewed. It notifies the cluster
-// first, which would otherwise have to wait for the lease to expire.
+// Runs on its own thread, and ends this process when the worker dies, because nobody renews the
+// job's lease then. It tells the cluster first, so that the job restarts without waiting for the
+// lease to expire.
 void end_with_worker(const WorkerOptions& worker) {
   char none = 0;
   (void)read_all(&none, 1);
@@ -64,8 +65,8 @@ Status run(Client& client, const Assignment& assignment, std::unique_ptr<kernel:
     return follow_in_flink(client, assignment);
   }
   ClusterTables tables(client, assignment);
-  // State gets half of the limit. The rest is for memory that the engine does not count:
-  // checkpoints, buffers and Python functions.
+  // Operator state may use half of the job's memory limit. The rest is for memory that the engine
+  // does not count: checkpoints, buffers and Python functions.
   const Allowance allowance{.python = assignment.worker.python,
                             .memory_bytes = assignment.worker.memory_bytes / 2};
   const auto job = Job::make({{assignment.job, assignment.script}}, Job::Output::kRefused, &tables,
@@ -91,8 +92,8 @@ verbs::Outcome outcome_of(const Status& status) {
 }  // namespace
 
 int run_assigned_job() {
-  // Stop the Python functions of other jobs from reading this process's memory, which contains the
-  // worker's token.
+  // Make this process non-dumpable, so that Python functions of other jobs, which run as the same
+  // user, cannot read the worker's access token from its memory.
   ::prctl(PR_SET_DUMPABLE, 0);
   // The worker starts this process ahead of time, so the engine is open before a job arrives.
   auto engine = kernel::Engine::open();

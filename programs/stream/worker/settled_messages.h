@@ -46,7 +46,8 @@ class SettledMessages {
 
  private:
   static constexpr auto kRememberFor = std::chrono::minutes(2);
-  // Between two calls, at most this time counts as reading.
+  // A longer gap between two calls of note_reading() counts only as this much, because the job was
+  // busy with something else and could not see a redelivery.
   static constexpr auto kReadMax = std::chrono::seconds(1);
 
   struct Settled {

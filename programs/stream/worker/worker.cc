@@ -74,7 +74,8 @@ void Leftovers::clean(const Jobs& started) {
   for (const auto& [job, submissions] : started) {
     known_[job].insert(submissions.begin(), submissions.end());
   }
-  for (const std::string& name : store_.list(folder_)) {  // folders, or for S3 whole paths
+  // A directory lists the jobs' folders, and S3 lists whole paths. Both begin with the job's name.
+  for (const std::string& name : store_.list(folder_)) {
     if (const auto job = percent_decode(name.substr(0, name.find('/')))) {
       known_.try_emplace(*job);
     }
@@ -86,8 +87,8 @@ void Leftovers::clean(const Jobs& started) {
 }
 
 void Leftovers::clean(const std::string& job, std::set<std::string>& submissions) {
-  // Read this before the list of savepoints. A savepoint that is created in between then refers to
-  // this checkpoint or a later one.
+  // Ask for the newest checkpoint before the list of savepoints. A savepoint that is created in
+  // between then refers to this checkpoint or a later one, so its files are not deleted.
   const auto newest = place_of(job, 0);
   const auto status = ask(client_, verbs::Info{job, worker_.pool}).wait();
   if (!newest.ok() || (!status.ok() && status.status().code() != Code::kNotFound)) {
@@ -123,8 +124,8 @@ void Leftovers::clean(const std::string& job, std::set<std::string>& submissions
   }
 }
 
-// Files of an old submission may still be needed: by a job that started from its state, or by a
-// savepoint.
+// Deletes the files of an old submission of a job, except for those that the checkpoints in
+// `needed` use. A savepoint may refer to them, or a new submission that started from the old state.
 bool Leftovers::clean_folder(const std::string& folder, const std::set<std::string>& needed) {
   std::vector<std::string> kept;
   for (const std::string& place : needed) {
@@ -150,14 +151,15 @@ Result<std::string> Leftovers::place_of(const std::string& job, uint64_t savepoi
 
 namespace {
 
-// The cluster considers a worker dead after this much silence. The goal is that results flow again
-// within two seconds.
+// The cluster considers a worker dead if it has heard nothing from it for this long. The time is
+// short so that the job of a dead worker produces results again within two seconds.
 constexpr auto kLease = std::chrono::milliseconds(1000);
 constexpr auto kBeatInterval = kLease / 5;
-// Must be shorter than the client's timeout for a response.
+// How long a STREAM.TAKE request waits for a job. It must be shorter than the client's timeout.
 constexpr auto kTakeWait = std::chrono::milliseconds(1000);
 constexpr auto kCleanInterval = std::chrono::seconds(10);
-// A job can exceed its memory limit by what it allocates in this interval.
+// The memory of each job is measured this often. A job can exceed its limit by as much as it
+// allocates in this time.
 constexpr auto kWeighInterval = std::chrono::milliseconds(100);
 constexpr auto kTick = std::chrono::milliseconds(5);
 
@@ -189,7 +191,8 @@ Result<std::unique_ptr<Worker>> Worker::make(WorkerOptions options) {
     options.memory_bytes = machine_memory() / 5 * 4 / options.slots;
   }
   if (!options.python.empty()) {
-    ::prctl(PR_SET_DUMPABLE, 0);  // stops Python functions from reading our token
+    // Keep Python functions, which run as the same user, from reading our access token from /proc.
+    ::prctl(PR_SET_DUMPABLE, 0);
   }
   auto client = connect(options);
   RETURN_IF_ERROR(client);
@@ -235,8 +238,8 @@ void Worker::request_jobs() {
     }
   }
   if (!taking_.has_value() && Clock::now() >= take_again_) {
-    // Each call renews the lease. So a worker without a free slot keeps calling, but without
-    // blocking.
+    // STREAM.TAKE also renews the worker's lease. A worker without a free slot therefore keeps
+    // sending it, but does not wait for a job.
     const bool is_full = jobs_.size() >= options_.slots;
     const verbs::Take verb = {options_.name, options_.pool, options_.slots,
                               Duration::millis(kLease.count())};
@@ -340,7 +343,8 @@ void Worker::beat() {
     if (said.ok()) {
       hear(*said);
     } else if (said.status().code() == Code::kNotFound) {
-      hear({});  // the cluster considers this worker dead
+      // The cluster has declared this worker dead and taken its jobs away, so stop all of them.
+      hear({});
     }
   }
   const auto now = Clock::now();

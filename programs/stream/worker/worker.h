@@ -46,7 +46,7 @@ namespace quorate::stream {
 // they are no longer needed.
 class Leftovers {
  public:
-  // The submission times of each job name, as decimal strings.
+  // For each job name, the times at which it was submitted, as decimal milliseconds since 1970.
   using Jobs = std::map<std::string, std::set<std::string>>;
 
   // Both arguments must outlive this object.
@@ -60,8 +60,8 @@ class Leftovers {
   void clean(const std::string& job, std::set<std::string>& submissions);
   // Deletes the unneeded files of a folder. Returns false if some are still needed.
   bool clean_folder(const std::string& folder, const std::set<std::string>& needed);
-  // Returns the path of a savepoint's file, or of the newest checkpoint's for 0. Returns "" if
-  // there is no file.
+  // Returns the path of the file for the job's savepoint with this number, or for its newest
+  // checkpoint if `savepoint` is 0. Returns "" if there is no such file.
   [[nodiscard]] Result<std::string> place_of(const std::string& job, uint64_t savepoint);
 
   Client& client_;
@@ -118,15 +118,18 @@ class Worker {
 
   const WorkerOptions options_;
   const std::unique_ptr<Client> client_;
-  const std::unique_ptr<Client> waiting_;  // for blocking calls, which would delay the heartbeats
+  // for the blocking STREAM.TAKE, which would delay heartbeats
+  const std::unique_ptr<Client> waiting_;
   std::optional<wire::Asked<verbs::Take>> taking_;
   std::optional<wire::Asked<verbs::Beat>> beating_;
   Clock::time_point beat_at_;         // when the last heartbeat was sent
   Clock::time_point take_again_;      // earliest time of the next STREAM.TAKE
-  Process next_;                      // the spare process
+  Process next_;                      // a process started in advance for the next job
   Clock::time_point prepare_again_;   // earliest time to start another spare
   std::map<uint64_t, Running> jobs_;  // by token
-                                      // by token: since when a listed job has been missing here
+                                      // The jobs that the cluster lists for this worker but that do
+                                      // not run here, by token, each with the time when that was
+                                      // first noticed.
   std::map<uint64_t, Clock::time_point> missing_;
   Clock::time_point weigh_again_;  // time of the next memory check
   Leftovers::Jobs started_;        // jobs not yet passed to leftovers_
