@@ -180,7 +180,13 @@ std::vector<Topic> service_topics() {
 }
 
 std::vector<Topic> node_topics() {
-  return {{"server", "run one node", quorate::server::server_main, {}, {}, server_flags()},
+  return {{"init",
+           "generate the certificates and configuration of a new cluster",
+           quorate::server::init_main,
+           {},
+           {},
+           {{"--dir", "the directory to create"}, {"--hosts", "names that all nodes share"}}},
+          {"server", "run one node", quorate::server::server_main, {}, {}, server_flags()},
           {"config",
            "check a configuration, or show all settings",
            quorate::server::config_main,

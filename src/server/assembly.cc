@@ -464,6 +464,9 @@ void Assembly::watch() {
     admin_->update_lag();
     tell_refusals(now);
     tell_lost_writes();
+    if (tls_ != nullptr && certificate_watch_.poll(now)) {
+      reload_certificates();
+    }
     chronicle_.observe(admin_->status());
     chronicle_.observe_clock(clock_);
     chronicle_.observe(node_->counters(), node_->retries(), now);
@@ -524,7 +527,17 @@ void Assembly::tell_lost_writes() {
   }
 }
 
-Status Assembly::reload_certificates() {
+void Assembly::reload_certificates() {
+  const Status status = load_certificates();
+  if (status.ok()) {
+    log_.info("reload", {{"certificate", config_.tls_certificate}});
+    return;
+  }
+  certificate_watch_.retry_later(clock_.now());
+  log_.warning("reload", {{"what", "nothing was reloaded"}, {"why", status.message()}});
+}
+
+Status Assembly::load_certificates() {
   if (tls_ == nullptr) {
     return Status(Code::kPreconditionFailed, "this node has no certificate");
   }

@@ -30,6 +30,7 @@
 #include "os/process.h"
 #include "resp/frontend.h"
 #include "rpc/packing_net.h"
+#include "server/access/certificate_watch.h"
 #include "server/chronicle.h"
 #include "server/config.h"
 #include "server/key_groups.h"
@@ -80,8 +81,8 @@ class Assembly {
   // stops at once.
   void stop(Others others = Others::kGoOn);
   // Reloads the certificate, its key and the CA certificate. Open connections stay. On failure the
-  // node keeps the old ones.
-  [[nodiscard]] Status reload_certificates();
+  // node keeps the old ones. Logs the result. The node also does this when the files change.
+  void reload_certificates();
 
   [[nodiscard]] os::Loop& loop() { return *loop_; }
   [[nodiscard]] node::Node& node() { return *node_; }
@@ -115,6 +116,7 @@ class Assembly {
   void sync_audit();
   [[nodiscard]] Status open_resp();
   [[nodiscard]] std::string resp_address() const;
+  [[nodiscard]] Status load_certificates();
   void watch();
   void tell_ready(bool ready, const std::string& why);
   void tell_refusals(Instant now);
@@ -128,6 +130,8 @@ class Assembly {
   const Config config_;
   const Options options_;
   const Log& log_;
+  CertificateWatch certificate_watch_{
+      std::vector{config_.tls_authority, config_.tls_certificate, config_.tls_key}};
   os::Clock clock_;
   Metrics metrics_;
   std::unique_ptr<os::Loop> loop_;

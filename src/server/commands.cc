@@ -134,11 +134,10 @@ Creates certificates for a cluster, and an authority that signs them.
   --hosts HOST,...  names and addresses by which clients reach the nodes
                     (localhost,127.0.0.1)
 
-For three nodes on three machines:
-  quorate certs node 1 --hosts db1.example,10.0.0.1     and so on for 2 and 3
-  copy ca.pem, node-N.pem and node-N.key to node N; keep ca.key in a safe place
-  quorate server --node 1 --tls-directory certs ...
-  quorate kv get greeting --tls-authority certs/ca.pem
+'quorate init' creates the certificates of a new cluster. Use this command to
+renew one, or to add a node:
+  quorate certs node 1 --hosts db1.example,10.0.0.1 --dir quorate-cluster
+Copy node-1.pem and node-1.key to the node, which loads them within seconds.
 
 Exit codes: 0 done; 1 failed; 2 wrong command line.
 )";

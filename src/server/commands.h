@@ -22,6 +22,7 @@ inline constexpr int kExitRefused = 3;  // rejected by its data or cluster: need
 [[nodiscard]] int server_main(const Words& words);
 [[nodiscard]] int dev_main(const Words& words);
 [[nodiscard]] int config_main(const Words& words);
+[[nodiscard]] int init_main(const Words& words);
 [[nodiscard]] int certs_main(const Words& words);
 [[nodiscard]] int audit_main(const Words& words);
 

@@ -30,7 +30,8 @@ constexpr std::string_view kServerHelp =
 
 Runs one node in the foreground. SIGTERM and SIGINT stop it gracefully; a second
 signal stops it at once. To stop all nodes of a cluster together, use SIGUSR1.
-SIGHUP reads the certificate, its key and the authority again.
+A changed certificate, key or CA certificate is loaded within seconds, or at
+once after SIGHUP.
 Flags override the environment, and the environment overrides the file:
 
   quorate server --config /etc/quorate.conf
@@ -167,12 +168,7 @@ int run(Config config, const std::vector<std::string>& doubts) {
   }
   const os::Signals signals(assembly.loop(), {SIGTERM, SIGINT, SIGUSR1, SIGHUP}, [&](int signal) {
     if (signal == SIGHUP) {  // sent by certificate renewal hooks
-      const Status reloaded = assembly.reload_certificates();
-      if (reloaded.ok()) {
-        log.info("reload", {{"certificate", config.tls_certificate}});
-      } else {
-        log.warning("reload", {{"what", "nothing was reloaded"}, {"why", reloaded.message()}});
-      }
+      assembly.reload_certificates();
       return;
     }
     assembly.stop(signal == SIGUSR1 ? Assembly::Others::kStopToo : Assembly::Others::kGoOn);
@@ -219,7 +215,7 @@ std::vector<std::string> doubts_of(const Config& config, const ConfigSources& so
     doubts.push_back("the certificate " + config.tls_certificate +
                      (*days < 0 ? " has expired: other nodes and clients refuse it. Create"
                                 : " expires in " + std::to_string(*days) + " days: create") +
-                     " a new one with 'quorate certs', and send SIGHUP to the node");
+                     " a new one with 'quorate certs', and copy it to the node");
   }
   if (const Status status = check_acceptance(files_of(config));
       !status.ok() && days.ok() && *days >= 0) {

@@ -14,7 +14,7 @@ TOPICS = ["kv", "lock", "queue", "cache", "runs", "workers", "exec", "keyspace",
           "backup", "user", "token"]
 # Other tests run the examples of these.
 ELSEWHERE = {"tour", "dev", "stream", "worker", "restore", "server", "config", "certs", "audit",
-             "bench", "test", "completion", "version", "help"}
+             "init", "bench", "test", "completion", "version", "help"}
 # These need other machines, or an empty cluster.
 NOT_HERE = {"cluster remove", "cluster replace", "backup restore"}
 # These run until they are interrupted.

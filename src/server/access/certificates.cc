@@ -48,19 +48,16 @@ Status creation_error(const std::string& path) {
 
 bool exists(const std::string& path) { return ::access(path.c_str(), F_OK) == 0; }
 
-// Creates a file, and fails if it exists.
-Status write_new(const std::string& path, BIO* content, mode_t mode) {
+std::string_view text_of(BIO* memory) {
   char* bytes = nullptr;
-  const long size = BIO_get_mem_data(content, &bytes);
-  const int file = ::open(path.c_str(), O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, mode);
-  if (file < 0) {
-    return creation_error(path);
-  }
-  const bool written =
-      ::write(file, bytes, static_cast<size_t>(size)) == size && ::fsync(file) == 0;
-  const Status status = written ? Status::success() : creation_error(path);
-  ::close(file);
-  return status;
+  const long size = BIO_get_mem_data(memory, &bytes);
+  return {bytes, static_cast<size_t>(size)};
+}
+
+bool is_ip_address(const std::string& host) {
+  boost::system::error_code error;
+  (void)boost::asio::ip::make_address(host, error);
+  return !error;
 }
 
 Status write_pair(const std::string& stem, X509* certificate, EVP_PKEY* key) {
@@ -70,8 +67,8 @@ Status write_pair(const std::string& stem, X509* certificate, EVP_PKEY* key) {
       PEM_write_bio_X509(certificate_text.get(), certificate) != 1) {
     return failed("writing " + stem);
   }
-  RETURN_IF_ERROR(write_new(stem + ".key", key_text.get(), 0600));
-  return write_new(stem + ".pem", certificate_text.get(), 0644);
+  RETURN_IF_ERROR(write_new_file(stem + ".key", text_of(key_text.get()), 0600));
+  return write_new_file(stem + ".pem", text_of(certificate_text.get()), 0644);
 }
 
 Result<Certificate> read_certificate(const std::string& path) {
@@ -132,22 +129,9 @@ Result<Certificate> draft(EVP_PKEY* key, const std::string& name, int days) {
 std::string alternatives(const CertificateRequest& request) {
   std::string text = "DNS:" + request.name;
   for (const std::string& host : request.hosts) {
-    boost::system::error_code no_address;
-    (void)boost::asio::ip::make_address(host, no_address);
-    text += (no_address ? ",DNS:" : ",IP:") + host;
+    text += (is_ip_address(host) ? ",IP:" : ",DNS:") + host;
   }
   return text;
-}
-
-// The host becomes part of an OpenSSL configuration string, so it must contain nothing but a host.
-Status check_host(const std::string& host) {
-  const bool plain = !host.empty() && host.size() <= 253 &&
-                     host.find_first_not_of(
-                         "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ"
-                         "0123456789.-_:*") == std::string::npos;
-  return plain
-             ? Status::success()
-             : Status(Code::kInvalidArgument, "'" + host + "' is not a valid host name or address");
 }
 
 std::string hosts_of(X509* certificate) {
@@ -159,12 +143,37 @@ std::string hosts_of(X509* certificate) {
     GENERAL_NAME_print(text.get(), sk_GENERAL_NAME_value(names, i));
   }
   GENERAL_NAMES_free(names);
-  char* bytes = nullptr;
-  const long size = BIO_get_mem_data(text.get(), &bytes);
-  return std::string(bytes, static_cast<size_t>(size));
+  return std::string(text_of(text.get()));
 }
 
 }  // namespace
+
+Status write_new_file(const std::string& path, std::string_view content, mode_t mode) {
+  const int file = ::open(path.c_str(), O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, mode);
+  if (file < 0) {
+    return creation_error(path);
+  }
+  const bool written =
+      ::write(file, content.data(), content.size()) == std::ssize(content) && ::fsync(file) == 0;
+  const Status status = written ? Status::success() : creation_error(path);
+  ::close(file);
+  return status;
+}
+
+// The host becomes part of an OpenSSL configuration string, so it must contain nothing but a host.
+Status check_host(const std::string& host) {
+  const std::string_view name = std::string_view(host).substr(host.starts_with("*.") ? 2 : 0);
+  // Digits and dots alone are a mistyped address, and not a name.
+  const bool is_name = host.size() <= 253 && name.find_first_not_of("0123456789.") != name.npos &&
+                       name.find_first_not_of(
+                           "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ"
+                           "0123456789.-_") == name.npos;
+  if (is_name || (is_ip_address(host) && host.find('%') == host.npos)) {
+    return Status::success();
+  }
+  return {Code::kInvalidArgument,
+          "'" + host + "' is not a valid host name or address; it must not have a port"};
+}
 
 Status ensure_authority(const std::string& directory) {
   if (::mkdir(directory.c_str(), 0755) != 0 && errno != EEXIST) {

@@ -10,7 +10,10 @@
 // overwritten.
 #pragma once
 
+#include <sys/types.h>
+
 #include <string>
+#include <string_view>
 #include <vector>
 
 #include "base/status.h"
@@ -20,6 +23,11 @@ namespace quorate::server {
 
 inline constexpr int kAuthorityDays = 3650;
 inline constexpr int kCertificateDays = 825;
+
+// Creates and syncs a file. Fails if it exists.
+[[nodiscard]] Status write_new_file(const std::string& path, std::string_view content, mode_t mode);
+// Accepts what a certificate can name: an IP address, or a DNS name that may begin with "*.".
+[[nodiscard]] Status check_host(const std::string& host);
 
 // Creates the authority, and `directory`, unless they exist.
 [[nodiscard]] Status ensure_authority(const std::string& directory);

@@ -1,0 +1,51 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "server/access/certificate_watch.h"
+
+#include <sys/stat.h>
+
+#include <utility>
+
+namespace quorate::server {
+namespace {
+
+// Each failed attempt logs a warning, so attempts must be rare.
+constexpr Duration kCertificateRetryInterval = Duration::seconds(60);
+
+}  // namespace
+
+CertificateWatch::CertificateWatch(std::vector<std::string> paths)
+    : paths_(std::move(paths)), loaded_(fingerprint()), previous_(loaded_) {}
+
+bool CertificateWatch::poll(Instant now) {
+  // A certificate and its key are copied one after the other. Waiting until two polls agree avoids
+  // most warnings about a pair that does not match yet.
+  const std::string current = fingerprint();
+  if (std::exchange(previous_, current) != current) {
+    return false;
+  }
+  if (current == loaded_ && (!retry_at_.has_value() || now < *retry_at_)) {
+    return false;
+  }
+  loaded_ = current;
+  retry_at_.reset();
+  return true;
+}
+
+void CertificateWatch::retry_later(Instant now) { retry_at_ = now + kCertificateRetryInterval; }
+
+// Unlike the modification time, the change time cannot be preserved by a copy. It also reveals a
+// chown or chmod that makes a file readable.
+std::string CertificateWatch::fingerprint() const {
+  std::string text;
+  for (const std::string& path : paths_) {
+    struct stat file {};
+    if (::stat(path.c_str(), &file) == 0) {
+      text += std::to_string(file.st_ino) + " " + std::to_string(file.st_size) + " " +
+              std::to_string(file.st_ctim.tv_sec) + " " + std::to_string(file.st_ctim.tv_nsec);
+    }
+    text += '\n';
+  }
+  return text;
+}
+
+}  // namespace quorate::server

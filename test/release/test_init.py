@@ -1,0 +1,169 @@
+# SPDX-License-Identifier: Apache-2.0
+"""`quorate init` generates a working secure cluster, whose nodes load renewed certificates."""
+import contextlib
+import os
+import pathlib
+import shutil
+import socket
+import ssl
+import subprocess
+import time
+
+import pytest
+import redis
+
+from cluster import BINARY, HEALTHY_WITHIN, SETTINGS, Cluster
+
+
+def quorate(*words, **options):
+    return subprocess.run([BINARY, *map(str, words)], capture_output=True, text=True, timeout=60,
+                          check=False, env={}, **options)
+
+
+def certificate_at(host, port, authority, name=None):
+    """Connects as strictly as Python 3.13 does by default, and returns the node's certificate."""
+    trust = ssl.create_default_context(cafile=authority)
+    trust.verify_flags |= ssl.VERIFY_X509_STRICT
+    with socket.create_connection((host, port), 30) as plain:
+        with trust.wrap_socket(plain, server_hostname=name or host) as link:
+            return link.getpeercert(binary_form=True)
+
+
+def flags_for(folder):
+    """Returns the flags that use a node's files in place, instead of from /etc/quorate."""
+    return ["--config", folder / "quorate.conf", "--data", folder / "data", "--tls-directory",
+            folder, "--access-root-token-file", folder / "root.token"]
+
+
+@contextlib.contextmanager
+def running(folder):
+    settings = [f"--{key.replace('.', '-').replace('_', '-')}={value}"
+                for key, value in SETTINGS.items()]
+    with subprocess.Popen(["setpriv", "--pdeathsig", "KILL", BINARY, "server", *flags_for(folder),
+                           *settings]) as process:
+        try:
+            yield process
+        finally:
+            process.kill()
+
+
+def eventually(action, errors=(redis.RedisError,)):
+    deadline = time.monotonic() + HEALTHY_WITHIN
+    while True:
+        try:
+            return action()
+        except errors:
+            if time.monotonic() > deadline:
+                raise
+            time.sleep(0.1)
+
+
+def test_the_printed_url_reaches_a_cluster_with_tls_and_access_control(directory):
+    # The generated ports are fixed, so each test process uses its own loopback addresses.
+    hosts = [f"127.{100 + os.getpid() // 256 % 100}.{os.getpid() % 256}.{n}" for n in (1, 2, 3)]
+    made = pathlib.Path(directory) / "it's a cluster"
+    done = quorate("init", f"{hosts[0]},db1.example", *hosts[1:], "--dir", made)
+    assert done.returncode == 0, done.stderr
+    url, authority = done.stdout.strip(), str(made / "ca.pem")
+    with contextlib.ExitStack() as stack:
+        nodes = [stack.enter_context(running(made / f"node-{n}")) for n in (1, 2, 3)]
+        clients = [redis.Redis.from_url(url.replace(hosts[0], host), ssl_ca_certs=authority,
+                                        ssl_check_hostname=True) for host in hosts]
+        assert eventually(lambda: clients[0].set("greeting", "hello"))
+        for client in clients:
+            assert eventually(lambda client=client: client.get("greeting")) == b"hello"
+        with pytest.raises(redis.AuthenticationError):
+            redis.Redis(hosts[0], 7001, ssl=True, ssl_ca_certs=authority, retry=None).get("a")
+        assert certificate_at(hosts[0], 8001, authority, "db1.example")
+        with pytest.raises(ssl.SSLCertVerificationError):
+            certificate_at(hosts[1], 8001, authority, "db1.example")
+        nodes[0].kill()
+        script = '. "$1/client.env" && "$0" kv get greeting --timeout 60s'
+        assert subprocess.check_output(["sh", "-c", script, BINARY, made], timeout=90) == b"hello"
+
+
+def test_each_node_gets_valid_settings_and_only_its_own_secrets(tmp_path):
+    done = quorate("init", "db1.example,10.0.0.1", "10.0.0.2", "fd00::3", "--hosts",
+                   "redis.example,*.redis.example", cwd=tmp_path)
+    made = tmp_path / "quorate-cluster"
+    token = (made / "root.token").read_text().strip()
+    assert done.stdout == f"rediss://default:{token}@db1.example:7001\n"
+    assert token not in done.stderr
+    assert made.stat().st_mode & 0o077 == 0
+    for number, listen, names in [(1, "0.0.0.0", "DNS:db1.example IP Address:10.0.0.1"),
+                                  (2, "0.0.0.0", "IP Address:10.0.0.2"),
+                                  (3, "[::]", "IP Address:FD00:0:0:0:0:0:0:3")]:
+        folder = made / f"node-{number}"
+        assert {path.name for path in folder.iterdir()} == {
+            "quorate.conf", "install", "root.token", "ca.pem", f"node-{number}.pem",
+            f"node-{number}.key"}
+        checked = quorate("config", "check", *flags_for(folder))
+        assert (checked.returncode, checked.stderr) == (0, "")
+        assert f'listen = "{listen}:7001"' in (folder / "quorate.conf").read_text()
+        shown = quorate("certs", "show", "--dir", folder).stdout
+        assert f"{names} DNS:redis.example DNS:*.redis.example " in shown
+    (folder / "root.token").chmod(0o644)
+    (folder / "node-3.key").unlink()
+    checked = quorate("config", "check", *flags_for(folder))
+    assert checked.returncode == 2
+    assert "root.token may be read by others" in checked.stderr and "node-3.key" in checked.stderr
+
+
+@pytest.mark.parametrize("words", [
+    ["db1:7001"], ["10.0.0.256"], ["db1", "DB1"], ["0.0.0.0"], ["*.example"], ["db1", "127.0.0.1"],
+    ["db1", ""], ['db"1'], ["db1", "--hosts", "a b"], ["--dir", "here"]], ids=" ".join)
+def test_hosts_that_cannot_work_are_refused_before_anything_is_written(tmp_path, words):
+    done = quorate("init", *words, cwd=tmp_path)
+    assert (done.returncode, done.stdout, list(tmp_path.iterdir())) == (2, "", [])
+    assert "See: quorate help init" in done.stderr
+
+
+def test_an_existing_cluster_is_never_overwritten(tmp_path):
+    assert quorate("init", "db1", cwd=tmp_path).returncode == 0
+    key = (tmp_path / "quorate-cluster/ca.key").read_text()
+    done = quorate("init", "db1", cwd=tmp_path)
+    assert done.returncode == 1 and "it exists" in done.stderr
+    assert (tmp_path / "quorate-cluster/ca.key").read_text() == key
+
+
+def test_a_certificate_for_a_host_with_a_port_is_refused(tmp_path):
+    done = quorate("certs", "node", "1", "--hosts", "db1:7001", cwd=tmp_path)
+    assert done.returncode == 1 and "must not have a port" in done.stderr
+
+
+def test_a_node_loads_renewed_certificates_without_a_signal(directory, tmp_path):
+    authority, mounted = tmp_path / "authority", tmp_path / "secret"
+    names = ("ca.pem", "node-1.pem", "node-1.key")
+
+    def issue(version):
+        assert quorate("certs", "node", "1", "--dir", authority).returncode == 0
+        (mounted / version).mkdir(parents=True)
+        shutil.copy(authority / "ca.pem", mounted / version)
+        for name in names[1:]:
+            (authority / name).rename(mounted / version / name)
+        return ssl.PEM_cert_to_DER_cert((mounted / version / "node-1.pem").read_text())
+
+    def swap_as_kubernetes_does(version):
+        (mounted / "..new").symlink_to(version)
+        (mounted / "..new").rename(mounted / "..data")
+
+    def served():
+        return {certificate_at("127.0.0.1", port, authority / "ca.pem")
+                for port in (node.http, node.resp)}
+
+    first, second, third = issue("first"), issue("second"), issue("third")
+    swap_as_kubernetes_does("first")
+    for name in names:
+        (mounted / name).symlink_to(f"..data/{name}")
+    with Cluster(directory, count=1, settings={"tls.directory": str(mounted)}) as cluster:
+        node = cluster.nodes[1]
+        node.start()
+        assert eventually(served, OSError) == {first}
+        swap_as_kubernetes_does("second")
+        cluster.wait(lambda: "" if served() == {second} else "the new link was ignored")
+        # The files are overwritten in place, and the key arrives late.
+        shutil.copy(mounted / "third/node-1.pem", mounted / "node-1.pem")
+        cluster.wait(lambda: "" if "nothing was reloaded" in node.log_text() else "no warning")
+        assert served() == {second}
+        shutil.copy(mounted / "third/node-1.key", mounted / "node-1.key")
+        cluster.wait(lambda: "" if served() == {third} else "the new files were ignored")
