@@ -45,9 +45,19 @@ for last; do :; done
 case "$last" in *.xml) cp "$TREE/$name.xml" "$last" ;; esac
 if [ -e "$TREE/$name.out" ]; then cat "$TREE/$name.out"; exit 1; fi
 """
+# Offers every package, except those in the file `unknown`.
+APT_CACHE = """
+shift
+for name; do
+  version=1.0
+  if grep -qsx "$name" "$TREE/unknown"; then version="(none)"; fi
+  printf '%s:\\n  Installed: (none)\\n  Candidate: %s\\n' "$name" "$version"
+done
+"""
 PROGRAMS = {
     "bin/dpkg-query": 'grep -qx "$3" "$TREE/missing" || echo installed',
     "bin/apt-get": 'echo "apt-get $*" >>"$TREE/calls"',
+    "bin/apt-cache": APT_CACHE,
     "bin/id": "echo 0",
     "bin/clang-format-14": 'echo "$@"',
     "bin/cmake": 'echo "cmake $*" >>"$TREE/calls"; cp "$TREE/rules" "build/$2/build.ninja"',
@@ -152,6 +162,38 @@ class Help(Tree):
         for line in usage.split("\n\n")[1].splitlines():
             command = line.split()[0]
             self.assertIn(f"./dev {command}", self.call("./dev", command, "--help")[1])
+
+
+class Setup(Tree):
+    BOOST = "libboost1.81-dev\nlibboost1.83-dev\n"
+
+    def test_it_installs_the_first_alternative_that_the_system_offers(self):
+        self.write("missing", self.BOOST)
+        for unknown, chosen in (("", "libboost1.81-dev"), ("libboost1.81-dev", "libboost1.83-dev")):
+            self.write("unknown", unknown)
+            self.assertEqual(self.call("./dev", "setup", "build")[0], 0)
+            self.assertTrue(self.read("calls").endswith(f"=300 {chosen}\n"), self.read("calls"))
+
+    def test_an_installed_alternative_is_enough(self):
+        self.write("missing", "libboost1.81-dev\n")
+        self.assertEqual(self.call("./dev", "setup", "build")[0], 0)
+        self.assertEqual(self.read("calls"), "")
+
+    def test_a_system_without_a_package_is_pointed_to_the_container(self):
+        self.write("missing", self.BOOST + "cmake\n")
+        self.write("unknown", self.BOOST)
+        code, output = self.call("./dev", "build")
+        self.assertEqual((code, self.read("calls")), (1, "apt-get update -q\n"))
+        self.assertRegex(output, "(?s)libboost1.81-dev or libboost1.83-dev.*podman run")
+
+    def test_a_system_without_apt_is_pointed_to_the_container(self):
+        (self.root / "few").mkdir()
+        for name in ("bash", "dirname", "readlink"):
+            (self.root / "few" / name).symlink_to(shutil.which(name))
+        self.environment["PATH"] = self.root / "few"
+        code, output = self.call("./dev", "up")
+        self.assertEqual(code, 1)
+        self.assertRegex(output, "(?s)no apt-get.*podman run")
 
 
 class Build(Tree):

@@ -33,24 +33,31 @@ jobs:
       - run: ./dev ci
 
   package:
-    runs-on: ubuntu-latest
+    strategy:
+      matrix:
+        include:
+          - {architecture: amd64, runner: ubuntu-24.04}
+          - {architecture: arm64, runner: ubuntu-24.04-arm}
+    runs-on: ${{ matrix.runner }}
     container:
       image: debian:bookworm
-      options: --privileged        # debootstrap makes devices, and the test mounts /proc
-    timeout-minutes: 120
+      options: --privileged --init # the image is bootstrapped here, and the tests run containers
+    timeout-minutes: 180
     steps:
       - name: what the checkout needs
         run: apt-get update && apt-get install -y --no-install-recommends git ca-certificates
       - uses: actions/checkout@v4
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: ./dev package --optimized
-      - name: the packages work on a machine that has nothing else
+      - name: run the release files
+        # Podman cannot keep its images on the overlay file system of this container.
         run: |
-          apt-get install -y --no-install-recommends debootstrap iproute2
-          tools/package_test build/package
+          TMPDIR="$RUNNER_TEMP" QUORATE_PACKAGES=build/package \
+            ./dev pytest --soak test/release/test_package.py
+      - run: ./dev docs
       - uses: actions/upload-artifact@v4
         with:
-          name: packages
+          name: ${{ matrix.architecture }}
           path: build/package/
 
   release:
@@ -61,12 +68,17 @@ jobs:
       contents: write
     steps:
       - uses: actions/download-artifact@v4
-        with:
-          name: packages
-          path: packages
+      - name: join the files of both architectures
+        run: |
+          (cd amd64 && sha256sum --check SHA256SUMS)
+          (cd arm64 && sha256sum --check SHA256SUMS)
+          mv amd64 packages
+          mv arm64/*arm64* packages/
+          cd packages
+          sha256sum quorate* >SHA256SUMS
       - name: the tag is the version of the sources
         run: test -f "packages/quorate-${GITHUB_REF_NAME#v}.tar.gz"
-      - name: attach the packages to the release
+      - name: attach the files to the release
         env:
           GH_TOKEN: ${{ github.token }}
         run: gh release create "$GITHUB_REF_NAME" packages/* --repo "$GITHUB_REPOSITORY" --generate-notes

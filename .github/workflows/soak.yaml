@@ -26,7 +26,8 @@ jobs:
         run: |
           sed -i 's/^Types: deb$/Types: deb deb-src/' /etc/apt/sources.list.d/debian.sources
           apt-get update
-      - run: ./dev soak --minutes 300 --complete
+      # Podman cannot keep its images on the overlay file system of this container.
+      - run: TMPDIR="$RUNNER_TEMP" ./dev soak --minutes 300 --complete
       - uses: actions/upload-artifact@v4
         if: always()
         with:

@@ -1,77 +1,90 @@
 # SPDX-License-Identifier: Apache-2.0
-# A three-node cluster for development, reachable only from this machine:
-#   podman build -f deploy/container/Containerfile -t quorate .
-#   podman compose -f deploy/compose/compose.yaml up
-#   curl http://127.0.0.1:8001/readyz; redis-cli -p 7001 set greeting hello
-# Access control is off: anyone who can reach a port has all rights. The ports are published only on
-# 127.0.0.1, and other containers can connect only if they join this network. Before you allow other
-# clients, enable TLS and access control: uncomment the settings and volumes below, and create the
-# files that they name. Compose expects ./certs next to this file:
-#   cd deploy/compose
-#   quorate certs node 1 2 3 --hosts localhost,127.0.0.1,node1,node2,node3 --dir certs
-#   openssl rand -hex 32 > certs/root.token; mv certs/ca.key ~    # keep ca.key elsewhere
-#   chmod 600 certs/*; sudo chown -R 700 certs
-# Redis Cluster clients are redirected to node1:7001 and so on, so they must run in this network.
+# A cluster for development: three nodes, a load balancer, a task worker and a stream worker.
+#   docker load -i quorate-image-*.tar
+#   docker compose -f deploy/compose/compose.yaml up           # or podman, in both commands
+#   redis-cli -p 7001 set greeting hello                       # the console is at 127.0.0.1:8001
+# With "--profile monitoring" before "up", Prometheus is at 127.0.0.1:9090, Grafana at 127.0.0.1:3000.
+#
+# Access control is off: anyone who can reach a port has all rights, and can run commands in the
+# workers. So the ports are published only on 127.0.0.1. For other clients, use the Helm chart or
+# docs/guide/production.md.
 name: quorate
 
-x-node: &node
-  image: quorate
+x-quorate: &quorate
+  image: localhost/quorate:0.1.0
   # A restart helps after exit code 1 (runtime failure), but not after 2 (invalid settings) or 3 (data
   # unusable, or rejected by the cluster). Compose cannot distinguish the codes, so it gives up after
   # ten attempts, which take about two minutes. 'compose logs' shows the reason.
   restart: on-failure:10
   stop_grace_period: 20s
 
-x-environment: &environment
-  QUORATE_CLUSTER_NODES: >-
-    1=node1:9001,http=node1:8001,2=node2:9001,http=node2:8001,3=node3:9001,http=node3:8001
+x-node: &node
+  <<: *quorate
+  healthcheck:
+    test: [CMD, curl, --fail, --silent, "http://127.0.0.1:8001/readyz"]
+    interval: 10s
+    start_period: 60s
 
-  # QUORATE_TLS_DIRECTORY: /certs
-  # QUORATE_ACCESS_CONTROL: "true"
-  # QUORATE_ACCESS_ROOT_TOKEN_FILE: /certs/root.token
+x-cluster: &cluster
+  QUORATE_CLUSTER_NODES: 1=db1:9001,http=db1:8001,2=db2:9001,http=db2:8001,3=db3:9001,http=db3:8001
+  QUORATE_CONSENSUS_PRESET: production
 
 services:
-  node1:
+  db1:
     <<: *node
-    hostname: node1
-    environment:
-      <<: *environment
-      QUORATE_NODE: "1"
-      QUORATE_RAFT_ADVERTISE: node1:9001
-      QUORATE_HTTP_ADVERTISE: node1:8001
-      QUORATE_RESP_ADVERTISE: node1:7001
-    ports: ["127.0.0.1:8001:8001", "127.0.0.1:7001:7001"]
-    volumes:
-      - node1:/data
-      # - ./certs:/certs:ro
-  node2:
+    environment: {<<: *cluster, QUORATE_NODE: "1"}
+    volumes: ["db1:/data"]
+  db2:
     <<: *node
-    hostname: node2
-    environment:
-      <<: *environment
-      QUORATE_NODE: "2"
-      QUORATE_RAFT_ADVERTISE: node2:9001
-      QUORATE_HTTP_ADVERTISE: node2:8001
-      QUORATE_RESP_ADVERTISE: node2:7001
-    ports: ["127.0.0.1:8002:8001", "127.0.0.1:7002:7001"]
-    volumes:
-      - node2:/data
-      # - ./certs:/certs:ro
-  node3:
+    environment: {<<: *cluster, QUORATE_NODE: "2"}
+    volumes: ["db2:/data"]
+  db3:
     <<: *node
-    hostname: node3
-    environment:
-      <<: *environment
-      QUORATE_NODE: "3"
-      QUORATE_RAFT_ADVERTISE: node3:9001
-      QUORATE_HTTP_ADVERTISE: node3:8001
-      QUORATE_RESP_ADVERTISE: node3:7001
-    ports: ["127.0.0.1:8003:8001", "127.0.0.1:7003:7001"]
+    environment: {<<: *cluster, QUORATE_NODE: "3"}
+    volumes: ["db3:/data"]
+
+  load-balancer:
+    image: haproxy:2.6
+    restart: on-failure:10
+    environment: {QUORATE_COMPOSE: "1"}
+    ports: ["127.0.0.1:7001:7001", "127.0.0.1:8001:8001"]
+    volumes: ["../haproxy/haproxy.cfg:/usr/local/etc/haproxy/haproxy.cfg:ro,z"]
+
+  task-worker:
+    <<: *quorate
+    init: true  # reaps the processes that tasks leave behind
+    command: [worker, --dir, /data]
+    environment: {QUORATE_NODES: "db1:8001,db2:8001,db3:8001"}
+    depends_on: [db1, db2, db3]
+
+  stream-worker:
+    <<: *quorate
+    init: true
+    command: [stream, worker, --cluster, "db1:7001,db2:7001,db3:7001", --slots, "2",
+              --python, /usr/bin/python3, --checkpoints, /data/checkpoints]
+    volumes: ["checkpoints:/data"]
+    depends_on: [db1, db2, db3]
+
+  prometheus:
+    image: prom/prometheus:v2.42.0
+    profiles: [monitoring]
+    ports: ["127.0.0.1:9090:9090"]
     volumes:
-      - node3:/data
-      # - ./certs:/certs:ro
+      - ./prometheus.yaml:/etc/prometheus/prometheus.yml:ro,z
+      - ../prometheus/alerts.yaml:/etc/prometheus/alerts.yaml:ro,z
+
+  grafana:
+    image: grafana/grafana:11.6.0
+    profiles: [monitoring]
+    environment: {GF_AUTH_ANONYMOUS_ENABLED: "true"}
+    ports: ["127.0.0.1:3000:3000"]
+    volumes:
+      - ./grafana-source.yaml:/etc/grafana/provisioning/datasources/quorate.yaml:ro,z
+      - ./grafana-dashboards.yaml:/etc/grafana/provisioning/dashboards/quorate.yaml:ro,z
+      - ../grafana:/etc/grafana/dashboards:ro,z
 
 volumes:
-  node1:
-  node2:
-  node3:
+  db1:
+  db2:
+  db3:
+  checkpoints:

@@ -1,5 +1,11 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Checks the contents of the release files. tools/package_test runs them on a minimal Debian."""
+"""Checks the release files, and runs them with systemd, Compose and Helm.
+
+QUORATE_PACKAGES names a directory that ./dev package has written. Without it, they are built.
+"""
+import base64
+import contextlib
+import json
 import os
 import pathlib
 import re
@@ -7,22 +13,35 @@ import shutil
 import subprocess
 import sys
 import tarfile
+import urllib.request
 
 import pytest
+import redis
+import yaml
 
 from cluster import BINARY
+from containers import Podman, eventually, require, run
+from network import Network, inside
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 ENGINE = pathlib.Path(BINARY).with_name("quorate-stream")
-
-
-def run(*command, **options):
-    return subprocess.run(list(map(str, command)), check=True, text=True, timeout=300,
-                          stdout=subprocess.PIPE, **options).stdout
+MACHINE = "localhost/machine"
+# This job needs Python in the stream worker.
+STREAM_JOB = """
+CREATE FUNCTION twice(amount BIGINT) RETURNS BIGINT LANGUAGE python AS $$
+def twice(amount):
+    return 2 * amount
+$$;
+CREATE TABLE orders (customer VARCHAR, amount BIGINT) WITH (connector = 'queue');
+CREATE TABLE totals (customer VARCHAR, total BIGINT) WITH (connector = 'keys', value = 'total');
+INSERT INTO totals SELECT customer, sum(twice(amount)) FROM orders GROUP BY customer;
+"""
 
 
 @pytest.fixture(scope="module")
 def packages(tmp_path_factory):
+    if given := os.environ.get("QUORATE_PACKAGES"):
+        return pathlib.Path(given).resolve()
     made = tmp_path_factory.mktemp("packages")
     run(ROOT / "tools/package", BINARY, made, env={**os.environ, "PYTHON": sys.executable})
     return made
@@ -31,7 +50,7 @@ def packages(tmp_path_factory):
 @pytest.mark.soak
 def test_the_checksums_are_those_of_all_files(packages):
     lines = run("sha256sum", "--check", "SHA256SUMS", cwd=packages).splitlines()
-    assert len(lines) == len(list(packages.iterdir())) - 1 == (4 if ENGINE.exists() else 3)
+    assert len(lines) == len(list(packages.iterdir())) - 1 == (8 if ENGINE.exists() else 7)
 
 
 @pytest.mark.soak
@@ -43,7 +62,7 @@ def test_the_debian_package(packages, tmp_path):
     assert run(tmp_path / "usr/bin/quorate", "--version") == f"quorate {version}\n"
     for name in ("lib/systemd/system/quorate.service", "lib/systemd/system/quorate-worker.service",
                  "usr/bin/quorate-bench",
-                 "usr/share/doc/quorate/examples/quorate.conf",
+                 "usr/share/doc/quorate/deploy/haproxy/haproxy.cfg",
                  "usr/share/bash-completion/completions/quorate"):
         assert (tmp_path / name).stat().st_size > 0, name
 
@@ -62,14 +81,36 @@ def test_the_package_of_the_stream_engine_brings_its_libraries(packages, tmp_pat
 
 
 @pytest.mark.soak
-@pytest.mark.skipif(not ENGINE.exists(), reason="run ./dev build stream")
-def test_the_container_file_has_the_programs_and_libraries_of_the_packages(packages):
-    words = set(re.split(r"[\s/]+", (ROOT / "deploy/container/Containerfile").read_text()))
-    for package in packages.glob("*.deb"):
-        files = re.findall(r"usr/(?:bin|lib/quorate)/(\S+)", run("dpkg-deb", "--contents", package))
-        libraries = re.findall(r"\b\S*lib[^\s,]+", run("dpkg-deb", "--field", package, "Depends"))
-        assert files and libraries
-        assert {*files, *libraries} - words <= {"libc6", "libgcc-s1"}  # every Debian has these
+def test_the_list_of_dependencies_has_versions_and_licences(packages):
+    text = next(packages.glob("quorate-dependencies-*.md")).read_text()
+    for name in ("OpenSSL", "Boost", "Lua", "librdkafka", "DuckDB", "preact"):
+        assert re.search(rf"^\| {name} \| \d\S+ \| [A-Z]", text, re.M), name
+    assert re.search(r"^\| python3 \| 3\.", text, re.M)
+
+
+@pytest.mark.soak
+def test_the_server_of_the_tarball_runs_in_a_root_without_any_library(packages, tmp_path):
+    run("tar", "-xf", next(packages.glob("quorate-*-linux-*.tar.gz")), "--strip-components=1",
+        "-C", tmp_path)
+    (tmp_path / "etc").mkdir()
+    (tmp_path / "etc/hosts").write_text("".join(f"{Network.host(n)} db{n}\n" for n in (1, 2, 3)))
+    # Without an override, a static glibc would obey this file and never read /etc/hosts.
+    (tmp_path / "etc/nsswitch.conf").write_text("hosts: resolve\n")
+    with Network(3) as network, contextlib.ExitStack() as stack:
+        def program(number):
+            return ["nsenter", f"--net=/run/netns/{network.namespace(number)}", "unshare",
+                    f"--root={tmp_path}", "/quorate"]
+
+        run(*program(1), "init", "db1", "db2", "db3", "--dir", "/made")
+        for number in (1, 2, 3):
+            own = f"/made/node-{number}"
+            stack.callback(stack.enter_context(subprocess.Popen(
+                [*program(number), "server", "--config", f"{own}/quorate.conf", "--data",
+                 f"{own}/data", "--tls-directory", own, "--storage-segment-bytes", "1MiB",
+                 "--access-root-token-file", f"{own}/root.token"])).kill)
+        client = ["--tls-authority", "/made/ca.pem", "--token", "@/made/root.token", "--node"]
+        eventually(lambda: run(*program(1), "kv", "put", "greeting", "hello", *client, "db2:8001"))
+        eventually(lambda: run(*program(1), "kv", "get", "greeting", *client, "db3:8001"), "hello")
 
 
 @pytest.mark.soak
@@ -98,3 +139,331 @@ def test_the_sources(packages):
     archive = next(packages.glob("quorate-*.tar.gz"))
     with tarfile.open(archive) as sources:
         assert archive.name.replace(".tar.gz", "/CMakeLists.txt") in sources.getnames()
+
+
+# ---- containers ---------------------------------------------------------------------------------
+
+@pytest.fixture(scope="module")
+def images(packages, tmp_path_factory):
+    """Podman with the image of the release, and a minimal Debian that has systemd but no Python."""
+    root = tmp_path_factory.mktemp("machine") / "root.tar"
+    with Podman() as made:
+        made("load", "-i", next(packages.glob("quorate-image-*.tar")))
+        made.image = made("images", "--format", "{{.Repository}}:{{.Tag}}").strip()
+        suite = re.search("^VERSION_CODENAME=(.*)", open("/etc/os-release").read(), re.M)[1]
+        package = next(packages.glob("quorate_*.deb"))
+        run("mmdebstrap", "--variant=apt", "--include=systemd,haproxy,prometheus",
+            f"--customize-hook=upload {package} /root/quorate.deb",
+            '--customize-hook=chroot "$1" apt-get install -y --no-install-recommends '
+            "/root/quorate.deb",
+            '--customize-hook=chroot "$1" systemctl disable haproxy prometheus', suite, root)
+        made("import", root, MACHINE)
+        root.unlink()
+        yield made
+
+
+@pytest.fixture
+def podman(images, request):
+    yield images
+    if request.node.failed:
+        images.print_logs()
+    images.remove_containers()
+
+
+def on_network(network, number, hosts):
+    """Returns the options that put a container into a namespace, where host N has address N."""
+    return [f"--network=ns:/run/netns/{network.namespace(number)}",
+            *(f"--add-host={host}:{network.host(at)}" for at, host in enumerate(hosts, 1))]
+
+
+@pytest.mark.soak
+def test_the_production_page_with_systemd_and_haproxy(podman, tmp_path):
+    hosts = ["db1", "db2", "db3", "balancer"]
+
+    def on(host, script):
+        return podman("exec", "-w", "/root", host, "sh", "-ec", script).strip()
+
+    def copy(path, host, target):
+        podman("cp", f"balancer:/root/{path}", tmp_path / "copied")
+        podman("cp", tmp_path / "copied", f"{host}:{target}")
+        run("rm", "-r", tmp_path / "copied")
+
+    def operator(command):
+        return on("balancer", f". quorate-cluster/client.env; {command}")
+
+    def pid(host):
+        return int(on(host, "systemctl show --value -p MainPID quorate"))
+
+    with Network(4) as network, inside(network.namespace(4)):
+        for number, host in enumerate(hosts, 1):
+            # The sandbox of the unit needs the capability, to create its mount namespace.
+            podman("run", "-d", "--name", host, "--systemd=always", "--cap-add=SYS_ADMIN",
+                   *on_network(network, number, hosts), MACHINE, "/lib/systemd/systemd")
+        url = on("balancer", f"quorate init db1 db2 db3 --hosts {network.host(4)}")
+        for number, host in enumerate(hosts[:3], 1):
+            copy(f"quorate-cluster/node-{number}", host, f"/root/node-{number}")
+            eventually(lambda host=host: on(host, "systemctl is-active multi-user.target"))
+            on(host, f"node-{number}/install")
+        eventually(lambda: operator("quorate cluster status"))
+
+        on("balancer", "cp quorate-cluster/ca.pem /etc/haproxy/quorate-ca.pem\n"
+                       "cp /usr/share/doc/quorate/deploy/haproxy/haproxy.cfg /etc/haproxy\n"
+                       "systemctl start haproxy")
+        podman("cp", "balancer:/root/quorate-cluster/ca.pem", tmp_path)
+        client = redis.Redis.from_url(url.replace("db1", network.host(4)), socket_timeout=10,
+                                      ssl_ca_certs=str(tmp_path / "ca.pem"))
+        eventually(lambda: client.set("greeting", "hello"))
+        for number in (1, 2, 3):  # one of them has the client's connection
+            network.isolate(number)
+            eventually(lambda: client.get("greeting"), b"hello")
+            network.heal()
+        client.close()
+
+        before = pid("db1")
+        on("db1", "systemctl reload quorate")
+        eventually(lambda: on("db1", "journalctl -u quorate | grep -c 'reload certificate='"), "1")
+        operator("quorate certs node 1 --hosts db1,balancer --dir quorate-cluster")
+        for name in ("node-1.pem", "node-1.key"):
+            copy(f"quorate-cluster/{name}", "db1", f"/root/{name}")
+        on("db1", "cp node-1.pem node-1.key /etc/quorate")
+        eventually(lambda: on("db1", "journalctl -u quorate | grep -c 'reload certificate='"), "2")
+        assert pid("db1") == before
+        on("db1", "systemctl restart quorate")
+        killed = pid("db2")
+        on("db2", f"kill -KILL {killed}")
+        eventually(lambda: pid("db2") not in (0, killed), True)
+        for host in ("db1", "db2"):
+            eventually(lambda host=host: operator(f"quorate kv get greeting --node {host}:8001"),
+                       "hello")
+
+        token = operator("quorate token create worker --grant writer")
+        on("db3", "install -m 644 node-3/ca.pem /etc/quorate-ca.pem\n"
+                  f"printf '%s\\n' QUORATE_NODES=db1:8001,db2:8001 QUORATE_TOKEN={token} "
+                  "QUORATE_TLS_AUTHORITY=/etc/quorate-ca.pem >/etc/quorate/worker.env\n"
+                  "systemctl enable --now quorate-worker")
+        assert operator("cd /; timeout 120 quorate exec -- id -un") == "quorate-worker"
+        on("db3", "systemctl restart quorate-worker")
+        assert operator("cd /; timeout 120 quorate exec -- echo again") == "again"
+
+        on("db3", "echo 'nonsense = 1' >>/etc/quorate/quorate.conf; systemctl restart quorate")
+        eventually(lambda: on("db3", "systemctl show --value -p ActiveState quorate"), "failed")
+
+
+def use_workers(shell):
+    """Runs a task and a stream job. `shell` runs a script in a container that reaches the nodes."""
+    assert shell("timeout 120 quorate exec -- id -u") == "700\n"
+    shell("""quorate queue produce orders '{"customer":"ada","amount":4}'""")
+    shell("cat >/tmp/totals.sql; quorate stream submit /tmp/totals.sql", input=STREAM_JOB)
+    eventually(lambda: shell("quorate kv get totals:ada"), "8")
+
+
+@pytest.mark.soak
+def test_compose_serves_one_address_while_each_node_is_killed(podman, tmp_path):
+    """Debian's HAProxy and Prometheus stand in for their images. Grafana is not started."""
+    require("docker-compose")
+    (tmp_path / "debian.yaml").write_text(json.dumps({"services": {
+        "load-balancer": {"image": MACHINE,
+                          "command": ["haproxy", "-f", "/usr/local/etc/haproxy/haproxy.cfg"]},
+        "prometheus": {"image": MACHINE, "command": ["prometheus"]}}}))
+    socket = f"unix://{podman.folder}/api"
+    compose = ["env", f"DOCKER_HOST={socket}", "docker-compose", "--profile", "monitoring", "-f",
+               ROOT / "deploy/compose/compose.yaml", "-f", tmp_path / "debian.yaml"]
+
+    def shell(script, **options):
+        return run(*compose, "exec", "-T", "task-worker", "sh", "-ec", script, **options)
+
+    def prometheus(query):
+        with urllib.request.urlopen(f"http://127.0.0.1:9090/api/v1/query?query={query}") as got:
+            return json.load(got)["data"]["result"][0]["value"][1]
+
+    # Podman creates its bridge and firewall rules in this namespace, and not on the host.
+    with Network(1) as network, inside(network.namespace(1)), contextlib.ExitStack() as stack:
+        stack.callback(stack.enter_context(subprocess.Popen(
+            [*podman.command, "system", "service", "--time=0", socket])).terminate)
+        eventually(lambda: run(*compose, "ps"))
+        stack.callback(run, *compose, "down", "--timeout", "0", "--volumes")
+        stack.callback(podman.print_logs)
+        run(*compose, "up", "--detach", "db1", "db2", "db3", "load-balancer", "task-worker",
+            "stream-worker", "prometheus")
+        client = redis.Redis("127.0.0.1", 7001, socket_timeout=10)
+        eventually(lambda: client.set("greeting", "hello"))
+        use_workers(shell)
+        assert shell("""python3 -c 'import quorate
+print(quorate.Client(["load-balancer:8001"]).get("greeting").text)'""") == "hello\n"
+        for node in ("db1", "db2", "db3"):
+            eventually(lambda: prometheus("sum(quorate_node_ready)"), "3")
+            run(*compose, "stop", "--timeout", "0", node)
+            eventually(lambda node=node: client.set(node, "was killed"))
+            eventually(lambda: prometheus("sum(up)"), "2")
+            run(*compose, "start", node)
+        eventually(lambda: client.mget("db1", "db2", "db3"), [b"was killed"] * 3)
+
+
+# ---- Kubernetes ---------------------------------------------------------------------------------
+
+@contextlib.contextmanager
+def api_server(folder):
+    """Runs etcd and kube-apiserver in the current network namespace, and yields a kubeconfig."""
+    run("openssl", "genrsa", "-out", folder / "accounts.key", "2048")
+    (folder / "tokens").write_text("secret,admin,1,system:masters\n")
+    config = folder / "kubeconfig"
+    config.write_text(json.dumps({
+        "apiVersion": "v1", "kind": "Config", "current-context": "test",
+        "clusters": [{"name": "test", "cluster": {
+            "server": "https://127.0.0.1:6443", "insecure-skip-tls-verify": True}}],
+        "users": [{"name": "test", "user": {"token": "secret"}}],
+        "contexts": [{"name": "test",
+                      "context": {"cluster": "test", "user": "test", "namespace": "shop"}}]}))
+    config.chmod(0o600)
+    commands = [
+        ["etcd", "--unsafe-no-fsync"],
+        ["kube-apiserver", "--etcd-servers=http://127.0.0.1:2379", "--cert-dir=certs",
+         "--token-auth-file=tokens", "--service-account-issuer=https://kubernetes.default.svc",
+         "--service-account-key-file=accounts.key", f"--advertise-address={Network.host(1)}",
+         "--service-account-signing-key-file=accounts.key",
+         "--service-cluster-ip-range=10.96.0.0/24"]]
+    with open(folder / "log", "w") as log, contextlib.ExitStack() as stack:
+        for command in commands:
+            process = subprocess.Popen(command, cwd=folder, stdout=log, stderr=log)
+            stack.callback(stack.enter_context(process).kill)
+        eventually(lambda: run("kubectl", "--kubeconfig", config, "get", "--raw", "/readyz"))
+        yield config
+
+
+class Kubelet:
+    """Runs the pod templates of the API server with Podman, as far as the chart needs it."""
+
+    HOSTS = [*(f"quorate-{n}.quorate-nodes.shop.svc" for n in range(4)), "tasks", "streams", "job"]
+
+    def __init__(self, podman, network, folder, config):
+        self.podman, self.network, self.folder = podman, network, folder
+        self.kubectl = ["kubectl", "--kubeconfig", config, "--cache-dir", folder / "cache",
+                        "--warnings-as-errors"]
+
+    def get(self, name):
+        return json.loads(run(*self.kubectl, "get", name, "-o", "json"))
+
+    def secret(self, name):
+        return {key: base64.b64decode(value).decode()
+                for key, value in self.get(f"secret/{name}")["data"].items()}
+
+    def mount(self, name, volume):
+        path = self.folder / name / volume["name"]
+        path.mkdir(parents=True, exist_ok=True)
+        if source := volume.get("secret"):
+            chosen = [item["key"] for item in source.get("items", [])]
+            for key, value in self.secret(source["secretName"]).items():
+                if key in chosen or not chosen:
+                    (path / key).write_text(value)
+        os.chown(path, 0, 700)
+        path.chmod(0o2775)
+        return path
+
+    def value(self, name, variable):
+        source = variable.get("valueFrom", {})
+        if reference := source.get("secretKeyRef"):
+            return self.secret(reference["name"])[reference["key"]]
+        if field := source.get("fieldRef"):
+            return f"machine-of-{name}" if field["fieldPath"] == "spec.nodeName" else ""
+        return variable["value"]
+
+    def start(self, number, template, *options):
+        name, pod = self.HOSTS[number - 1].split(".")[0], template["spec"]
+        container, = pod["containers"]
+        volumes = {volume["name"]: volume for volume in pod["volumes"]}
+        words = [f"--env={each['name']}={self.value(name, each)}" for each in container["env"]]
+        for each in container["volumeMounts"]:
+            path = self.mount(name, volumes.get(each["name"], each))
+            words.append(f"--volume={path}:{each['mountPath']}" + ":ro" * ("readOnly" in each))
+        return self.podman(
+            "run", *options, "--replace", "--name", name, "--hostname", name, "--read-only",
+            "--read-only-tmpfs=false", "--cap-drop=ALL", "--security-opt=no-new-privileges",
+            "--user={runAsUser}:{runAsGroup}".format(**pod["securityContext"]), *words,
+            *on_network(self.network, number, self.HOSTS),
+            "--entrypoint", json.dumps(container["command"]), container["image"],
+            *container["args"])
+
+
+@pytest.mark.soak
+def test_an_api_server_accepts_the_chart_and_its_pods_work(podman, packages, tmp_path):
+    require("helm", "kubectl", "kube-apiserver", "etcd", "openssl")
+    with Network(7) as network, inside(network.namespace(1)), api_server(tmp_path) as config:
+        kubelet = Kubelet(podman, network, tmp_path, config)
+
+        def helm(*settings):
+            run("helm", "--kubeconfig", config, "upgrade", "--install", "--reuse-values", "quorate",
+                next(packages.glob("quorate-chart-*.tgz")), *(f"--set={each}" for each in settings),
+                env={**os.environ, "HOME": str(tmp_path)})
+
+        def on_node(command):
+            return podman("exec", "quorate-0", "sh", "-c",
+                          f"quorate {command} --token @/private/root.token")
+
+        run(*kubelet.kubectl, "create", "namespace", "shop")
+        helm("image.repository=localhost/quorate", r"settings.storage\.segment_bytes=1MiB")
+        secrets = [kubelet.secret(name) for name in ("quorate-tls", "quorate-root")]
+        for number in (1, 2, 3):
+            kubelet.start(number, kubelet.get("statefulset/quorate")["spec"]["template"], "-d")
+        token = eventually(lambda: on_node("token create workers --grant writer")).strip()
+        run(*kubelet.kubectl, "create", "secret", "generic", "workers",
+            f"--from-literal=token={token}")
+
+        helm("replicas=4", "backup.enabled=true", "streamWorkers.args={--python,python3}",
+             *(f"{kind}Workers.{each}" for kind in ("task", "stream")
+               for each in ("replicas=1", "tokenSecret=workers")))
+        assert [kubelet.secret(name) for name in ("quorate-tls", "quorate-root")] == secrets
+        node, tasks, streams = (kubelet.get(name)["spec"]["template"] for name in (
+            "statefulset/quorate", "deployment/quorate-task-workers",
+            "deployment/quorate-stream-workers"))
+        backup = kubelet.get("cronjob/quorate-backup")["spec"]["jobTemplate"]["spec"]["template"]
+        check_pod_security(kubelet, [node, tasks, streams, backup])
+        for number, template in ((4, node), (5, tasks), (6, streams)):
+            kubelet.start(number, template, "-d")
+        use_workers(lambda script, **options: podman(
+            "exec", "-i", "tasks", "sh", "-ec", script, **options))
+        assert podman("exec", "tasks", "ls", "/tls") == "ca.crt\n"
+        eventually(lambda: podman("exec", "quorate-3", "curl", "-sf", "--cacert", "/tls/ca.crt",
+                                  "https://localhost:8001/readyz"))
+        kubelet.start(7, backup)
+        assert len(list((tmp_path / "job/backup").glob("quorate-*.qb"))) == 1
+
+        run(*kubelet.kubectl, "delete", "secret", "quorate-tls")
+        helm()
+        renewed = kubelet.secret("quorate-tls")
+        assert renewed["ca.crt"] == secrets[0]["ca.crt"]
+        assert renewed["tls.crt"] != secrets[0]["tls.crt"]
+        podman("stop", "quorate-0")
+        kubelet.start(1, node, "-d")
+        eventually(lambda: on_node("kv get totals:ada"), "8")
+
+
+def check_pod_security(kubelet, templates):
+    """The API server must admit each pod under the strictest Pod Security Standard."""
+    run(*kubelet.kubectl, "label", "namespace", "shop",
+        "pod-security.kubernetes.io/enforce=restricted")
+    run(*kubelet.kubectl, "create", "serviceaccount", "default")
+    for template in templates:
+        volumes = {"data": {"name": "data", "emptyDir": {}},  # a StatefulSet adds this one
+                   **{each["name"]: each for each in template["spec"]["volumes"]}}
+        pod = {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "pod"},
+               "spec": {**template["spec"], "volumes": list(volumes.values())}}
+        run(*kubelet.kubectl, "create", "--dry-run=server", "-f", "-", input=json.dumps(pod))
+
+
+@pytest.mark.soak
+def test_the_chart_refuses_what_cannot_work_and_labels_the_metrics():
+    require("helm")
+    command = ["helm", "template", "quorate", ROOT / "deploy/helm/quorate", "--set",
+               "image.repository=quorate", "--set"]
+    for setting, error in [("image.repository=", "set image.repository"),
+                           ("replicas=1", "at least 3"), ("replicas=10", "covers 9 nodes"),
+                           ("taskWorkers.replicas=1", "taskWorkers.tokenSecret"),
+                           ("podMonitor.enabled=true", "podMonitor.tokenSecret")]:
+        with pytest.raises(AssertionError, match=error):
+            run(*command, setting)
+    text = run(*command, "podMonitor.enabled=true,podMonitor.tokenSecret=metrics,"
+                         "tls.existingSecret=own,rootToken.existingSecret=own")
+    objects = {each["kind"]: each for each in yaml.safe_load_all(text)}
+    assert "Secret" not in objects
+    endpoint, = objects["PodMonitor"]["spec"]["podMetricsEndpoints"]
+    assert endpoint["relabelings"][0]["replacement"] == "quorate"

@@ -17,7 +17,7 @@ def check(files, root):
     if not os.path.exists(os.path.join(root, STYLE)):
         return
     if shutil.which(PROGRAM) is None:
-        yield Finding(STYLE, 1, "format", f"{PROGRAM} is not installed: run ./dev setup")
+        yield Finding(STYLE, 1, "format", f"{PROGRAM} is not in PATH: run ./dev tidy")
         return
     paths = [file.path for file in files if file.is_cpp]
     shares = [paths[at:at + FILES_PER_CALL] for at in range(0, len(paths), FILES_PER_CALL)]

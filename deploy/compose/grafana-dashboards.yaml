@@ -1,0 +1,6 @@
+# SPDX-License-Identifier: Apache-2.0
+apiVersion: 1
+providers:
+  - name: quorate
+    type: file
+    options: {path: /etc/grafana/dashboards}

@@ -1,0 +1,7 @@
+# SPDX-License-Identifier: Apache-2.0
+apiVersion: v2
+name: quorate
+description: A replicated Redis with locks, queues, a cache, tasks and streams
+type: application
+version: 0.1.0
+appVersion: "0.1.0"

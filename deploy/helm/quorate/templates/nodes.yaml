@@ -1,0 +1,183 @@
+{{- /* SPDX-License-Identifier: Apache-2.0 */ -}}
+{{- if lt (int .Values.replicas) 3 }}
+{{- fail "replicas must be at least 3" }}
+{{- end }}
+{{- $name := .Release.Name }}
+{{- $labels := include "quorate.labels" (list . "node") | fromYaml | toJson }}
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ $name }}-nodes  # gives each node a DNS name, even if the node is not ready
+spec:
+  clusterIP: None
+  publishNotReadyAddresses: true
+  selector: {{ $labels }}
+  ports:
+    - {name: http, port: 8001}
+    - {name: resp, port: 7001}
+    - {name: raft, port: 9001}
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ $name }}  # for clients: any ready node
+spec:
+  selector: {{ $labels }}
+  ports:
+    - {name: http, port: 8001}
+    - {name: resp, port: 7001}
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: {{ $name }}
+spec:
+  maxUnavailable: 1
+  selector: {matchLabels: {{ $labels }}}
+---
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: {{ $name }}
+spec:
+  serviceName: {{ $name }}-nodes
+  replicas: {{ .Values.replicas }}
+  podManagementPolicy: Parallel  # a node is ready only when a majority is up
+  selector: {matchLabels: {{ $labels }}}
+  template:
+    metadata:
+      labels: {{ $labels }}
+    spec:
+      {{- include "quorate.pod" . | nindent 6 }}
+      terminationGracePeriodSeconds: 30
+      {{- if .Values.separateMachines }}
+      affinity:
+        podAntiAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+            - topologyKey: kubernetes.io/hostname
+              labelSelector: {matchLabels: {{ $labels }}}
+      {{- end }}
+      topologySpreadConstraints:
+        - maxSkew: 1
+          topologyKey: topology.kubernetes.io/zone
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector: {matchLabels: {{ $labels }}}
+      containers:
+        - name: quorate
+          image: {{ include "quorate.image" . | quote }}
+          {{- include "quorate.container" . | nindent 10 }}
+          command: ["/bin/sh", "-ec"]
+          args:
+            - |
+              # A node's number is the ordinal of its pod plus one.
+              export QUORATE_NODE=$(( ${HOSTNAME##*-} + 1 ))
+              domain={{ include "quorate.domain" . }}
+              me=$HOSTNAME.$domain
+              export QUORATE_RAFT_ADVERTISE=$me:9001 QUORATE_HTTP_ADVERTISE=$me:8001
+              export QUORATE_RESP_ADVERTISE=$me:7001
+              if [ "$QUORATE_NODE" -le 3 ]; then
+                nodes=
+                for n in 0 1 2; do
+                  host={{ $name }}-$n.$domain
+                  nodes=$nodes${nodes:+,}$(( n + 1 ))=$host:9001,http=$host:8001
+                done
+                export QUORATE_CLUSTER_NODES=$nodes
+              else
+                export QUORATE_CLUSTER_JOIN={{ include "quorate.addresses" (list . 8001) }}
+              fi
+              # The files of a secret are readable by the group, but the token file must be private.
+              (umask 077 && cat /root-token/token >/private/root.token)
+              exec quorate server
+          env:
+            # Kubernetes 1.35 copies this label from the node to the pod. In older versions it is
+            # empty, unless you enable the feature gate PodTopologyLabelsAdmission (1.33).
+            - name: QUORATE_ZONE
+              valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}
+            {{- if .Values.separateMachines }}
+            - name: QUORATE_HOST
+              valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
+            {{- end }}
+            - {name: QUORATE_TLS_AUTHORITY, value: /tls/ca.crt}
+            - {name: QUORATE_TLS_CERTIFICATE, value: /tls/tls.crt}
+            - {name: QUORATE_TLS_KEY, value: /tls/tls.key}
+            - {name: QUORATE_ACCESS_CONTROL, value: "true"}
+            - {name: QUORATE_ACCESS_ROOT_TOKEN_FILE, value: /private/root.token}
+            {{- range $key, $value := mergeOverwrite (dict "consensus.preset" "production") .Values.settings }}
+            - {name: QUORATE_{{ $key | upper | replace "." "_" }}, value: {{ toJson $value | trimAll "\"" | quote }}}
+            {{- end }}
+          ports:
+            - {name: http, containerPort: 8001}
+            - {name: resp, containerPort: 7001}
+            - {name: raft, containerPort: 9001}
+          volumeMounts:
+            - {name: data, mountPath: /data}
+            - {name: tls, mountPath: /tls, readOnly: true}
+            - {name: root-token, mountPath: /root-token, readOnly: true}
+            - {name: private, mountPath: /private}
+          # A node opens its port only after loading its data. This probe allows 30 minutes for that.
+          startupProbe:
+            httpGet: {path: /healthz, port: http, scheme: HTTPS}
+            periodSeconds: 2
+            failureThreshold: 900
+          readinessProbe:
+            httpGet: {path: /readyz, port: http, scheme: HTTPS}
+            periodSeconds: 2
+          livenessProbe:
+            httpGet: {path: /healthz, port: http, scheme: HTTPS}
+            periodSeconds: 5
+            failureThreshold: 6
+          resources: {{ toJson .Values.resources }}
+      volumes:
+        - {name: tls, secret: {secretName: {{ include "quorate.tlsSecret" . }}}}
+        - {name: root-token, secret: {secretName: {{ include "quorate.rootSecret" . }}}}
+        - {name: private, emptyDir: {medium: Memory, sizeLimit: 1Mi}}
+  volumeClaimTemplates:
+    - metadata: {name: data}
+      spec:
+        accessModes: [ReadWriteOnce]
+        {{- with .Values.storage.className }}
+        storageClassName: {{ quote . }}
+        {{- end }}
+        resources: {requests: {storage: {{ .Values.storage.size }}}}
+{{- if .Values.networkPolicy.enabled }}
+---
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: {{ $name }}
+spec:
+  podSelector: {matchLabels: {{ $labels }}}
+  policyTypes: [Ingress]
+  ingress:
+    - from:
+        - podSelector: {matchLabels: {{ $labels }}}
+    - ports: [{port: 7001}, {port: 8001}]
+      from:
+        - podSelector: {matchLabels: {{ omit (fromJson $labels) "app.kubernetes.io/component" | toJson }}}
+        {{- range .Values.networkPolicy.clients }}
+        - {{ toJson . }}
+        {{- end }}
+{{- end }}
+{{- if .Values.podMonitor.enabled }}
+---
+apiVersion: monitoring.coreos.com/v1
+kind: PodMonitor
+metadata:
+  name: {{ $name }}
+  labels: {{ toJson .Values.podMonitor.labels }}
+spec:
+  selector: {matchLabels: {{ $labels }}}
+  podMetricsEndpoints:
+    - port: http
+      scheme: https
+      interval: 10s
+      tlsConfig:
+        serverName: {{ $name }}.{{ .Release.Namespace }}.svc
+        ca: {secret: {name: {{ include "quorate.tlsSecret" . }}, key: ca.crt}}
+      authorization:
+        credentials:
+          name: {{ required "podMonitor.tokenSecret must name a secret with a token that may read" .Values.podMonitor.tokenSecret }}
+          key: token
+      relabelings:
+        - {action: replace, targetLabel: job, replacement: quorate}  # the alerts select this job
+{{- end }}

@@ -1,0 +1,81 @@
+# SPDX-License-Identifier: Apache-2.0
+# docs/guide/kubernetes.md explains how to install, upgrade and scale a cluster.
+image:
+  repository: ""  # required: where you have pushed the image, such as registry.example.com/quorate
+  tag: ""         # default: the version of the chart
+  pullSecrets: []
+
+# The number of nodes, at least 3. To add a node, raise it. Before you lower it, run
+# 'quorate cluster remove N' for the node with the highest number.
+replicas: 3
+# If true, no two nodes run on one machine. Turn it off only for tests.
+separateMachines: true
+nodeSelector: {}
+tolerations: []
+
+# A node limits its state to half of the memory limit. The request equals the limit, so that the
+# kubelet does not evict a node that is within its limit. A CPU limit would throttle heartbeats.
+resources:
+  requests: {cpu: "1", memory: 4Gi}
+  limits: {memory: 4Gi}
+storage:
+  size: 20Gi
+  className: ""   # default: that of the Kubernetes cluster
+
+# Further settings of docs/guide/config.md, for example {memory.state_max: 1GiB}.
+settings: {}
+
+tls:
+  # A secret with ca.crt, tls.crt and tls.key. Default: the chart generates a CA and a certificate.
+  existingSecret: ""
+  # Further DNS names for the generated certificate, such as that of a load balancer.
+  hosts: []
+rootToken:
+  # A secret whose key `token` has at least 32 characters. Default: the chart generates one.
+  existingSecret: ""
+
+networkPolicy:
+  enabled: true
+  # The peers that may reach ports 7001 and 8001, besides the pods of this release. The default is
+  # every pod in the same namespace. Add the namespace of Prometheus if you enable the PodMonitor.
+  clients:
+    - podSelector: {}
+
+# Each tokenSecret names a secret whose key `token` holds a token from 'quorate token create'.
+taskWorkers:
+  replicas: 0
+  tokenSecret: ""
+  image: ""       # default: the image of the nodes
+  args: [--cpu, "1"]
+  terminationGracePeriodSeconds: 1800  # running tasks may finish in this time
+  resources:
+    requests: {cpu: "1", memory: 1Gi}
+    limits: {memory: 1Gi}
+streamWorkers:
+  replicas: 0
+  tokenSecret: ""
+  image: ""
+  # Add --python /usr/bin/python3 to allow Python functions, and --checkpoints s3://BUCKET/FOLDER
+  # for jobs with more than 256 KiB of state.
+  args: [--memory, 1500MB]
+  env: []         # for example the variables of AWS
+  terminationGracePeriodSeconds: 60
+  resources:
+    requests: {cpu: "1", memory: 2Gi}
+    limits: {memory: 2Gi}
+
+# Writes one file for each day of the week to a volume of its own.
+backup:
+  enabled: false
+  schedule: "15 3 * * *"
+  size: 20Gi
+  className: ""
+  resources:
+    requests: {cpu: 500m, memory: 1Gi}
+    limits: {memory: 1Gi}
+
+# Needs the Prometheus Operator.
+podMonitor:
+  enabled: false
+  tokenSecret: ""
+  labels: {}
