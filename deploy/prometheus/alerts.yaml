@@ -199,18 +199,25 @@ groups:
           summary: "{{ $labels.instance }} is rejecting connections"
           action: "Raise http.connections_max or resp.connections_max, or make the clients reuse their connections."
       - alert: QuorateMemory
-        expr: quorate_state_bytes > 0.8 * quorate_state_bytes_max
+        expr: quorate_state_bytes - quorate_state_evictable_bytes > 0.8 * quorate_state_bytes_max
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "The data on {{ $labels.instance }} has reached 80 % of the memory limit"
-          action: "quorate_service_bytes shows which service has grown. Delete data, or raise memory.state_max; see docs/guide/sizing.md."
+          summary: "The data on {{ $labels.instance }} that cannot be evicted has reached 80 % of the memory limit"
+          action: "quorate_service_bytes shows which service has grown. Delete data, or raise the limit; see docs/guide/sizing.md."
       - alert: QuorateMemoryFull
-        expr: quorate_state_bytes > quorate_state_bytes_max
+        expr: quorate_state_bytes - quorate_state_evictable_bytes > quorate_state_bytes_max
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} is rejecting writes that need more memory"
           action: "Delete keys, consume or purge queues, or drop old runs. Reads and deletions still work."
+      - alert: QuorateWritesThrottled
+        expr: rate(quorate_node_throttled_micros_total[5m]) > 1e5
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} is slowing writers down, because snapshots cannot keep up with the log"
+          action: "Look for a slow disk or a busy processor on the nodes of its groups, or write less; see docs/guide/sizing.md."
       - alert: QuorateDiskLow
         expr: quorate_disk_free_bytes < 1e9 + quorate_state_bytes or quorate_disk_free_bytes < 0.1 * quorate_disk_bytes
         for: 1m

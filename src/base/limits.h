@@ -113,9 +113,6 @@ inline constexpr size_t kExpireItemsMax = 1'000;
 inline constexpr int64_t kTtlMillisMax = int64_t{100} * 366 * 86'400 * 1'000;
 // The keyspaces of a cluster. A keyspace's number is part of the encoding of each of its keys.
 inline constexpr uint32_t kKeyspacesMax = 1'000'000;
-// The total size of the keys, values and headers in one group's key-value state, which must fit
-// into memory and into a snapshot.
-inline constexpr uint64_t kKvBytesMax = uint64_t{8} * 1024 * 1024 * 1024;
 // Values of this size or more are compressed, unless the keyspace overrides it. Smaller values do
 // not shrink enough to be worth the work.
 inline constexpr uint64_t kKvCompressAboveDefault = 1024;

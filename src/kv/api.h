@@ -191,8 +191,8 @@ class Api {
   // Tells the Api which group stores each partition of a keyspace. With an empty list, the keys are
   // spread over all groups by hash slot. Call it before any other call that names the keyspace.
   void define(KeyspaceId keyspace, const std::vector<GroupId>& partitions);
-  // Sends an internal command (SetKeyspace, SetCompression, DropKeyspace, Release, Forget or Sweep)
-  // to one group, without checking rights.
+  // Sends an internal command (SetKeyspace, SetCompression, DropKeyspace, Release, Forget, Sweep or
+  // Shrink) to one group, without checking rights.
   void send_control(GroupId group, const Command& command, const WriteOptions& options,
                     DoneOf<SetKeyspace> done);
 

@@ -133,7 +133,7 @@ bool Run::may_grow() const {
     const redis::Command* const command = redis::find_command(words, error);
     return command == nullptr || !redis::may_grow(*command);
   };
-  return !(is_speculative && must_not_grow) &&
+  return !(is_speculative && growth != Growth::kAny) &&
          (!all_commands(commands, is_harmless) || !all_commands(otherwise, is_harmless));
 }
 

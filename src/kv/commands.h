@@ -44,7 +44,7 @@ struct Fenced {
 
 using Command = std::variant<Put, PutMany, DeleteRange, Run, RateLimit, ExpireDue, SetKeyspace,
                              DropKeyspace, Cleanup, SetCompression, CreateIndex, DropIndex, Fenced,
-                             Release, Sweep, Forget, Evict>;
+                             Release, Sweep, Forget, Evict, Shrink>;
 
 // The writes that have no command of their own in the state machine. The Api translates each into
 // Redis commands, and sends those as a Run (operations.h).

@@ -100,7 +100,8 @@ Status KeyCommands::check_many(const PutMany& command, Stamp at) {
   uint64_t keys = 0;
   int64_t bytes = 0;
   const bool is_limited = keys_.spaces().has_quota(command.keyspace);
-  const bool surely_fits = keys_.table().bytes() + limits::kRequestBytesMax <= limits::kKvBytesMax;
+  const bool surely_fits =
+      nominal_bytes(keys_.table()) + limits::kRequestBytesMax <= kNominalBytesMax;
   // Without a condition, a quota or a nearly full table, count all keys as new and skip the
   // lookups.
   const bool needs_lookup = command.if_all_absent || is_limited || !surely_fits;
@@ -263,7 +264,7 @@ Status pass_fence(Keys& keys, KeyspaceId keyspace, const Fence& fence, Stamp at)
   if (*after == before) {
     return Status::success();
   }
-  if (!place.found() && keys.table().bytes() + key.size() > limits::kKvBytesMax) {
+  if (!place.found() && nominal_bytes(keys.table()) + key.size() > kNominalBytesMax) {
     return group_is_full();
   }
   keys.put_expiring(place, encode_mark(*after), place.found() ? before.end : Stamp::never(),
@@ -324,6 +325,9 @@ Answer take_tokens(Keys& keys, const RateLimit& command, Stamp at) {
   RETURN_IF_ERROR(keys.spaces().check_room(command.keyspace, 0, 0));
   const TableKey key(command.keyspace, RecordKind::kBucket, command.name);
   const Table::Place place = keys.table().locate(key.view());
+  if (!place.found() && nominal_bytes(keys.table()) > kNominalBytesMax) {
+    return group_is_full();
+  }
   const Bucket before = place.found() ? bucket_of(keys.table().record(place)) : Bucket{};
   Bucket bucket = before;
   if (place.found()) {

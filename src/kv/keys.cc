@@ -14,10 +14,16 @@ namespace {
 
 int64_t has_end(Stamp expires) { return expires == Stamp::never() ? 0 : 1; }
 
+// The size of a key and its value after compression.
+int64_t stored_size(std::string_view name, const KeyRecord& record) {
+  return static_cast<int64_t>(name.size() + record.item.value_bytes) - record.saved();
+}
+
 // A key's contribution to the usage of its keyspace, multiplied by `sign`.
 Amount amount_of(std::string_view name, const KeyRecord& record, int64_t sign) {
   return {sign, sign * static_cast<int64_t>(name.size() + record.item.value_bytes),
-          sign * record.saved(), sign * has_end(record.item.expires)};
+          sign * record.saved(), sign * has_end(record.item.expires),
+          sign * has_end(record.item.expires) * stored_size(name, record)};
 }
 
 // The time at which a record of the table expires.
@@ -151,7 +157,10 @@ void Keys::write(KeyHandle& handle, std::string_view value, Stamp expires, redis
       static_cast<int64_t>(name_bytes + value.size() + head.bytes - before.value_bytes);
   const auto saved = static_cast<int64_t>(value.size() - stored.size()) - handle.saved();
   const int64_t ending = has_end(expires) - has_end(before.expires);
-  spaces_.count(handle.keyspace, {before.found() ? 0 : 1, grown, saved, ending});
+  const int64_t ending_bytes =
+      has_end(expires) * static_cast<int64_t>(handle.name.size() + stored.size() + head.bytes) -
+      has_end(before.expires) * stored_size(handle.name, handle);
+  spaces_.count(handle.keyspace, {before.found() ? 0 : 1, grown, saved, ending, ending_bytes});
   const Revision revision = log_.revision();
   KeyHeader header(before.found() ? before.created : revision, revision, version, expires);
   if (is_packed) {
@@ -232,7 +241,9 @@ void Keys::touch(KeyHandle& handle, Stamp expires) {
   work_ += handle.stored.size();
   stored_.assign(handle.stored);  // copy the value, since put() overwrites the old record
   set_due(handle.key.view(), item.expires, expires);
-  spaces_.count(handle.keyspace, {.expiring = has_end(expires) - has_end(item.expires)});
+  const int64_t ending = has_end(expires) - has_end(item.expires);
+  spaces_.count(handle.keyspace,
+                {.expiring = ending, .expiring_bytes = ending * stored_size(handle.name, handle)});
   KeyHeader header(item.created, item.modified, item.version, expires);
   if (handle.is_packed) {
     header.set_packed(item.value_bytes);

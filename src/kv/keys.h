@@ -127,6 +127,7 @@ class Keys {
   [[nodiscard]] bool must_stop() const { return work_ >= limits::kKvWorkBytesMax; }
   [[nodiscard]] uint64_t digest() const;
   [[nodiscard]] const Table& table() const { return table_; }
+  [[nodiscard]] const Due& due() const { return due_; }
   [[nodiscard]] const ChangeLog& log() const { return log_; }
   [[nodiscard]] const Spaces& spaces() const { return spaces_; }
   [[nodiscard]] const SecondaryIndexes& indexes() const { return indexes_; }

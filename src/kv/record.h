@@ -49,6 +49,16 @@ enum class RecordKind : uint8_t {
 inline constexpr unsigned kKindBits = 3;
 static_assert(static_cast<char>(RecordKind::kRow) == redis::kRowMark);
 
+// The size of a table with a fixed overhead for each record. Unlike its memory, this is the same on
+// all replicas, so commands may depend on it.
+inline constexpr uint64_t kNominalOverheadBytes = 64;
+[[nodiscard]] inline uint64_t nominal_bytes(const Table& table) {
+  return table.bytes() + table.size() * kNominalOverheadBytes;
+}
+// The largest nominal size of a group's table. It takes more than 32 GiB of memory, even with the
+// shortest records, and less than half of the chunks that a Slab can address.
+inline constexpr uint64_t kNominalBytesMax = uint64_t{96} * 1024 * 1024 * 1024;
+
 // The key of a record in the table: a prefix for the keyspace and the kind of record, and then the
 // name. The bytes are stored inside the object, so that a lookup needs no heap allocation.
 class TableKey {
@@ -201,8 +211,7 @@ struct KeyRecord {
     return is_valid && (!record.is_packed || record.stored.size() < value_bytes);
   }
   redis::Head head;
-  const bool is_head =
-      redis::parse_head(record.stored, head) && head.bytes <= limits::kKvBytesMax * 2;
+  const bool is_head = redis::parse_head(record.stored, head) && head.bytes <= kNominalBytesMax * 2;
   item.value = {};
   item.count = head.count;
   item.value_bytes += head.bytes;

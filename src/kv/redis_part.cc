@@ -7,7 +7,7 @@
 
 #include <algorithm>
 #include <map>
-#include <tuple>
+#include <set>
 #include <utility>
 
 #include "base/mutant.h"
@@ -164,7 +164,8 @@ Answer RedisPart::run_query(const Run& query, Stamp now) {
 }
 
 Answer RedisPart::run(const Run& command, const ApplyContext& context) {
-  if (is_entry_full()) {
+  if (is_entry_full() || (keys_.spaces().is_eviction_behind() &&
+                          command.kind != Run::Kind::kEffects && command.may_grow())) {
     return Status(Reason::kOverloaded);
   }
   yielder_ = context.yielder;
@@ -507,7 +508,8 @@ void RedisStore::add_unacked_pop(redis::Db db, std::string_view command) {
 void RedisStore::begin() {
   if (depth_++ == 0) {
     used_before_ = has_quota() ? keys_.spaces().against_quota(parent_) : Amount();
-    table_bytes_before_ = keys_.table().bytes();
+    drains_.reset();
+    nominal_bytes_before_ = nominal_bytes(keys_.table());
     table_memory_bytes_before_ = table_memory_bytes();
     journal_bytes_before_ = part_.undo_.journal().bytes();
   }
@@ -556,29 +558,116 @@ Status RedisStore::commit() {
 Status RedisStore::check_growth() const {
   const Amount used = has_quota() ? keys_.spaces().against_quota(parent_) : Amount();
   const int64_t bytes = used.bytes - used_before_.bytes;
-  if (bytes > 0 && run_->must_not_grow) {
+  const bool drains = drains_.value_or(false);
+  if (bytes > 0 &&
+      (run_->growth == Run::Growth::kNone || (run_->growth == Run::Growth::kToDrain && !drains))) {
     return Status(Code::kQuotaExceeded, std::string(row_of(Reason::kShortOfMemory).message),
                   Reason::kShortOfMemory);
   }
   if (const bool has_more_keys = used.keys > used_before_.keys; has_more_keys || bytes > 0) {
     RETURN_IF_ERROR(keys_.spaces().check_room(parent_, has_more_keys ? 1 : 0, bytes, true));
   }
-  // A blocking pop can make the table grow, because it stores the command that would put its
-  // element back. It must succeed even in a full group, so it is exempt from this check.
-  if (!part_.has_unacked_pop_ &&
-      keys_.table().bytes() > std::max(table_bytes_before_, limits::kKvBytesMax)) {
+  // Pops, XREADGROUP and EXPIRE add a little data, but must still succeed in a full group.
+  const uint64_t bytes_max = kNominalBytesMax + (drains ? kNominalBytesMax / 16 : 0);
+  if (nominal_bytes(keys_.table()) > std::max(nominal_bytes_before_, bytes_max)) {
     return group_is_full();
   }
   return Status::success();
 }
 
 // The leader's background work: rows of deleted collections, pops that were never acknowledged,
-// subscriptions of dead nodes, and keys beyond a quota.
+// subscriptions of dead nodes, and keys beyond a quota or the memory limit.
 namespace {
 
 constexpr Duration kUnackedPopTimeout = Duration::seconds(10);
 // Number of keys that the leader samples for each key that it evicts.
 constexpr uint64_t kSamples = 5;
+// An eviction goal outlasts many checks of the memory, so that it stays in force under steady
+// writes. It ends soon after the last node has stopped asking for it.
+constexpr Duration kGoalLifetime = Duration::seconds(1);
+// The growth that is accepted while the leader evicts: a few full batches of writes.
+constexpr uint64_t kGoalSlackBytes = 4 * limits::kBatchBytesTarget;
+constexpr Duration kEvictionRetryPause = Duration::millis(20);
+
+// Draws candidates for eviction from one database.
+class VictimSampler {
+ public:
+  struct Victim {
+    std::string_view name = {};  // empty if there is none
+    int64_t worth = INT64_MAX;   // the key with the lowest worth is evicted
+    uint64_t quota_bytes = 0;
+    uint64_t nominal_bytes = 0;
+  };
+
+  VictimSampler(const Keys& keys, const Eviction& eviction, KeyspaceId database, Stamp now)
+      : keys_(keys),
+        eviction_(eviction),
+        policy_(eviction.policies().at(parent_keyspace(database))),
+        is_volatile_(policy_.starts_with("volatile")),
+        // If few keys have a TTL, random keys of the database would rarely include one.
+        draws_from_due_(is_volatile_ && keys.due().size() < keys.spaces().usage(database).keys),
+        prefix_(TableKey(database, RecordKind::kKey, {}).view()),
+        end_(prefix_end(prefix_)),
+        now_(now) {}
+
+  // Returns the best victim of a sample. No key is returned twice.
+  Victim next(uint64_t& random) {
+    Victim best;
+    for (uint64_t sample = 0; sample < kSamples; ++sample) {
+      const Table::Cursor any = draw(++random);
+      if (!any.key().starts_with(prefix_)) {
+        continue;
+      }
+      const KeyRecord record = key_record_of(any.record());
+      const std::string_view name = any.key().substr(prefix_.size());
+      if ((is_volatile_ && record.item.expires == Stamp::never()) || chosen_.contains(name)) {
+        continue;
+      }
+      if (const int64_t worth = worth_of(any.key(), record.item); worth < best.worth) {
+        best = {
+            name, worth, name.size() + record.item.value_bytes,
+            any.key().size() + any.record().size() + head_of(record).bytes + kNominalOverheadBytes};
+      }
+    }
+    chosen_.insert(best.name);
+    return best;
+  }
+
+ private:
+  [[nodiscard]] Table::Cursor draw(uint64_t random) const {
+    if (draws_from_due_) {
+      return keys_.table().at_or_after(keys_.due().item_at(mix64(random) % keys_.due().size()));
+    }
+    return keys_.table().any_between(prefix_, end_, random);
+  }
+
+  [[nodiscard]] int64_t worth_of(std::string_view table_key, const Item& item) const {
+    if (policy_.ends_with("ttl")) {
+      return item.expires.micros();
+    }
+    if (policy_.ends_with("random")) {
+      return 0;
+    }
+    // Among keys of the same frequency, LFU evicts the least recently used one.
+    const int64_t frequency =
+        policy_.ends_with("lfu") ? eviction_.frequency_of(table_key, now_) : 0;
+    return (frequency << 32) - eviction_.age_of(table_key, now_);
+  }
+
+  const Keys& keys_;
+  const Eviction& eviction_;
+  const std::string_view policy_;
+  const bool is_volatile_;
+  const bool draws_from_due_;
+  const std::string prefix_;
+  const std::string end_;
+  const Stamp now_;
+  std::set<std::string_view> chosen_;
+};
+
+uint64_t seed_at(Revision revision, Stamp now) {
+  return mix64(revision.value() + static_cast<uint64_t>(now.micros()));
+}
 
 }  // namespace
 
@@ -656,6 +745,9 @@ uint64_t RedisPart::publish(redis::Event event, std::string_view name, const Key
 Answer RedisPart::run(const Evict& command, const ApplyContext& context) {
   Settled settled;
   for (const std::string_view key : command.keys) {
+    if (keys_.must_stop()) {
+      break;
+    }
     KeyHandle handle(command.keyspace, key);
     keys_.find(handle, context.at);
     const KeyspaceId parent = parent_keyspace(command.keyspace);
@@ -666,7 +758,34 @@ Answer RedisPart::run(const Evict& command, const ApplyContext& context) {
       ++settled.steps;
     }
   }
+  evicted_keys_ += log_.is_speculating() ? 0 : settled.steps;
   return settled;
+}
+
+Answer RedisPart::run(const Shrink& command, const ApplyContext& context) {
+  std::optional<Eviction::Goal> goal = rows_.eviction().goal();
+  if (goal.has_value() && goal->end <= context.at) {
+    goal.reset();
+  }
+  if (command.target != Shrink::kNoTarget) {
+    const uint64_t target =
+        std::min(command.target, goal.has_value() ? goal->target : kNominalBytesMax);
+    const uint64_t ceiling = std::max(nominal_bytes(keys_.table()), target) + kGoalSlackBytes;
+    goal =
+        Eviction::Goal{.target = target,
+                       .ceiling = std::min(ceiling, goal.has_value() ? goal->ceiling : UINT64_MAX),
+                       .end = Lifetime::lasting(kGoalLifetime).end(context.at, {})};
+  }
+  rows_.store_goal(goal);
+  return Settled{};
+}
+
+uint64_t RedisPart::bytes_over_goal() const {
+  const std::optional<Eviction::Goal>& goal = rows_.eviction().goal();
+  const uint64_t bytes = nominal_bytes(keys_.table());
+  return goal.has_value() && bytes > goal->target && keys_.spaces().evictable_bytes() > 0
+             ? bytes - goal->target
+             : 0;
 }
 
 bool RedisPart::must_evict(KeyspaceId parent) const {
@@ -675,47 +794,56 @@ bool RedisPart::must_evict(KeyspaceId parent) const {
          keys_.spaces().is_over_quota(parent, used);
 }
 
-// Chooses keys to evict, and returns an encoded Evict command, or an empty string. It picks a
-// database with a probability proportional to its keys, and then repeatedly takes the best victim
-// of a random sample. Only the leader chooses, and replicates its choice, because each replica has
-// different access times.
-std::string RedisPart::choose_victims(KeyspaceId parent, Stamp now) const {
-  const std::string& policy = rows_.eviction().policies().at(parent);
-  const bool is_volatile = policy.starts_with("volatile");
-  Amount used = keys_.spaces().against_quota(parent);
-  uint64_t random = mix64(log_.revision().value() + static_cast<uint64_t>(now.micros()));
-  Evict evict{parent};
-  uint64_t place = random % static_cast<uint64_t>(is_volatile ? used.expiring : used.keys);
-  for (redis::Db db = 0;; evict.keyspace = keyspace_of(parent, ++db)) {
-    const Usage usage = keys_.spaces().usage(evict.keyspace);
-    if (place < (is_volatile ? usage.expiring : usage.keys)) {
-      break;
+bool RedisPart::is_eviction_due() const {
+  return bytes_over_goal() > 0 ||
+         std::ranges::any_of(rows_.eviction().policies(),
+                             [this](const auto& it) { return must_evict(it.first); });
+}
+
+// Picks a keyspace with a probability proportional to its evictable bytes. REQUIRES: there are
+// some.
+KeyspaceId RedisPart::choose_keyspace(uint64_t random) const {
+  uint64_t place = random % keys_.spaces().evictable_bytes();
+  for (auto policy = rows_.eviction().policies().begin();; ++policy) {
+    const uint64_t bytes = keys_.spaces().evictable_bytes(policy->first);
+    if (place < bytes) {
+      return policy->first;
     }
-    place -= is_volatile ? usage.expiring : usage.keys;
+    place -= bytes;
   }
-  const TableKey begin(evict.keyspace, RecordKind::kKey, {});
-  const std::string end = prefix_end(begin.view());
+}
+
+// Picks a database with a probability proportional to its evictable keys. REQUIRES: there are some.
+KeyspaceId RedisPart::choose_database(KeyspaceId parent, uint64_t random) const {
+  const bool is_volatile = rows_.eviction().policies().at(parent).starts_with("volatile");
+  const Amount used = keys_.spaces().against_quota(parent);
+  uint64_t place = random % static_cast<uint64_t>(is_volatile ? used.expiring : used.keys);
+  for (redis::Db db = 0;; ++db) {
+    const Usage usage = keys_.spaces().usage(keyspace_of(parent, db));
+    const uint64_t keys = is_volatile ? usage.expiring : usage.keys;
+    if (place < keys) {
+      return keyspace_of(parent, db);
+    }
+    place -= keys;
+  }
+}
+
+// Returns an encoded Evict command that frees `excess` nominal bytes and restores the quota, as far
+// as one command can, or an empty string. The choice goes through the log, because access times are
+// local to this replica.
+std::string RedisPart::choose_victims(KeyspaceId parent, uint64_t excess, Stamp now) const {
+  uint64_t random = mix64(seed_at(log_.revision(), now));
+  Evict evict{choose_database(parent, random)};
+  VictimSampler sampler(keys_, rows_.eviction(), evict.keyspace, now);
+  Amount used = keys_.spaces().against_quota(parent);
   // The attempts are bounded: under a volatile policy, a sample may contain no key with a TTL.
   for (size_t left = limits::kExpireItemsMax;
-       left > 0 && keys_.spaces().is_over_quota(parent, used); --left) {
-    std::tuple<int64_t, std::string_view, uint64_t> worst{INT64_MAX, {}, 0};
-    for (uint64_t sample = 0; sample < kSamples; ++sample) {
-      const Table::Cursor any = keys_.table().any_between(begin.view(), end, ++random);
-      const Item item = key_record_of(any.record()).item;
-      const std::string_view name = any.key().substr(begin.view().size());
-      const int64_t age = rows_.eviction().age_of(any.key(), now);
-      if ((!is_volatile || item.expires != Stamp::never()) &&
-          std::find(evict.keys.begin(), evict.keys.end(), name) == evict.keys.end()) {
-        const int64_t worth = policy.ends_with("lru")   ? -age
-                              : policy.ends_with("ttl") ? item.expires.micros()
-                                                        : static_cast<int64_t>(sample);
-        worst = std::min(worst, {worth, name, name.size() + item.value_bytes});
-      }
-    }
-    if (const auto [worth, name, bytes] = worst; !name.empty()) {
-      evict.keys.push_back(name);
+       left > 0 && (excess > 0 || keys_.spaces().is_over_quota(parent, used)); --left) {
+    if (const VictimSampler::Victim victim = sampler.next(random); !victim.name.empty()) {
+      evict.keys.push_back(victim.name);
       used.keys -= 1;
-      used.bytes -= static_cast<int64_t>(bytes);
+      used.bytes -= static_cast<int64_t>(victim.quota_bytes);
+      excess -= std::min(excess, victim.nominal_bytes);
     }
   }
   std::string bytes;
@@ -731,11 +859,11 @@ std::string RedisPart::choose_victims(KeyspaceId parent, Stamp now) const {
 // heartbeats stop, but the state machine does not see heartbeats and so cannot know that time. So
 // while any listener exists, this says "now", and due_step() computes how long to wait.
 Stamp RedisPart::next_due() const {
-  const bool has_work = rows_.has_garbage() || !rows_.listeners().empty() ||
-                        std::ranges::any_of(rows_.eviction().policies(), [this](const auto& it) {
-                          return must_evict(it.first);
-                        });
-  return has_work ? Stamp() : rows_.next_pop_expiry();
+  const bool has_work = rows_.has_garbage() || !rows_.listeners().empty() || is_eviction_due();
+  const std::optional<Eviction::Goal>& goal = rows_.eviction().goal();
+  return has_work
+             ? Stamp()
+             : std::min(rows_.next_pop_expiry(), goal.has_value() ? goal->end : Stamp::never());
 }
 
 DueStep RedisPart::due_step(Stamp now, const Heard& heard, uint64_t sweep_items) const {
@@ -754,10 +882,24 @@ DueStep RedisPart::due_step(Stamp now, const Heard& heard, uint64_t sweep_items)
     }
     step.pause = std::min(step.pause, left);
   }
+  if (const std::optional<Eviction::Goal>& goal = rows_.eviction().goal(); goal.has_value()) {
+    if (goal->end <= now) {
+      kv::encode(Command(Shrink{Shrink::kNoTarget}), step.command);
+      return step;
+    }
+    step.pause = std::min(step.pause, goal->end - now);
+  }
   for (const auto& [keyspace, policy] : rows_.eviction().policies()) {
     if (step.command.empty() && must_evict(keyspace)) {
-      step = {choose_victims(keyspace, now), Duration::millis(20)};
+      step = {choose_victims(keyspace, 0, now), kEvictionRetryPause};
     }
+  }
+  // Garbage counts as a part of the table, so it must be swept before keys are evicted in its
+  // place.
+  if (const uint64_t excess = bytes_over_goal();
+      step.command.empty() && excess > 0 && !rows_.has_garbage()) {
+    const KeyspaceId parent = choose_keyspace(seed_at(log_.revision(), now));
+    step = {choose_victims(parent, excess, now), kEvictionRetryPause};
   }
   if (step.command.empty() && rows_.has_garbage()) {
     kv::encode(Command(Sweep{sweep_items}), step.command);

@@ -15,6 +15,7 @@
 
 #include <functional>
 #include <memory>
+#include <optional>
 #include <string>
 #include <vector>
 
@@ -60,11 +61,14 @@ class RedisPart final : private Keys::Publisher {
   [[nodiscard]] Answer run(const Sweep& command, const ApplyContext& context);
   [[nodiscard]] Answer run(const Forget& command, const ApplyContext& context);
   [[nodiscard]] Answer run(const Evict& command, const ApplyContext& context);
+  [[nodiscard]] Answer run(const Shrink& command, const ApplyContext& context);
   [[nodiscard]] Stamp next_due() const;
+  [[nodiscard]] bool is_eviction_due() const;
   // Chooses the next background command that the leader should propose, if any. `sweep_items`
   // limits how many elements of deleted collections one Sweep command erases.
   [[nodiscard]] DueStep due_step(Stamp now, const Heard& heard, uint64_t sweep_items) const;
 
+  [[nodiscard]] uint64_t evicted_keys() const { return evicted_keys_; }
   [[nodiscard]] size_t memory_bytes() const {
     return replies_.capacity() + effects_.capacity() + copied_.capacity();
   }
@@ -86,7 +90,11 @@ class RedisPart final : private Keys::Publisher {
   void give_back(const Rows::UnackedPop& unacked, const ApplyContext& context);
   uint64_t publish(redis::Event event, std::string_view name, const KeyHandle& handle) override;
   [[nodiscard]] bool must_evict(KeyspaceId parent) const;
-  [[nodiscard]] std::string choose_victims(KeyspaceId parent, Stamp now) const;
+  // The nominal bytes that must be evicted to reach the goal; zero if no key may be evicted.
+  [[nodiscard]] uint64_t bytes_over_goal() const;
+  [[nodiscard]] KeyspaceId choose_keyspace(uint64_t random) const;
+  [[nodiscard]] KeyspaceId choose_database(KeyspaceId parent, uint64_t random) const;
+  [[nodiscard]] std::string choose_victims(KeyspaceId parent, uint64_t excess, Stamp now) const;
 
   Keys& keys_;
   ChangeLog& log_;
@@ -108,6 +116,7 @@ class RedisPart final : private Keys::Publisher {
   uint64_t digest_ = 0;  // the digest of the state before that Run
   std::string copied_;   // copy of a value that may have pointed into the table
   std::string unpacked_;
+  uint64_t evicted_keys_ = 0;  // not replicated
 };
 
 class RedisStore final : public redis::Store {
@@ -134,6 +143,9 @@ class RedisStore final : public redis::Store {
   void begin() override;
   [[nodiscard]] Status commit() override;
   void undo() override;
+  void note_write(bool is_allowed_when_full) override {
+    drains_ = drains_.value_or(is_allowed_when_full);
+  }
   [[nodiscard]] Cost collect_cost() override;
 
  private:
@@ -143,7 +155,7 @@ class RedisStore final : public redis::Store {
   };
 
   [[nodiscard]] bool has_quota() const {
-    return run_ != nullptr && (keys_.spaces().has_any_quota() || run_->must_not_grow);
+    return run_ != nullptr && (keys_.spaces().has_any_quota() || run_->growth != Run::Growth::kAny);
   }
   [[nodiscard]] Status check_growth() const;
   // The running totals of work and of table memory. Only the difference between two calls is
@@ -156,9 +168,10 @@ class RedisStore final : public redis::Store {
   const KeyspaceId parent_;
   const Stamp now_;
   const Run* const run_;
-  size_t depth_ = 0;    // nesting depth of begin()
-  Amount used_before_;  // usage at the outermost begin(); set only if has_quota()
-  uint64_t table_bytes_before_ = 0;
+  size_t depth_ = 0;            // nesting depth of begin()
+  Amount used_before_;          // usage at the outermost begin(); set only if has_quota()
+  std::optional<bool> drains_;  // the first note_write() since then
+  uint64_t nominal_bytes_before_ = 0;
   uint64_t table_memory_bytes_before_ = 0;
   uint64_t journal_bytes_before_ = 0;
   uint64_t written_bytes_ = 0;   // the size of written rows and messages, which Keys does not count

@@ -3,6 +3,7 @@
 #include <gtest/gtest.h>
 
 #include <string>
+#include <tuple>
 #include <vector>
 
 #include "base/prng.h"
@@ -216,6 +217,112 @@ TEST_F(KvRedis, a_keyspace_that_evicts_keeps_the_keys_that_are_read) {
   EXPECT_EQ(rig_("exists k0 k1 k2 k3 k4"), ":5");
   rig_("_set maxmemory-policy volatile-ttl");
   EXPECT_TRUE(rig_("set one more").starts_with("-OOM")) << "no key expires";
+}
+
+TEST_F(KvRedis, lfu_keeps_the_keys_that_were_read_often_although_others_are_newer) {
+  rig_.checks_invariants = false;
+  rig_.apply(bytes_of(SetKeyspace{.revision = 1, .keys_max = 100}));
+  rig_("_set maxmemory-policy allkeys-lfu");
+  rig_("mset hot0 v hot1 v hot2 v");
+  for (int at = 0; at < 200; ++at) {
+    rig_("mget hot0 hot1 hot2");
+  }
+  const auto write_others = [this](int first) {
+    for (int at = first; at < first + 500; ++at) {
+      rig_.now = rig_.now + Duration::millis(10);
+      rig_("set k" + std::to_string(at) + " v");
+      tidy();
+    }
+  };
+  write_others(0);
+  EXPECT_EQ(rig_("exists hot0 hot1 hot2"), ":3");
+  EXPECT_EQ(rig_("object freq hot0"), "-ERR the access frequency of keys is not reported");
+  rig_.now = rig_.now + Duration::seconds(3'600);
+  write_others(500);
+  EXPECT_EQ(rig_("exists hot0 hot1 hot2"), ":0") << "the counts decay";
+}
+
+TEST_F(KvRedis, a_shrink_evicts_only_keys_that_the_policy_allows_and_ends_after_a_second) {
+  rig_.checks_invariants = false;
+  const std::string value(500, 'v');
+  for (int at = 0; at < 3'000; ++at) {
+    rig_("set k" + std::to_string(at) + (at % 100 == 0 ? " " + value + " ex 1000" : " v"));
+  }
+  EXPECT_EQ(state().memory().evictable_bytes, 0u);
+  rig_("_set maxmemory-policy volatile-lfu");
+  rig_.apply(bytes_of(state().shrink_by(state().memory().evictable_bytes / 2)));
+  EXPECT_EQ(restored_digest(), state().digest());
+  EXPECT_EQ(tidy(), 1u);
+  const uint64_t evicted = state().memory().evicted_keys;
+  EXPECT_NEAR(static_cast<double>(evicted), 15, 2);
+  EXPECT_EQ(state().usage().expiring, 30 - evicted);
+
+  rig_.apply(bytes_of(Shrink{0}));
+  rig_.apply(bytes_of(Shrink{1'000'000'000}));
+  tidy();
+  EXPECT_EQ(state().usage().keys, 2'970u) << "the lowest target counts";
+  rig_.now = rig_.now + Duration::seconds(1);
+  EXPECT_EQ(tidy(), 1u);
+  rig_("set late v ex 1000");
+  EXPECT_EQ(tidy(), 0u);
+  state().check_invariants();
+}
+
+TEST_F(KvRedis, a_shrink_sweeps_garbage_before_it_evicts) {
+  rig_("_set maxmemory-policy allkeys-lru");
+  rig_("set kept v");
+  push("l", 100, std::string(600, 'e'));
+  rig_("del l");
+  rig_.apply(bytes_of(Shrink{1'000}));
+  tidy();
+  EXPECT_EQ(rig_("get kept"), "v");
+}
+
+TEST_F(KvRedis, keys_that_expire_all_the_time_do_not_stop_the_eviction) {
+  rig_("_set maxmemory-policy allkeys-lru");
+  rig_("set old v");
+  rig_.apply(bytes_of(Shrink{0}));
+  for (int at = 0; at < 5; ++at) {
+    rig_("set brief v px 1");
+    rig_.now = rig_.now + Duration::millis(2);
+    rig_.apply(state().due_command(rig_.now));
+  }
+  EXPECT_EQ(rig_("exists old"), ":0");
+}
+
+TEST_F(KvRedis, writers_wait_while_they_are_ahead_of_the_eviction) {
+  rig_("_set maxmemory-policy allkeys-random");
+  rig_.apply(bytes_of(Shrink{1'000}));
+  rig_.run({"set", "big", std::string(5'000'000, 'v')});
+  const std::string push_one = encoded({"rpush", "l", "x"});
+  const std::string writes[] = {bytes_of(Put{.key = "k", .value = "v"}),
+                                bytes_of(kv::Run{.commands = push_one})};
+  for (const std::string& write : writes) {
+    EXPECT_EQ(std::get<Status>(decode_answer(rig_.apply(write))).reason(), Reason::kOverloaded);
+  }
+  EXPECT_EQ(rig_("expire big 100"), ":1");
+  tidy();
+  for (const std::string& write : writes) {
+    EXPECT_EQ(code_of(rig_.apply(write)), Code::kOk);
+  }
+}
+
+TEST_F(KvRedis, while_memory_is_short_a_script_may_add_data_only_to_drain_a_queue) {
+  using Growth = kv::Run::Growth;
+  const std::string add = " redis.call('rpush', 'events', 'a long event') return 1";
+  const std::tuple<Growth, std::string, bool> cases[] = {
+      {Growth::kToDrain, "redis.call('llen', 'waiting')", false},
+      {Growth::kToDrain, "redis.call('lpop', 'waiting')", true},
+      {Growth::kToDrain, "redis.call('rpoplpush', 'waiting', 'active')", true},
+      {Growth::kToDrain, "#!lua\nredis.call('lpop', 'waiting')", false},
+      {Growth::kToDrain, "#!lua flags=allow-oom\n", true},
+      {Growth::kNone, "redis.call('lpop', 'waiting')", false}};
+  push("waiting", 10, "j");
+  for (const auto& [growth, script, is_allowed] : cases) {
+    rig_.growth = growth;
+    EXPECT_EQ(rig_.run({"eval", script + add, "0"}).substr(0, 4), is_allowed ? ":1\r\n" : "-OOM")
+        << script;
+  }
 }
 
 // The rig compares the digest after each speculative execution; invariants cover derived data.

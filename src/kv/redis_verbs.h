@@ -44,6 +44,13 @@ struct Run {
     kBlocking = 2,  // one command, which may block its client
     kEffects = 3,   // the writes that the leader recorded while it ran a script
   };
+  // Says whether a speculative command may add data. This depends on the memory of the client's
+  // node, so it is a part of the command.
+  enum class Growth : uint8_t {
+    kAny = 0,
+    kNone = 1,
+    kToDrain = 2,  // only if its first write is allowed while memory is short; see redis::Store
+  };
   struct Watched {
     redis::Db db = 0;
     std::string_view key = {};
@@ -70,9 +77,7 @@ struct Run {
   uint64_t seed = 0;               // for reads with random results
   std::string_view commands = {};  // see redis::append_command()
   redis::Access access = {};
-  // Set if the client's node is short of memory. A speculative command is then undone if it makes
-  // the data larger.
-  bool must_not_grow = false;
+  Growth growth = Growth::kAny;
   // The address and the user of the client of a speculative Run. Only the leader executes it, and
   // the leader names these if it takes long.
   std::string_view client = {};
@@ -110,7 +115,7 @@ struct Run {
     io("seed", self.seed);
     io("access", self.access);
     if (self.is_speculative) {
-      io("must_not_grow", self.must_not_grow);
+      io("growth", self.growth);
     }
     if (self.is_speculative) {
       io("client", self.client);
@@ -169,7 +174,7 @@ struct Listen {
   bool operator==(const Listen&) const = default;
 };
 
-// Evicts keys from a keyspace that is over its quota. The leader chooses the keys.
+// Evicts keys from a keyspace that is over its quota, or after a Shrink. The leader chooses them.
 struct Evict {
   using Answer = Settled;
   KeyspaceId keyspace = {};
@@ -179,6 +184,17 @@ struct Evict {
     io("keys", self.keys, kKeyNames);
   }
   bool operator==(const Evict&) const = default;
+};
+
+// Makes the group evict keys to keep the nominal size of its table (record.h) at `target`, for the
+// next second. Any node that is over its memory limit proposes it. The lowest target counts.
+struct Shrink {
+  using Answer = Settled;
+  // The leader proposes this target to end a goal whose time is over.
+  static constexpr uint64_t kNoTarget = UINT64_MAX;
+  uint64_t target = 0;
+  static void fields(auto& self, auto& io) { io("target", self.target); }
+  bool operator==(const Shrink&) const = default;
 };
 
 // A Run that is sent as a query only reads. It stops before the first command that needs to write,
@@ -191,3 +207,6 @@ using Query =
 template <>
 inline constexpr std::array<std::string_view, 4> quorate::verb::kNamesOf<quorate::kv::Run::Kind> = {
     "pipeline", "atomic", "blocking", "effects"};
+template <>
+inline constexpr std::array<std::string_view, 3> quorate::verb::kNamesOf<quorate::kv::Run::Growth> =
+    {"any", "none", "to_drain"};

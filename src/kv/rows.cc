@@ -4,12 +4,14 @@
 #include <algorithm>
 
 #include "base/hash.h"
+#include "base/prng.h"
 #include "redis/collection.h"
 #include "redis/messages.h"
 
 namespace quorate::kv {
 namespace {
 
+constexpr char kEvictionGoal[] = {static_cast<char>(RecordKind::kChore), 'e', 0};
 constexpr char kGarbage[] = {static_cast<char>(RecordKind::kChore), 'g', 0};
 constexpr char kUnackedPopPrefix[] = {static_cast<char>(RecordKind::kChore), 'h', 0};
 // This many rows of a collection are erased together with its key; the rest become garbage.
@@ -17,6 +19,11 @@ constexpr uint64_t kRowsErasedAtOnce = 16;
 // A pop id consists of this many bytes for the connection, followed by the number of the pop.
 constexpr size_t kConnectionBytes = 16;
 constexpr size_t kUseSlots = 1 << 20;
+// These are Redis's defaults. A new key starts above zero, so that it is not evicted before it
+// could be used again, and about a million uses saturate a count.
+constexpr uint8_t kCountOfNewKey = 5;
+constexpr uint64_t kCountLogFactor = 10;
+constexpr uint32_t kTicksPerMinute = 15'000;
 constexpr size_t kMetaKindAt = 2 + sizeof(uint32_t);
 
 bool parse_unacked_pop(std::string_view record, Rows::UnackedPop& unacked) {
@@ -62,6 +69,12 @@ bool Rows::derive(std::string_view key, std::string_view record, int64_t sign) {
     return key.size() > 4 && key[2] == redis::kRowMark;
   }
   if (key.front() != redis::kRowMark) {
+    if (key == kEvictionGoal) {
+      Reader reader(record);
+      const Eviction::Goal goal{reader.varint(), reader.varint(), reader.stamp()};
+      eviction_.set_goal(sign > 0 ? std::optional(goal) : std::nullopt);
+      return reader.done();
+    }
     UnackedPop unacked;
     if (!parse_unacked_pop(record, unacked) || key != unacked_pop_key(unacked.pop_id)) {
       return false;
@@ -218,20 +231,62 @@ void Rows::check_invariants() const {
       const bool is_new = owned.emplace(at.key().substr(2)).second;
       ASSERT(is_new, "the rows of a key are garbage");
       ++garbage;
-    } else if (kind == RecordKind::kChore) {
+    } else if (kind == RecordKind::kChore && at.key() != kEvictionGoal) {
       ++unacked_pops;
     }
   }
   ASSERT(std::includes(owned.begin(), owned.end(), with_rows.begin(), with_rows.end()),
          "rows belong to no key");
   ASSERT(garbage == garbage_ && unacked_pops == unacked_pops_.size());
+  ASSERT(eviction_.goal().has_value() == table_.find(kEvictionGoal).has_value());
 }
 
 // ---- eviction -----------------------------------------------------------------------------------
 
+void Rows::store_goal(const std::optional<Eviction::Goal>& goal) {
+  if (goal.has_value()) {
+    std::string record;
+    Writer writer(record);
+    writer.varint(goal->target);
+    writer.varint(goal->ceiling);
+    writer.stamp(goal->end);
+    put(kEvictionGoal, record);
+  } else if (eviction_.goal().has_value()) {
+    erase(kEvictionGoal);
+  }
+}
+
 void Eviction::add_policy(KeyspaceId keyspace, std::string_view policy) {
   policies_.emplace(keyspace, policy);
   used_at_.resize(kUseSlots);
+  if (policy.ends_with("lfu")) {
+    counts_.resize(kUseSlots);
+  }
+}
+
+void Eviction::record_use(size_t slot, Stamp now) const {
+  if (!counts_.empty()) {
+    uint8_t count = decayed_count(slot, now);
+    if (count < kCountOfNewKey) {
+      count = kCountOfNewKey;
+    } else if (count < UINT8_MAX &&
+               mix64(++draws_) % ((uint64_t{count} - kCountOfNewKey) * kCountLogFactor + 1) == 0) {
+      ++count;
+    }
+    counts_[slot] = count;
+  }
+  used_at_[slot] = tick_of(now);
+}
+
+uint8_t Eviction::decayed_count(size_t slot, Stamp now) const {
+  if (counts_.empty()) {
+    return 0;
+  }
+  // The time of a read may be a little ahead of the timestamp of the next write.
+  const auto idle = std::max(static_cast<int32_t>(tick_of(now) - used_at_[slot]), 0);
+  const uint32_t minutes =
+      (used_at_[slot] % kTicksPerMinute + static_cast<uint32_t>(idle)) / kTicksPerMinute;
+  return static_cast<uint8_t>(counts_[slot] - std::min<uint32_t>(counts_[slot], minutes));
 }
 
 bool Eviction::may_evict(KeyspaceId keyspace, int64_t expiring) const {

@@ -2,9 +2,12 @@
 // Rows: the records that Redis commands keep besides keys: rows of collections, meta rows
 // (redis/store.h), and chores, which record pending background work.
 //
-// Eviction: the eviction policies of keyspaces, and the approximate access times of keys.
+// Eviction: the eviction policies of keyspaces, the size that eviction must keep the table at, and
+// the approximate access times and frequencies of keys.
 //
 // A chore is one of:
+//   eviction goal       name:  'e'
+//                       value: target varint, ceiling varint, end stamp
 //   garbage             name:  'g', the prefix of rows that belong to no key
 //                       value: empty
 //   unacknowledged pop  name:  'h', the connection
@@ -12,11 +15,12 @@
 //                              that pushes the element back
 //
 //   1. The rows of each collection id belong to exactly one key, or are garbage.
-//   2. All members are derived from the table, except the times of access and of subscription.
+//   2. All members are derived from the table, except access statistics and times of subscription.
 #pragma once
 
 #include <cstdint>
 #include <map>
+#include <optional>
 #include <set>
 #include <string>
 #include <string_view>
@@ -35,26 +39,47 @@ namespace quorate::kv {
 
 class Eviction {
  public:
+  // The result of the Shrink commands of the last second. The sizes are nominal (record.h).
+  struct Goal {
+    uint64_t target = 0;   // the leader evicts keys while the table is larger
+    uint64_t ceiling = 0;  // above this size, writers must wait for the eviction
+    Stamp end;
+  };
+
+  void set_goal(const std::optional<Goal>& goal) { goal_ = goal; }
   void add_policy(KeyspaceId keyspace, std::string_view policy);
   void remove_policy(KeyspaceId keyspace) { policies_.erase(keyspace); }
-  void clear() { policies_.clear(); }
-  // Records a read or write of a key, for LRU eviction. Access times are local to this replica.
+  void clear() {
+    policies_.clear();
+    goal_.reset();
+  }
+  // Records a read or write of a key, for LRU and LFU. These statistics are local to this replica.
   void note_use(std::string_view table_key, Stamp now) const {
     if (!used_at_.empty()) {
-      used_at_[slot_of(table_key)] = tick_of(now);
+      record_use(slot_of(table_key), now);
     }
   }
 
   [[nodiscard]] const std::map<KeyspaceId, std::string>& policies() const { return policies_; }
+  [[nodiscard]] const std::optional<Goal>& goal() const { return goal_; }
   // True if the policy allows evicting from the keyspace, in which `expiring` keys have a TTL.
   [[nodiscard]] bool may_evict(KeyspaceId keyspace, int64_t expiring) const;
   // The time since the last use of a key, in steps of 4 ms. REQUIRES: there is a policy.
   [[nodiscard]] uint32_t age_of(std::string_view table_key, Stamp now) const {
     return tick_of(now) - used_at_[slot_of(table_key)];
   }
-  [[nodiscard]] size_t memory_bytes() const { return used_at_.capacity() * sizeof(uint32_t); }
+  // A logarithmic count of the uses of a key, which loses one for each idle minute, as in Redis.
+  // REQUIRES: there is a policy.
+  [[nodiscard]] uint8_t frequency_of(std::string_view table_key, Stamp now) const {
+    return decayed_count(slot_of(table_key), now);
+  }
+  [[nodiscard]] size_t memory_bytes() const {
+    return used_at_.capacity() * sizeof(uint32_t) + counts_.capacity();
+  }
 
  private:
+  void record_use(size_t slot, Stamp now) const;
+  [[nodiscard]] uint8_t decayed_count(size_t slot, Stamp now) const;
   [[nodiscard]] size_t slot_of(std::string_view table_key) const;
   [[nodiscard]] static uint32_t tick_of(Stamp now) {
     return static_cast<uint32_t>(now.millis() / 4);
@@ -64,6 +89,10 @@ class Eviction {
   // The time of the last use, indexed by the hash of the key. Keys with the same index share a
   // time. It is empty until a policy is set.
   mutable std::vector<uint32_t> used_at_;
+  // The logarithmic use counts, with the same index. It is empty until an LFU policy is set.
+  mutable std::vector<uint8_t> counts_;
+  mutable uint64_t draws_ = 0;                  // the state of the random increments of counts
+  std::optional<Goal> goal_;
 };
 
 class Rows {
@@ -99,6 +128,8 @@ class Rows {
                                         UnackedPop& unacked);
   // Erases up to kExpireItemsMax subscriptions of one node process, and returns their number.
   [[nodiscard]] uint64_t unsubscribe(uint64_t listener);
+  // Replaces or erases the eviction goal.
+  void store_goal(const std::optional<Eviction::Goal>& goal);
   // Updates the in-memory members for a record that is added (`sign` is 1) or removed (-1). Returns
   // false if the record is malformed.
   [[nodiscard]] bool derive(std::string_view key, std::string_view record, int64_t sign);

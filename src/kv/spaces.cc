@@ -21,6 +21,10 @@ bool is_limited(const SpaceRecord& record) { return record.keys_max > 0 || recor
 
 TableKey space_key(KeyspaceId keyspace) { return {keyspace, RecordKind::kSpace, kSpaceName}; }
 
+uint64_t nominal_size(int64_t keys, int64_t bytes) {
+  return static_cast<uint64_t>(keys) * kNominalOverheadBytes + static_cast<uint64_t>(bytes);
+}
+
 Usage usage_of(const Amount& used) {
   Usage usage;
   usage.keys = static_cast<uint64_t>(used.keys);
@@ -104,8 +108,13 @@ bool Spaces::has_quota(KeyspaceId keyspace) const {
 
 Status Spaces::check_room(KeyspaceId keyspace, uint64_t keys, int64_t bytes, bool has_grown) const {
   const uint64_t grown = bytes > 0 ? static_cast<uint64_t>(bytes) : 0;
-  if (table_.bytes() + (has_grown ? 0 : grown) > limits::kKvBytesMax) {
-    return group_is_full();
+  if (!has_grown && grown > 0) {
+    if (nominal_bytes(table_) + grown > kNominalBytesMax) {
+      return group_is_full();
+    }
+    if (is_eviction_behind()) {
+      return Status(Reason::kOverloaded);
+    }
   }
   const auto found = spaces_.find(parent_keyspace(keyspace));
   if (found == spaces_.end() || !found->second.has_record) {
@@ -153,6 +162,32 @@ bool Spaces::is_over_quota(KeyspaceId keyspace, const Amount& used) const {
   const SpaceRecord& quota = record(keyspace);
   return (quota.keys_max > 0 && static_cast<uint64_t>(used.keys) > quota.keys_max) ||
          (quota.bytes_max > 0 && static_cast<uint64_t>(used.bytes) > quota.bytes_max);
+}
+
+uint64_t Spaces::evictable_bytes(KeyspaceId parent) const {
+  const auto policy = eviction_.policies().find(parent);
+  if (policy == eviction_.policies().end()) {
+    return 0;
+  }
+  const Amount used = against_quota(parent);
+  return policy->second.starts_with("volatile") ? nominal_size(used.expiring, used.expiring_bytes)
+                                                : nominal_size(used.keys, used.bytes - used.saved);
+}
+
+uint64_t Spaces::evictable_bytes() const {
+  uint64_t bytes = 0;
+  for (const auto& [parent, policy] : eviction_.policies()) {
+    bytes += evictable_bytes(parent);
+  }
+  return bytes;
+}
+
+uint64_t Spaces::key_bytes() const {
+  uint64_t bytes = 0;
+  for (const auto& [keyspace, space] : spaces_) {
+    bytes += nominal_size(space.used.keys, space.used.bytes - space.used.saved);
+  }
+  return bytes;
 }
 
 Usage Spaces::usage(KeyspaceId keyspace) const {

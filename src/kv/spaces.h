@@ -26,16 +26,18 @@ struct Amount {
   int64_t bytes = 0;
   int64_t saved = 0;
   int64_t expiring = 0;  // the number of keys with a TTL
+  int64_t expiring_bytes = 0;  // the size of those keys, after compression
   void add(const Amount& other) {
     keys += other.keys;
     bytes += other.bytes;
     saved += other.saved;
     expiring += other.expiring;
+    expiring_bytes += other.expiring_bytes;
   }
   bool operator==(const Amount&) const = default;
 };
 
-// The error for a write that would grow the table beyond limits::kKvBytesMax.
+// The error for a write that would grow the table beyond kNominalBytesMax.
 [[nodiscard]] Status group_is_full();
 
 class Spaces {
@@ -60,12 +62,22 @@ class Spaces {
   [[nodiscard]] bool has_any_quota() const { return has_any_quota_; }
   [[nodiscard]] bool has_quota(KeyspaceId keyspace) const;
   // Checks that the keyspace is writable and has room for `keys` and `bytes` more. With
-  // `has_grown`, the growth is already included in its usage.
+  // `has_grown`, the growth is already included in its usage, and only the quota is checked.
   [[nodiscard]] Status check_room(KeyspaceId keyspace, uint64_t keys, int64_t bytes,
                                   bool has_grown = false) const;
   // The keys and bytes that count against the quota of a keyspace.
   [[nodiscard]] Amount against_quota(KeyspaceId keyspace) const;
   [[nodiscard]] bool is_over_quota(KeyspaceId keyspace, const Amount& used) const;
+  // The nominal size of the keys that the policy of a keyspace allows to evict; the same for all
+  // keyspaces; and the nominal size of all keys. None includes the overhead of rows.
+  [[nodiscard]] uint64_t evictable_bytes(KeyspaceId parent) const;
+  [[nodiscard]] uint64_t evictable_bytes() const;
+  [[nodiscard]] uint64_t key_bytes() const;
+  // True if writers add data faster than the leader evicts it, so they must wait.
+  [[nodiscard]] bool is_eviction_behind() const {
+    return eviction_.goal().has_value() && nominal_bytes(table_) > eviction_.goal()->ceiling &&
+           evictable_bytes() > 0;
+  }
   [[nodiscard]] Usage usage(KeyspaceId keyspace) const;
   // The sum of all keyspaces.
   [[nodiscard]] Usage usage() const;

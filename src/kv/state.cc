@@ -16,6 +16,12 @@ namespace {
 constexpr uint8_t kImageVersion = 4;
 constexpr size_t kImageHeaderBytes = sizeof(uint8_t) + sizeof(uint64_t);
 
+// Returns value * part / whole, or zero if `whole` is zero.
+uint64_t scaled(uint64_t value, uint64_t part, uint64_t whole) {
+  return whole == 0 ? 0
+                    : static_cast<uint64_t>(static_cast<unsigned __int128>(value) * part / whole);
+}
+
 }  // namespace
 
 State::State(const Options& options)
@@ -145,18 +151,24 @@ Stamp State::next_due() const {
   return next == Stamp::never() ? next : std::min(next, kLatest);
 }
 
-// Expiry comes first, because it has a deadline and the other background work has none.
+// Expiry comes first, because it has a deadline and the other background work has none. But in a
+// busy cache some key is always due, so expiry may be delayed a little in favour of eviction.
 DueStep State::due_step(Stamp now, const Heard& heard) const {
+  constexpr Duration kExpiryDelayMax = Duration::millis(50);
+  const Stamp expiry = keys_.next_expiry();
   DueStep step;
-  if (keys_.next_expiry() <= now) {
+  if (expiry > now || (expiry > now - kExpiryDelayMax && redis_->is_eviction_due())) {
+    step = redis_->due_step(now, heard, cleanup_items_);
+  }
+  if (step.command.empty() && expiry <= now) {
+    step = {};
     kv::encode(kv::Command(ExpireDue{now, limits::kExpireItemsMax}), step.command);
     return step;
   }
-  step = redis_->due_step(now, heard, cleanup_items_);
   if (step.command.empty() && keyspace_commands_.has_work()) {
     kv::encode(kv::Command(Cleanup{cleanup_items_}), step.command);
   }
-  step.pause = std::min(now + step.pause, keys_.next_expiry()) - now;
+  step.pause = std::min(now + step.pause, std::max(expiry, now)) - now;
   return step;
 }
 
@@ -237,6 +249,22 @@ size_t State::memory_bytes() const {
   return table_.memory_bytes() + history().memory_bytes() + messages().memory_bytes() +
          rows_.memory_bytes() + keys_.memory_bytes() + key_commands_.memory_bytes() +
          redis_->memory_bytes();
+}
+
+// The history grows beyond its usual size after a large command, such as an eviction.
+State::Memory State::memory() const {
+  const uint64_t records = record_memory_bytes();
+  const uint64_t evictable = spaces_.evictable_bytes();
+  return {.used_bytes = records + rows_.memory_bytes() +
+                        std::min(history().memory_bytes(), limits::kKvHistoryBytesMax) +
+                        std::min(messages().memory_bytes(), limits::kKvHistoryBytesMax),
+          .evictable_bytes = evictable == 0 ? 0 : scaled(records, evictable, spaces_.key_bytes()),
+          .evicted_keys = redis_->evicted_keys()};
+}
+
+Shrink State::shrink_by(uint64_t bytes) const {
+  const uint64_t nominal = nominal_bytes(table_);
+  return {nominal - std::min(nominal, scaled(bytes, nominal, record_memory_bytes()))};
 }
 
 }  // namespace quorate::kv

@@ -127,6 +127,16 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   void check_invariants() const;
   [[nodiscard]] uint64_t work() const { return table_.work() - paused_work_; }
   [[nodiscard]] size_t memory_bytes() const;
+  struct Memory {
+    // The part of memory_bytes() that counts against the node's limit. It leaves out free blocks
+    // and temporary buffers, because evicting keys would not reduce them.
+    uint64_t used_bytes = 0;
+    uint64_t evictable_bytes = 0;  // an estimate of the part that eviction can free
+    uint64_t evicted_keys = 0;     // by this replica, since it was created
+  };
+  [[nodiscard]] Memory memory() const;
+  // The command that makes the group evict keys with about `bytes` of this replica's memory.
+  [[nodiscard]] Shrink shrink_by(uint64_t bytes) const;
   [[nodiscard]] bool wants_compaction() const { return keys_.wants_compaction(); }
   void compact() { keys_.compact(); }
 
@@ -134,6 +144,10 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   [[nodiscard]] bool begin(const ApplyContext& context);
   template <class V>
   Answer run(const V& command, const ApplyContext& context);
+  // The memory of the records, which is roughly proportional to their nominal size.
+  [[nodiscard]] uint64_t record_memory_bytes() const {
+    return table_.used_bytes() + keys_.due().used_bytes();
+  }
   bool on_header(std::string_view header) override;
   bool on_restored(std::string_view key, std::string_view record) override {
     return keys_.derive(key, record, 1);

@@ -66,7 +66,8 @@ Status check_name(std::string_view name) {
 
 Status check_object(const CreateObject& command) {
   RETURN_IF_ERROR(check_name(command.name));
-  if (command.kind == ServiceId::kNode || command.kind == ServiceId::kMeta) {
+  // The objects of kNode are settings that apply to all nodes.
+  if (command.kind == ServiceId::kMeta) {
     return Status(Code::kInvalidArgument, "this service has no named objects");
   }
   if (command.partitions == 0 || command.partitions > limits::kPartitionsMax) {

@@ -47,6 +47,7 @@ struct Counters {
   uint64_t speculations_stopped = 0;
   uint64_t leader_changes = 0;
   uint64_t snapshots_taken = 0;
+  uint64_t throttled_micros = 0;  // the pauses of writers while snapshots were behind
   uint64_t snapshots_sent = 0;
   uint64_t snapshots_installed = 0;
   uint64_t log_reads = 0;

@@ -206,6 +206,9 @@ void Group::tick(Instant now) {
   if (writes_.pending() != 0) {
     writes_.sweep(now);
   }
+  if (writes_.is_throttled()) {
+    turns_.mark_dirty(*this);
+  }
   go_on();  // a cache lease may have expired
   gate_->tick(now);
   if (!expiry_.beats().empty() && expiry_.beats().front().deadline <= now) {
@@ -234,7 +237,7 @@ Instant Group::next_tick(Instant now) const {
 // The WAL reports UINT64_MAX bytes for a group that must take a snapshot to free a segment.
 bool Group::wants_ticks() const {
   return !raft().quiet() || pending() != 0 || (leads() && expiry_.has_next()) ||
-         gate_->wants_ticks() || taker_.is_requested() ||
+         gate_->wants_ticks() || taker_.is_requested() || taker_.is_behind() ||
          storage_.wal().bytes_of(id()) == UINT64_MAX || wants_compaction();
 }
 

@@ -230,6 +230,7 @@ void Node::beat() {
   }
   peers_.own_report().flush_time = flush_times_.typical(context_.now);
   peers_.own_report().is_behind = replicas_.check_behind();
+  peers_.own_report().write_rate_max = storage_.backlog().write_rate_max(context_.now);
   peers_.send_heartbeats(founding_.stage(), founding_.has_lived());
   turns_.release_held();
   // A leader with a hung disk still sends heartbeats, so its followers do not depose it, and it

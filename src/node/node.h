@@ -77,6 +77,9 @@ class Node final : public state::Proposer,
   [[nodiscard]] bool is_short_of_memory(state::ServiceId service) const override {
     return (short_of_memory_ | short_of_disk_)[static_cast<size_t>(service)];
   }
+  [[nodiscard]] bool has_memory_reserve() const override {
+    return has_memory_reserve_ && short_of_disk_.none();
+  }
   [[nodiscard]] uint32_t groups() const override { return identity().groups; }
   [[nodiscard]] GroupId group_of_slot(uint16_t slot) const override;
 
@@ -84,7 +87,10 @@ class Node final : public state::Proposer,
   // memory or disk space is short.
   using ServiceSet = std::bitset<state::kServicesMax>;
   void set_short_of_memory(ServiceSet services) { short_of_memory_ = services; }
+  void set_memory_reserve(bool has_reserve) { has_memory_reserve_ = has_reserve; }
   void set_short_of_disk(ServiceSet services) { short_of_disk_ = services; }
+  // Tells the peers whether this node's own memory is short.
+  void report_memory(const NodeReport::Memory& memory) { peers_.own_report().memory = memory; }
   // Tells the peers whether this node's own disk is nearly full.
   void report_short_of_disk(bool is_short) { peers_.own_report().is_short_of_disk = is_short; }
 
@@ -162,6 +168,7 @@ class Node final : public state::Proposer,
   Caching& caching_;  // owned by cache_
   ServiceSet short_of_memory_;
   ServiceSet short_of_disk_;
+  bool has_memory_reserve_ = true;
   std::vector<rpc::Item> items_;  // scratch space for the frame being read
   std::shared_ptr<bool> alive_ = std::make_shared<bool>(true);
 };

@@ -44,6 +44,10 @@ void Peers::set_link(NodeId peer, bool up) {
 }
 
 void Peers::send_heartbeats(std::string_view stage, bool has_lived) {
+  is_any_rate_limited_ =
+      own_report_.write_rate_max != 0 || std::ranges::any_of(reports_, [](const auto& each) {
+        return each.second.write_rate_max != 0;
+      });
   const bool greets_all = context_.now >= greet_all_at_;
   if (greets_all) {
     greet_all_at_ = context_.now + kStrangersPause;
@@ -69,6 +73,11 @@ void Peers::add_heartbeat(rpc::Outbox& outbox, NodeId peer, bool has_lived) {
         static_cast<uint32_t>(std::min<int64_t>(own_report_.flush_time.micros(), INT32_MAX)));
     writer.boolean(own_report_.is_behind);
     writer.boolean(own_report_.is_short_of_disk);
+    if (own_report_.write_rate_max != 0 || own_report_.memory.short_services != 0) {
+      writer.varint(own_report_.write_rate_max);
+      writer.varint(own_report_.memory.short_services);
+      writer.boolean(own_report_.memory.has_reserve);
+    }
   });
   const bool is_frequent = is_partner(peer, has_lived);
   if (is_frequent) {
@@ -104,6 +113,10 @@ void Peers::on_report(NodeId from, std::string_view heartbeat) {
   report.flush_time = Duration::micros(reader.u32());
   report.is_behind = reader.boolean();
   report.is_short_of_disk = reader.boolean();
+  if (reader.left() > 0) {
+    report.write_rate_max = reader.varint();
+    report.memory = {reader.varint(), reader.boolean()};
+  }
   if (reader.ok()) {
     reports_[from] = report;
   }
@@ -115,6 +128,17 @@ NodeReport Peers::report_of(NodeId node) const {
   }
   const auto found = reports_.find(node);
   return found == reports_.end() ? NodeReport() : found->second;
+}
+
+uint64_t Peers::lowest_write_rate(const raft::Config& members) const {
+  uint64_t lowest = 0;
+  for (const NodeId voter : members.voters) {
+    const uint64_t rate = report_of(voter).write_rate_max;
+    if (rate != 0 && (lowest == 0 || rate < lowest) && is_alive(voter)) {
+      lowest = rate;
+    }
+  }
+  return lowest;
 }
 
 bool Peers::on_timing(NodeId from, std::string_view bytes) {

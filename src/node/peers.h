@@ -83,9 +83,16 @@ class PeerOutboxes {
 
 // A node reports these facts about itself in each heartbeat.
 struct NodeReport {
+  struct Memory {
+    uint64_t short_services = 0;  // a bit for each service that must not grow
+    bool has_reserve = true;      // see Proposer::has_memory_reserve()
+  };
+
   Duration flush_time;     // see FlushTimes::typical(); zero if unknown
   bool is_behind = false;  // a replica is still replaying its log, or is halted
   bool is_short_of_disk = false;
+  uint64_t write_rate_max = 0;  // see SnapshotBacklog; zero if there is no limit
+  Memory memory = {};
 
   // True if this node's disk delays writes noticeably, and the other's is `factor` times faster.
   [[nodiscard]] bool is_slower_than(const NodeReport& other, int64_t factor) const {
@@ -155,6 +162,10 @@ class Peers {
   [[nodiscard]] const rpc::Distances& distances() const { return distances_; }
   // The last report of a node, even if it has been silent since.
   [[nodiscard]] NodeReport report_of(NodeId node) const;
+  // The lowest write rate that a live voter of a group asks for; zero if there is no limit.
+  [[nodiscard]] uint64_t write_rate_max(const raft::Config& members) const {
+    return is_any_rate_limited_ ? lowest_write_rate(members) : 0;
+  }
   // The highest format level that all members of a group support, according to their heartbeats.
   [[nodiscard]] uint8_t level_of(const raft::Config& members) const;
   [[nodiscard]] raft::Timing timing_of(const raft::Config& members, bool leads) const;
@@ -163,6 +174,7 @@ class Peers {
   [[nodiscard]] static bool has(const std::vector<NodeId>& nodes, NodeId node) {
     return std::find(nodes.begin(), nodes.end(), node) != nodes.end();
   }
+  [[nodiscard]] uint64_t lowest_write_rate(const raft::Config& members) const;
   [[nodiscard]] bool is_partner(NodeId peer, bool has_lived) const;
   void add_heartbeat(rpc::Outbox& outbox, NodeId peer, bool has_lived);
   void on_report(NodeId from, std::string_view heartbeat);
@@ -178,6 +190,7 @@ class Peers {
   rpc::Distances distances_;
   NodeReport own_report_;
   std::map<NodeId, NodeReport> reports_;
+  bool is_any_rate_limited_ = false;    // as of this node's last heartbeats
   std::map<NodeId, Instant> partners_;  // peers that get frequent heartbeats, and until when
   Instant greet_all_at_;  // when all peers next get a heartbeat, including those not in partners_
   Instant search_at_;

@@ -12,9 +12,13 @@ struct CountingNet final : env::Net {
   void set_handler(env::NetHandler*) override {}
   void set_peer(NodeId, const std::string&) override {}
   void remove_peer(NodeId) override {}
-  bool send(NodeId, std::string) override { return ++in_order > 0; }
+  bool send(NodeId, std::string frame) override {
+    last_frame = std::move(frame);
+    return ++in_order > 0;
+  }
   bool send_first(NodeId, std::string) override { return ++first > 0; }
   [[nodiscard]] size_t queued_bytes(NodeId) const override { return queued; }
+  std::string last_frame;
   size_t in_order = 0;
   size_t first = 0;
   size_t queued = 0;
@@ -61,6 +65,28 @@ TEST_F(PeersTest, in_a_large_cluster_only_partners_get_every_heartbeat) {
   EXPECT_EQ(beat(), 1u);
   pass(Duration::seconds(1));
   EXPECT_EQ(beat(), 20u);
+}
+
+TEST_F(PeersTest, the_write_rate_that_a_voter_asks_for_applies_while_it_is_alive) {
+  const NodeId peer(2);
+  EXPECT_TRUE(peers_.add(peer));
+  // This node's own heartbeat comes back as that of its peer.
+  peers_.own_report().write_rate_max = 5'000;
+  beat();
+  const Buffer frame = Buffer::copy(wire_.last_frame);
+  rpc::FrameReader reader(frame);
+  rpc::Item heartbeat;
+  ASSERT_TRUE(reader.next(heartbeat));
+  EXPECT_TRUE(peers_.on_heartbeat(peer, heartbeat.bytes.view(), true));
+  peers_.own_report().write_rate_max = 0;
+  beat();
+  raft::Config members;
+  members.voters = {NodeId(1)};
+  EXPECT_EQ(peers_.write_rate_max(members), 0u);
+  members.voters.push_back(peer);
+  EXPECT_EQ(peers_.write_rate_max(members), 5'000u);
+  pass(options_.raft.election_timeout_max * 2);
+  EXPECT_EQ(peers_.write_rate_max(members), 0u);
 }
 
 TEST_F(PeersTest, short_messages_take_the_express_lane_if_much_is_waiting) {

@@ -2,6 +2,7 @@
 #include "node/snapshots.h"
 
 #include <algorithm>
+#include <utility>
 
 #include "base/codec.h"
 #include "base/mutant.h"
@@ -48,10 +49,12 @@ Result<raft::SnapshotMeta> meta_of(const wal::SnapshotInfo& info) {
 SnapshotTaker::~SnapshotTaker() {
   *alive_ = false;
   stop();
+  set_behind(false);
 }
 
 void SnapshotTaker::tick(Instant now) {
   release_log();
+  check_backlog();
   if (busy() || state_.is_rebuilding() || state_.is_halted() || state_.applied() < log_.commit()) {
     return;
   }
@@ -74,6 +77,25 @@ void SnapshotTaker::tick(Instant now) {
   if (!releasable_.has_value() &&
       (is_long || state_.replay_time() >= kReplayTime + Duration::millis(restore_millis))) {
     start();
+  }
+}
+
+// The log that is only kept for a lagging follower does not count, and neither does the log of a
+// replica that cannot take a snapshot.
+void SnapshotTaker::check_backlog() {
+  const Options& options = context_.options;
+  const uint64_t bytes = storage_.wal().bytes_of(log_.id());
+  const uint64_t percent = std::max<uint64_t>(options.snapshot_machine_percent, 100);
+  if (bytes == UINT64_MAX && !releasable_.has_value() && state_.is_whole()) {
+    return;  // the log pins an old segment, and does not report its size
+  }
+  set_behind(bytes / 2 >= options.snapshot_log_bytes && !releasable_.has_value() &&
+             state_.is_whole() && bytes / 2 >= state_bytes() / 100 * percent);
+}
+
+void SnapshotTaker::set_behind(bool is_behind) {
+  if (std::exchange(is_behind_, is_behind) != is_behind) {
+    storage_.backlog().set_behind(log_.id(), is_behind);
   }
 }
 
@@ -125,13 +147,14 @@ void SnapshotTaker::start() {
   writer_ = std::move(*writer);
   source_ = state_.machine().freeze();
   state_.forget_replay_time();
+  storage_.backlog().on_snapshot_begun(context_.clock.now());
   chunk_.clear();
   Writer(chunk_).stamp(state_.stamp());
   step();
 }
 
 // A snapshot competes with clients for the CPU and the disk. So after each piece it pauses for as
-// long as the piece took.
+// long as the piece took, unless snapshots are behind.
 void SnapshotTaker::step() {
   const Instant begin = context_.clock.now();
   const bool more = source_->next(context_.options.snapshot_step_bytes, chunk_);
@@ -139,13 +162,16 @@ void SnapshotTaker::step() {
     if (!*alive || run != run_) {
       return;
     }
-    chunk_.clear();
     if (!status.ok()) {
       failed(status);
-      stop();
-    } else if (more) {
-      const Instant now = context_.clock.now();
-      context_.timer.start(now + (now - begin), [this, alive, run] {
+      return stop();
+    }
+    const Instant now = context_.clock.now();
+    storage_.backlog().on_snapshot_written(chunk_.size(), now);
+    chunk_.clear();
+    if (more) {
+      const Duration pause = storage_.backlog().is_any_behind() ? Duration() : now - begin;
+      context_.timer.start(now + pause, [this, alive, run] {
         if (*alive && run == run_) {
           step();
         }

@@ -55,6 +55,8 @@ class SnapshotTaker : private SnapshotJob {
   // Makes tick() take a snapshot as soon as it can, however short the log is.
   void request() { is_requested_ = true; }
   [[nodiscard]] bool is_requested() const { return is_requested_; }
+  // See SnapshotBacklog.
+  [[nodiscard]] bool is_behind() const { return is_behind_; }
   // Aborts the snapshot in progress, because the machine is about to be replaced.
   void abandon() { stop(); }
   // Compacts the log if possible, and starts a snapshot if one is due.
@@ -66,6 +68,8 @@ class SnapshotTaker : private SnapshotJob {
   void finished(Status status);
   void failed(const Status& status);
   void stop();
+  void check_backlog();
+  void set_behind(bool is_behind);
   [[nodiscard]] bool is_log_needed() const;
   // Drops the log before the newest snapshot, unless a follower still needs some of it.
   void release_log();
@@ -75,6 +79,7 @@ class SnapshotTaker : private SnapshotJob {
 
   Instant hole_seen_ = Instant::never();  // when an applied entry was found unreadable
   bool is_requested_ = false;
+  bool is_behind_ = false;
   SnapshotSender& sender_;
   raft::SnapshotMeta meta_;
   std::unique_ptr<state::SnapshotSource> source_;

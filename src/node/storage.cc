@@ -321,4 +321,28 @@ void ClockFile::save(Duration offset) {
   }
 }
 
+// ---- SnapshotBacklog ----------------------------------------------------------------------------
+
+void SnapshotBacklog::set_behind(GroupId group, bool is_behind) {
+  if (is_behind) {
+    behind_.insert(group);
+  } else {
+    behind_.erase(group);
+  }
+}
+
+void SnapshotBacklog::on_snapshot_written(uint64_t bytes, Instant now) {
+  written_at_ = now;
+  written_bytes_ += bytes;
+  const int64_t micros = std::max<int64_t>((now - begun_at_).micros(), 1);
+  bytes_per_second_ = written_bytes_ * 1'000'000 / static_cast<uint64_t>(micros);
+}
+
+uint64_t SnapshotBacklog::write_rate_max(Instant now) const {
+  if (behind_.empty() || now - written_at_ >= kStalledAfter) {
+    return 0;
+  }
+  return bytes_per_second_ / (2 * behind_.size());
+}
+
 }  // namespace quorate::node

@@ -8,6 +8,7 @@
 #include <cstdint>
 #include <memory>
 #include <optional>
+#include <set>
 #include <span>
 #include <string>
 #include <utility>
@@ -79,6 +80,35 @@ class ClockFile {
   std::optional<Duration> saved_;
 };
 
+// SnapshotBacklog: limits the write rate while the snapshots of a node cannot keep up with its log.
+//
+// A group is behind if its log has twice the size at which a snapshot is due. Together, such groups
+// may then add to the log half as fast as the node writes snapshots. So their logs grow by at most
+// half of the node's state until each has had a snapshot. The class is pure.
+class SnapshotBacklog {
+ public:
+  // A snapshot without progress sets no limit, because a hung disk must not stop the other nodes.
+  static constexpr Duration kStalledAfter = Duration::seconds(2);
+
+  void set_behind(GroupId group, bool is_behind);
+  void on_snapshot_begun(Instant now) {
+    begun_at_ = now;
+    written_bytes_ = 0;
+  }
+  void on_snapshot_written(uint64_t bytes, Instant now);
+
+  [[nodiscard]] bool is_any_behind() const { return !behind_.empty(); }
+  // The bytes per second that each group may add to its log; zero if there is no limit.
+  [[nodiscard]] uint64_t write_rate_max(Instant now) const;
+
+ private:
+  std::set<GroupId> behind_;
+  Instant begun_at_;
+  Instant written_at_;
+  uint64_t written_bytes_ = 0;     // of the current snapshot
+  uint64_t bytes_per_second_ = 0;  // of the current snapshot, or else of the last one
+};
+
 class Storage {
  public:
   Storage(env::Disk& disk, Context& context)
@@ -105,6 +135,7 @@ class Storage {
   // Only one snapshot is written at a time on a node. These acquire and release the right to do so.
   [[nodiscard]] bool begin_snapshot() { return !std::exchange(is_snapshotting_, true); }
   void end_snapshot() { is_snapshotting_ = false; }
+  [[nodiscard]] SnapshotBacklog& backlog() { return backlog_; }
   // Reports a disk error that this node cannot survive. Only the first error is kept.
   void fail(const Status& status);
   // Records something unusual about this start, for the operator.
@@ -127,6 +158,7 @@ class Storage {
   std::unique_ptr<wal::SnapshotStore> snapshots_;
   std::vector<std::string> notes_;
   bool is_snapshotting_ = false;
+  SnapshotBacklog backlog_;
   Status failure_;
 };
 

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "node/writes.h"
 
+#include <algorithm>
 #include <utility>
 
 #include "base/limits.h"
@@ -9,6 +10,14 @@
 #include "node/requests.h"
 
 namespace quorate::node {
+namespace {
+
+// Throttled batches are retried at the group's ticks, so writers may be ahead by two of them.
+constexpr Duration kThrottleBurst = Duration::millis(100);
+// One batch never delays the next by more than this, so that clients do not time out.
+constexpr int64_t kThrottleMicrosMax = 1'000'000;
+
+}  // namespace
 
 void Writes::add(const state::Command& command, state::Done&& done, Instant deadline) {
   if (proposals_.pending() >= limits::kPendingRequestsMax) {
@@ -32,6 +41,7 @@ void Writes::add(const state::Command& command, state::Done&& done, Instant dead
 }
 
 void Writes::propose_batches(const Expiry& expiry, Instant now) {
+  is_throttled_ = false;
   if (speculation_ != nullptr) {
     advance_speculation();
     if (speculation_ == nullptr) {
@@ -63,6 +73,9 @@ void Writes::propose_batches(const Expiry& expiry, Instant now) {
 }
 
 bool Writes::propose_next(const Expiry& expiry, Instant now) {
+  if (check_throttle(now)) {
+    return false;
+  }
   if (may_begin_speculation(expiry)) {
     const state::ApplyContext apply_context{state_.leader_time(now),
                                             log_.raft().last_index().next()};
@@ -87,6 +100,7 @@ bool Writes::propose_next(const Expiry& expiry, Instant now) {
   }
   const std::unique_ptr<Speculation> speculation = std::move(speculation_);
   Buffer batch = proposals_.take_batch();
+  charge_throttle(speculation != nullptr ? speculation->entry().size() : batch.size(), now);
   const Result<Index> index =
       speculation != nullptr
           ? log_.propose(speculation->entry(), speculation->apply_context().at, now)
@@ -105,6 +119,24 @@ bool Writes::propose_next(const Expiry& expiry, Instant now) {
     round_end_ = *index;
   }
   return true;
+}
+
+// A speculation that has begun occupies the group, so its entry must not wait.
+bool Writes::check_throttle(Instant now) {
+  is_throttled_ = paid_at_ > now + kThrottleBurst && speculation_ == nullptr &&
+                  peers_.write_rate_max(log_.raft().config()) != 0;
+  return is_throttled_;
+}
+
+void Writes::charge_throttle(size_t bytes, Instant now) {
+  if (const uint64_t rate = peers_.write_rate_max(log_.raft().config()); rate != 0) {
+    const int64_t micros =
+        std::min(static_cast<int64_t>(bytes * 1'000'000 / rate), kThrottleMicrosMax);
+    const Instant before = std::max(paid_at_, now + kThrottleBurst);
+    paid_at_ = std::max(paid_at_, now) + Duration::micros(micros);
+    context_.counters.throttled_micros +=
+        static_cast<uint64_t>((std::max(paid_at_, before) - before).micros());
+  }
 }
 
 void Writes::propose_due(Expiry& expiry, Instant now) {
@@ -190,8 +222,8 @@ void Writes::leave_round() {
 // this one, so that is the case after at most one replication round.
 bool Writes::may_begin_speculation(const Expiry& expiry) const {
   return proposals_.next_is_speculative() && speculation_ == nullptr && log_.leads() &&
-         !log_.raft().transferring() && state_.is_whole() && expiry.command().empty() &&
-         state_.applied() == log_.raft().last_index();
+         !is_throttled_ && !log_.raft().transferring() && state_.is_whole() &&
+         expiry.command().empty() && state_.applied() == log_.raft().last_index();
 }
 
 void Writes::advance_speculation() {

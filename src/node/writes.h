@@ -53,6 +53,8 @@ class Writes final : private state::AnswerSink {
   void propose_batches(const Expiry& expiry, Instant now);
   // Proposes an expiry command if anything has expired.
   void propose_due(Expiry& expiry, Instant now);
+  // True if the next batch waits because the snapshots of a replica are behind (SnapshotBacklog).
+  [[nodiscard]] bool is_throttled() const { return is_throttled_; }
   // Fails the commands whose deadline has passed.
   void sweep(Instant now);
 
@@ -84,6 +86,9 @@ class Writes final : private state::AnswerSink {
   void on_answer(size_t ordinal, const Status& status, std::string_view answer) override;
   // Proposes the oldest batch. Returns false if it has to wait or was refused.
   [[nodiscard]] bool propose_next(const Expiry& expiry, Instant now);
+  // Updates is_throttled() for the next batch, and returns it.
+  [[nodiscard]] bool check_throttle(Instant now);
+  void charge_throttle(size_t bytes, Instant now);
   // Runs the speculative execution for one time slice. Discards it if it was cancelled, or has
   // finished with nothing to log.
   void advance_speculation();
@@ -103,6 +108,8 @@ class Writes final : private state::AnswerSink {
   Proposals proposals_;
   std::unique_ptr<Speculation> speculation_;
   bool due_went_first_ = false;  // an expiry command was proposed since the last speculation
+  bool is_throttled_ = false;
+  Instant paid_at_;     // when the proposed batches will have been paid for at the limited rate
   uint64_t round_ = 0;  // the replication round that this group has joined (see Rounds), or zero
   Index round_end_;     // the group leaves the round when this index is applied
 };

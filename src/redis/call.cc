@@ -77,6 +77,9 @@ void perform(Session& session, const Command& command, Arguments arguments, Repl
   const uint64_t revision = session.view.revision();
   Call call(session, command, arguments, reply);
   call.maybe_yield(4);
+  if (session.store != nullptr && (command.flags & kWrite) != 0) {
+    session.store->note_write(!may_grow(command));
+  }
   command.function(call);
   Call::require_ok(session.limit);
   Call::require(!reply.is_full(), kReplyTooLarge);

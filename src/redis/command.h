@@ -117,9 +117,10 @@ struct Keys {
   // must fail.
   void (*find)(Arguments arguments, KeyUses& uses) = nullptr;
   Copied copied = nullptr;  // null: see Command::copied()
+  bool is_move = false;     // the command only moves an element from one key to another
 
   [[nodiscard]] constexpr Keys with(Copied estimate) const {
-    return {first, last, step, find, estimate};
+    return {first, last, step, find, estimate, is_move};
   }
 };
 inline constexpr Keys kNoKey = {};
@@ -150,8 +151,12 @@ struct Command {
 };
 
 // True if the command may make the state larger: it has kDenyOom, or it is a script that may write.
-// A node that is short of memory refuses such commands.
+// A node that is short of memory refuses such commands. Unlike Redis, it accepts LMOVE and its
+// relatives, because workers need them to drain a queue.
 [[nodiscard]] constexpr bool may_grow(const Command& command) {
+  if (command.keys.is_move) {
+    return false;
+  }
   constexpr uint32_t kScript = kSpeculative | kMayReplicate;
   return (command.flags & kDenyOom) != 0 || (command.flags & (kScript | kReadOnly)) == kScript;
 }

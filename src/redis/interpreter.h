@@ -22,6 +22,7 @@ namespace quorate::redis {
 inline constexpr std::array<std::string_view, 5> kScriptFlags = {
     "no-writes", "allow-oom", "allow-stale", "no-cluster", "allow-cross-slot-keys"};
 inline constexpr uint8_t kNoWrites = 1 << 0;
+inline constexpr uint8_t kAllowOom = 1 << 1;
 inline constexpr uint8_t kNoCluster = 1 << 3;
 
 // Returns the bit of a flag, or 0 if the name is unknown.

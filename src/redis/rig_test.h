@@ -34,6 +34,7 @@ class Rig {
                             .seed = index_.value() << 20,
                             .commands = commands,
                             .access = access,
+                            .growth = growth,
                             .pop_id = pop_id}),
         body);
     const uint64_t digest = leader.digest();
@@ -93,6 +94,7 @@ class Rig {
   bool is_resp3 = false;
   bool checks_invariants = true;  // the check visits every row
   Access access;
+  kv::Run::Growth growth = kv::Run::Growth::kAny;
   std::string pop_id;
   state::Yielder* yielder = nullptr;  // used for speculative execution
   kv::Ran last;

@@ -163,6 +163,9 @@ void run_invocation(Call& call, Interpreter::Invocation invocation, std::optiona
     Call::require((*flags & kNoWrites) != 0 || invocation.may_write,
                   "ERR Can not execute a script with write flag using *_ro command.");
     invocation.may_write = (*flags & kNoWrites) == 0;
+    if (invocation.may_write && call.session.store != nullptr) {
+      call.session.store->note_write((*flags & kAllowOom) != 0);
+    }
   }
   // A SELECT inside the script must not affect the caller.
   const Db db = call.session.db;

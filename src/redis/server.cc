@@ -69,8 +69,8 @@ void put_setting(Call& call) {
     value = one_of(call, {"held", "once"});
   } else {
     Call::require(call[1] == kPolicySetting, kSyntaxError);
-    value = one_of(call, {"volatile-lru", "volatile-random", "volatile-ttl", "allkeys-lru",
-                          "allkeys-random", "noeviction"});
+    value = one_of(call, {"volatile-lru", "volatile-lfu", "volatile-random", "volatile-ttl",
+                          "allkeys-lru", "allkeys-lfu", "allkeys-random", "noeviction"});
   }
   Rows(call, MetaRows::kSettings).put(call[1], value);
   call.reply.ok();

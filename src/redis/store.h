@@ -126,6 +126,9 @@ class Store : public View {
   virtual void begin() = 0;
   [[nodiscard]] virtual Status commit() = 0;
   virtual void undo() = 0;
+  // Announces a write. As in Redis, the first write since the outermost begin() decides whether the
+  // whole script may add data while memory is short: it may if that write is allowed then.
+  virtual void note_write(bool is_allowed_when_full) = 0;
 
   // The work and memory that changes have used, to be charged to the command's budget. This
   // includes the changes that the store makes by itself, such as index entries and the removal of

@@ -62,6 +62,7 @@ enum class SettingKind : uint8_t {
   // does not use it.
   kIgnored,
   kTracking,  // a limit of client-side caching on this node
+  kMemory,    // the memory limit of all nodes
   // Stored in the groups of the keyspace, and so the same on all nodes.
   kKeyspace,
 };
@@ -100,7 +101,10 @@ constexpr Setting kSettings[] = {
     ignored("list-max-listpack-size", "-2", "list-max-ziplist-size"),
     fixed("maxclients",
           [](Client& it) { return std::to_string(it.context().server.connections_max()); }),
-    fixed("maxmemory", [](Client& it) { return std::to_string(it.context().memory_limit()); }),
+    {"maxmemory",
+     SettingKind::kMemory,
+     {},
+     [](Client& it) { return std::to_string(it.context().memory_limit()); }},
     {redis::kPolicySetting, SettingKind::kKeyspace, "noeviction"},
     {redis::kNotifySetting, SettingKind::kKeyspace},
     {redis::kPopsSetting, SettingKind::kKeyspace, "held"},
@@ -133,6 +137,27 @@ std::string value_here(Client& client, const Setting& setting) {
   return setting.value != nullptr         ? setting.value(client)
          : changed.contains(setting.name) ? std::to_string(changed.at(setting.name))
                                           : std::string(setting.first);
+}
+
+// Parses a size with one of the units of Redis, in which "k" is 1,000 and "kb" is 1,024.
+std::optional<uint64_t> parse_memory(std::string_view text) {
+  constexpr std::pair<std::string_view, uint64_t> kMemoryUnits[] = {
+      {"", 1},          {"b", 1},        {"k", 1'000},         {"kb", 1 << 10},
+      {"m", 1'000'000}, {"mb", 1 << 20}, {"g", 1'000'000'000}, {"gb", 1 << 30}};
+  const size_t digits = std::min(text.find_first_not_of("0123456789"), text.size());
+  uint64_t number = 0;
+  for (const auto& [unit, bytes] : kMemoryUnits) {
+    if (is_word(text.substr(digits), unit) && read_whole(text.substr(0, digits), number) &&
+        number <= UINT64_MAX / bytes) {
+      return number * bytes;
+    }
+  }
+  return std::nullopt;
+}
+
+std::string set_failure(std::string_view name, std::string_view why) {
+  return "ERR CONFIG SET failed (possibly related to argument '" + std::string(name) + "') - " +
+         std::string(why);
 }
 
 bool admit_to_settings(const Place& place) {
@@ -204,16 +229,39 @@ void set_settings(const Place& place, const Listing& all, size_t from) {
   place.finish([](Reply& reply) { reply.ok(); });
 }
 
+// The memory limit is changed first, so that nothing else has changed if the node refuses it.
+void set_memory_and_settings(const Place& place, const Listing& all) {
+  const auto memory = std::ranges::find_if(
+      all, [](const Listed& each) { return each.setting->kind == SettingKind::kMemory; });
+  const SetMemoryLimit& set_limit = place.client().context().set_memory_limit;
+  if (memory == all.end() || !set_limit) {
+    return set_settings(place, all, 0);
+  }
+  set_limit(*parse_memory(memory->value), [place, all](const Status& status) {
+    if (status.ok()) {
+      set_settings(place, all, 0);
+    } else if (status.code() == Code::kInvalidArgument) {
+      place.fail(set_failure("maxmemory", status.message()));
+    } else {
+      place.fail(status);
+    }
+  });
+}
+
 // Returns the reason why the setting cannot have this value, or an empty string if it can.
 std::string_view value_error(Client& client, const Setting& setting, std::string_view value) {
   int64_t number = 0;
-  if (setting.kind == SettingKind::kFixed) {
+  const bool is_memory = setting.kind == SettingKind::kMemory;
+  if (setting.kind == SettingKind::kFixed || (is_memory && !client.context().set_memory_limit)) {
     return value_here(client, setting) == value ? "" : "can't set immutable config";
   }
-  if (setting.kind != SettingKind::kKeyspace && !parse_integer(value, number)) {
+  if (is_memory && !parse_memory(value).has_value()) {
+    return "argument must be a memory value";
+  }
+  if (!is_memory && setting.kind != SettingKind::kKeyspace && !parse_integer(value, number)) {
     return "argument couldn't be parsed into an integer";
   }
-  if (setting.kind == SettingKind::kTracking && client.caller() &&
+  if ((is_memory || setting.kind == SettingKind::kTracking) && client.caller() &&
       !client.caller()->administers()) {
     return "only administrators of the cluster may change it";
   }
@@ -267,21 +315,21 @@ void start_config_set(Client& client, Arguments arguments, Ticket ticket) {
     const std::string why(is_twice ? "duplicate parameter"
                                    : value_error(client, *setting, arguments[at + 1]));
     if (!why.empty()) {
-      return place.fail("ERR CONFIG SET failed (possibly related to argument '" + name + "') - " +
-                        why);
+      return place.fail(set_failure(name, why));
     }
     all.push_back({setting, setting->name, std::string(arguments[at + 1])});
   }
   for (const Listed& listed : all) {
     client.audit("config|set " + std::string(listed.name), "asked");
   }
-  set_settings(place, all, 0);
+  set_memory_and_settings(place, all);
 }
 
 void run_config_resetstat(Client& client, Arguments, Reply& reply) {
   Context& context = client.context();
   context.commands = context.errors = context.reads_here = 0;
   context.lookups = {};
+  context.evicted_before_reset = context.process_stats ? context.process_stats().evicted_keys : 0;
   context.table.forget_counts();
   reply.ok();
 }

@@ -30,8 +30,14 @@ struct ProcessStats {
   uint64_t resident_bytes = 0;
   Duration user;  // CPU time
   Duration system;
+  uint64_t state_bytes = 0;  // the memory that counts against the limit
   uint64_t state_bytes_max = 0;
+  uint64_t evicted_keys = 0;
 };
+
+// Changes the memory limit of all nodes. Zero restores the limits of their configurations.
+using SetMemoryLimit =
+    std::function<void(uint64_t bytes, UniqueFunction<void(const Status&)> done)>;
 
 // Counts the events of the last complete second.
 class PerSecond {
@@ -114,6 +120,7 @@ struct Context : Backend {
   std::map<std::tuple<GroupId, Revision, int>, std::weak_ptr<const std::string>> large_changes;
   // The values that CONFIG SET has given to Redis settings which have no effect here.
   std::map<std::string_view, int64_t> ignored_settings;
+  SetMemoryLimit set_memory_limit;                       // empty if the limit is fixed
 
   // The remaining fields are for INFO and CLIENT LIST.
   std::string version = "0";
@@ -123,8 +130,9 @@ struct Context : Backend {
   Instant begun = {};
   uint64_t commands = 0;
   PerSecond rate;           // commands per second
-  uint64_t errors = 0;      // commands that were rejected before they started
-  uint64_t reads_here = 0;  // reads that the local replica has served
+  uint64_t errors = 0;                // commands that were rejected before they started
+  uint64_t evicted_before_reset = 0;  // ProcessStats::evicted_keys at the last CONFIG RESETSTAT
+  uint64_t reads_here = 0;            // reads that the local replica has served
 };
 
 }  // namespace quorate::resp

@@ -33,6 +33,7 @@ class Frontend {
     std::string version;
     uint64_t process = 0;
     std::function<ProcessStats()> process_stats = {};  // for INFO; may be empty
+    SetMemoryLimit set_memory_limit = {};              // for CONFIG SET; may be empty
     // Reports subscribers that were disconnected because they would have missed messages.
     std::function<void(size_t count, std::string_view why)> on_subscribers_dropped = {};
   };

@@ -64,6 +64,12 @@ void add_clients(const Facts& facts, Page& page) {
   page.line("tracking_clients", facts.context.tracking.stats().clients);
 }
 
+// Formats a quotient with two decimals. REQUIRES: divisor > 0.
+std::string quotient(uint64_t dividend, uint64_t divisor) {
+  const std::string hundredths = std::to_string(100 + dividend % divisor * 100 / divisor).substr(1);
+  return std::to_string(dividend / divisor) + "." + hundredths;
+}
+
 // Formats a size like Redis: "1.50M".
 std::string human(uint64_t bytes) {
   constexpr std::string_view kUnits = "BKMGT";
@@ -76,22 +82,25 @@ std::string human(uint64_t bytes) {
   if (unit == 0) {
     return std::to_string(bytes) + "B";
   }
-  const std::string hundredths = std::to_string(100 + bytes % scale * 100 / scale).substr(1);
-  return std::to_string(bytes / scale) + "." + hundredths + kUnits[unit];
+  return quotient(bytes, scale) + kUnits[unit];
 }
 
 void add_memory(const Facts& facts, Page& page) {
+  const auto add_size = [&page](const std::string& name, uint64_t bytes) {
+    page.line(name, bytes);
+    page.line(name + "_human", human(bytes));
+  };
   if (facts.context.process_stats) {
-    const uint64_t resident = facts.context.process_stats().resident_bytes;
-    for (const std::string_view name : {"used_memory", "used_memory_rss"}) {
-      page.line(name, resident);
-      page.line(std::string(name) + "_human", human(resident));
-    }
+    const ProcessStats stats = facts.context.process_stats();
+    add_size("used_memory", stats.state_bytes);
+    add_size("used_memory_rss", stats.resident_bytes);
+    page.line("mem_fragmentation_ratio",
+              quotient(stats.resident_bytes, std::max<uint64_t>(stats.state_bytes, 1)));
   }
   uint64_t bytes = 0;
   std::ranges::for_each(facts.usage, [&bytes](const kv::Usage& each) { bytes += each.bytes; });
   page.line("used_memory_dataset", bytes);
-  page.line("maxmemory", facts.context.memory_limit());
+  add_size("maxmemory", facts.context.memory_limit());
   if (!facts.policy.empty()) {
     page.line("maxmemory_policy", facts.policy);
   }
@@ -110,6 +119,10 @@ void add_stats(const Facts& facts, Page& page) {
   page.line("total_commands_processed", facts.context.commands);
   page.line("instantaneous_ops_per_sec", facts.context.rate.last(facts.context.clock.now()));
   page.line("total_error_replies", facts.context.errors);
+  if (facts.context.process_stats) {
+    const uint64_t evicted = facts.context.process_stats().evicted_keys;
+    page.line("evicted_keys", evicted - std::min(evicted, facts.context.evicted_before_reset));
+  }
   page.line("keyspace_hits", facts.context.lookups.hits);
   page.line("keyspace_misses", facts.context.lookups.misses);
   const Subscribers& subscribers = facts.context.subscribers;

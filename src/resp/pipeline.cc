@@ -130,7 +130,11 @@ void Pipeline::send() {
   run.seed = is_once ? 0 : backend_.random() >> 40;
   // While memory is short, a script is run but undone if it adds data. Refusing all scripts would
   // also stop those that release a lock or drain a queue.
-  run.must_not_grow = run.is_speculative && !is_once && backend_.is_short_of_memory();
+  run.growth = kv::Run::Growth::kAny;
+  if (run.is_speculative && !is_once && backend_.is_short_of_memory()) {
+    run.growth = backend_.kv.proposer().has_memory_reserve() ? kv::Run::Growth::kToDrain
+                                                             : kv::Run::Growth::kNone;
+  }
   run.commands = sent_.commands;
   const bool names_client = run.is_speculative && !is_once;
   run.client = names_client ? connection_.peer() : std::string_view();

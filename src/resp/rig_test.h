@@ -273,7 +273,8 @@ struct RigOf {
   Frontend frontend{
       {loop, clock, timer, kv, keyspaces, services.apis, groups, Services::families(), &metrics},
       {.server = {}, .version = "1.2.3", .process = 77, .process_stats = [] {
-         return ProcessStats{uint64_t{3} << 19, Duration::millis(1'500), Duration::micros(20)};
+         return ProcessStats{uint64_t{3} << 19, Duration::millis(1'500), Duration::micros(20),
+                             uint64_t{1} << 20};
        }}};
   std::map<std::string, std::unique_ptr<TestPeer>> peers;
   std::map<std::string, std::weak_ptr<Connection>> connections;

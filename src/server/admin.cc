@@ -648,6 +648,9 @@ void NodeAdmin::collect() {
               node.slow_disk_transfers);
   set_counter(metrics, "quorate_node_snapshots_taken_total", "Snapshots taken.",
               node.snapshots_taken);
+  set_counter(metrics, "quorate_node_throttled_micros_total",
+              "Time for which leaders delayed writes, because snapshots were behind.",
+              node.throttled_micros);
   set_counter(metrics, "quorate_node_snapshots_installed_total",
               "Snapshots received and installed.", node.snapshots_installed);
   collect_damage();

@@ -82,9 +82,12 @@ listener::TlsFiles client_tls(const Config& config) {
   return {config.tls_certificate, config.tls_key, required ? config.tls_authority : ""};
 }
 
-uint64_t memory_limit(const Config& config) {
-  return (config.state_memory_max > 0 ? config.state_memory_max : os::memory_for_process() / 2) /
-         config.processes;
+// The rest of the memory is for fragmentation, snapshots, the log's cache and connections.
+MemoryWatch::Limits memory_limits(const Config& config) {
+  const uint64_t available = os::memory_for_process();
+  const uint64_t configured = config.state_memory_max > 0 ? config.state_memory_max : available / 2;
+  return {.configured = configured / config.processes,
+          .highest = available / 4 * 3 / config.processes};
 }
 
 // A node that would create a cluster alone first listens for this long, in case it belongs to an
@@ -295,8 +298,8 @@ Status Assembly::open_node() {
   placement_ = std::make_unique<node::Placement>(*node_, clock_, *loop_, placement);
   kv_ = std::make_unique<kv::Api>(*node_);
   key_groups_ = std::make_unique<KeyGroups>(*node_, *kv_);
-  memory_ = std::make_unique<MemoryWatch>(MemoryWatch::Parts{*node_, metrics_, log_},
-                                          memory_limit(config_), options_.owns_heap);
+  memory_ = std::make_unique<MemoryWatch>(MemoryWatch::Parts{*node_, *kv_, metrics_, log_},
+                                          memory_limits(config_), options_.owns_heap);
   disk_watch_ = std::make_unique<DiskWatch>(DiskWatch::Parts{config_, *node_, metrics_, log_});
   long_commands_ = std::make_unique<LongCommands>(*node_, log_);
   keyspaces_ = std::make_unique<kv::Keyspaces>(*kv_, *node_);
@@ -421,7 +424,11 @@ Status Assembly::open_resp() {
   options.process = static_cast<uint64_t>(getpid());
   options.process_stats = [this] {
     const os::ProcessUsage usage = os::process_usage();
-    return resp::ProcessStats{usage.resident_bytes, usage.user, usage.system, memory_->bytes_max()};
+    return resp::ProcessStats{usage.resident_bytes,  usage.user,           usage.system,
+                              memory_->used_bytes(), memory_->bytes_max(), memory_->evicted_keys()};
+  };
+  options.set_memory_limit = [this](uint64_t bytes, UniqueFunction<void(const Status&)> done) {
+    memory_->set_cluster_limit(bytes, std::move(done));
   };
   options.on_subscribers_dropped = [this](size_t count, std::string_view why) {
     log_.warning("subscribers", {{"disconnected", count}, {"why", why}});

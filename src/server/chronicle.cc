@@ -94,6 +94,13 @@ void Chronicle::observe(const node::Counters& counters, const node::Retries& ret
         {{"groups", slow_disk_transfers_ - before},
          {"what", "the leadership of these groups moves to nodes whose disks sync much faster"}});
   }
+  if (throttled_.count != counters.throttled_micros && now >= throttled_.again) {
+    log_.warning("throttled", {{"delay_ms", (counters.throttled_micros - throttled_.count) / 1'000},
+                               {"what",
+                                "writes are slowed down, because the snapshots of a replica cannot "
+                                "keep up with the log"}});
+    throttled_ = {counters.throttled_micros, now + kBetweenRetries};
+  }
   for (const auto& [work, kind] : retries.kinds) {
     Told& told = retries_[work];
     if (told.count != kind.count && now >= told.again) {

@@ -56,6 +56,7 @@ class Chronicle {
   uint64_t snapshots_installed_ = 0;
   uint64_t states_unequal_ = 0;
   uint64_t slow_disk_transfers_ = 0;
+  Told throttled_;  // counts microseconds
   std::map<GroupId, std::string> halted_;
   std::optional<Duration> clock_offset_;  // the system clock minus the monotonic clock
 };

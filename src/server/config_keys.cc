@@ -418,8 +418,9 @@ constexpr ConfigKey kKeys[] = {
      "restarts shorter and writes more to the disk.",
      count<&Config::snapshot_state_percent, 0, 1'000>},
     {"memory.state_max", "size", "auto",
-     "Above this size of the state of all services, the node refuses writes that need more "
-     "memory. auto: half of the machine's or container's memory. Several processes share it.",
+     "Above this size of the state of all services, the node evicts keys or refuses writes that "
+     "need more memory. auto: half of the machine's or container's memory; at most three quarters "
+     "are used. Several processes share it. CONFIG SET maxmemory overrides it.",
      set_state_memory},
     {"loop.spin", "duration", "200us",
      "How long an idle node polls before it sleeps. A longer time costs processor time and lowers "

@@ -3,7 +3,10 @@
 
 #include <algorithm>
 #include <string>
+#include <utility>
 
+#include "base/text.h"
+#include "meta/state.h"
 #include "server/all_services.h"
 #include "server/set_metric.h"
 
@@ -17,10 +20,37 @@ constexpr uint64_t kReturnedBytesMin = 32 * 1024 * 1024;
 // A poll visits every group, so the pause between polls grows with the number of groups.
 constexpr Duration kPausePerGroup = Duration::micros(250);
 
+// Scripts that drain queues may exceed the limit by this fraction of it, but at least by the writes
+// that may be accepted between two polls.
+constexpr uint64_t kDrainReserveParts = 8;
+constexpr uint64_t kDrainReserveBytesMin = 32 * 1024 * 1024;
+
+// One poll asks for a limited amount of eviction, so that little is lost if the operator raises the
+// limit again.
+constexpr uint64_t kShrinkStepBytes = 256 * 1024 * 1024;
+constexpr Duration kShrinkTimeout = Duration::seconds(2);
+constexpr Duration kEvictionLogInterval = Duration::seconds(60);
+
+// The name of the catalogue object that holds the limit as a decimal number.
+constexpr char kLimitObject[] = "maxmemory";
+
+// Returns the command that stores the limit, given the result of looking for its object.
+Result<meta::Command> limit_command(const meta::Answer& found, uint64_t bytes) {
+  if (found.status().code() == Code::kNotFound) {
+    return meta::Command(
+        meta::CreateObject{state::ServiceId::kNode, kLimitObject, 1, std::to_string(bytes)});
+  }
+  RETURN_IF_ERROR(found);
+  const auto* const stored = std::get_if<meta::ObjectFound>(&*found);
+  if (stored == nullptr) {
+    return Status(Code::kCorrupted, "unexpected response type");
+  }
+  return meta::Command(meta::ChangeObject{state::ServiceId::kNode, kLimitObject, stored->object.id,
+                                          stored->object.options, std::to_string(bytes)});
+}
+
 }  // namespace
 
-// The limit applies to the size of the state and not to the resident size of the process, because
-// the heap retains some freed memory.
 void MemoryWatch::poll(Instant now) {
   if (now < next_check_at_) {
     return;
@@ -28,56 +58,213 @@ void MemoryWatch::poll(Instant now) {
   const std::vector<GroupId> groups = parts_.node.group_ids();
   next_check_at_ =
       now + std::min(kPausePerGroup * static_cast<int64_t>(groups.size()), Duration::seconds(1));
-  uint64_t bytes = 0;
-  ByService of = {};
-  for (const GroupId id : groups) {
-    const state::GroupMachine& machine = parts_.node.group(id)->machine();
-    bytes += machine.memory_bytes();
-    for (const verb::ServiceInfo& service : all_services()) {
-      const state::Hosted* const hosted = machine.service(service.id);
-      of[static_cast<size_t>(service.id)] += hosted == nullptr ? 0 : hosted->memory_bytes();
-    }
+  check(groups);
+  evict(groups);
+  return_freed();
+  if (usage_.evicted_keys > evicted_keys_logged_ && now >= next_eviction_log_at_) {
+    next_eviction_log_at_ = now + kEvictionLogInterval;
+    const uint64_t keys =
+        usage_.evicted_keys - std::exchange(evicted_keys_logged_, usage_.evicted_keys);
+    parts_.log.info("evicted",
+                    {{"keys", keys}, {"state_bytes", usage_.used}, {"limit", bytes_max_}});
   }
-  refuse_growth(bytes, of);
-  return_freed(bytes);
-  set_gauge(parts_.metrics, "quorate_state_bytes",
-            "Memory used by the state of this node's replicas.", bytes);
-  set_gauge(parts_.metrics, "quorate_state_bytes_max",
-            "Limit above which writes that need memory are rejected.", bytes_max_);
 }
 
-void MemoryWatch::refuse_growth(uint64_t bytes, const ByService& of) {
-  node::Node::ServiceSet refused;
+void MemoryWatch::check(const std::vector<GroupId>& groups) {
+  update_limit();
+  usage_ = measure(groups);
+  refuse_growth();
+  publish_metrics();
+}
+
+// ---- the limit ----------------------------------------------------------------------------------
+
+void MemoryWatch::set_cluster_limit(uint64_t bytes, UniqueFunction<void(const Status&)> done) {
+  if (bytes > limits_.highest) {
+    return done(Status(Code::kInvalidArgument,
+                       "the machine or control group of this node has room for at most " +
+                           std::to_string(limits_.highest) + " bytes"));
+  }
+  const std::weak_ptr alive(shrinking_);
+  auto on_stored = [this, alive, bytes, done = std::move(done)](
+                       const meta::Answer& stored, const state::Origin& origin) mutable {
+    if (stored.ok() && !alive.expired()) {
+      cluster_limit_ = bytes;
+      cluster_limit_index_ = origin.index;
+      check(parts_.node.group_ids());
+    }
+    done(stored.status());
+  };
+  meta_.query(meta::GetObject{state::ServiceId::kNode, kLimitObject}, {},
+              [this, alive, bytes, on_stored = std::move(on_stored)](const meta::Answer& found,
+                                                                     const state::Origin&) mutable {
+                const Result<meta::Command> command = limit_command(found, bytes);
+                if (!command.ok()) {
+                  on_stored(command.status(), {});
+                } else if (!alive.expired()) {
+                  meta_.apply(*command, std::move(on_stored));
+                }
+              });
+}
+
+void MemoryWatch::update_limit() {
+  const state::LocalRead here = parts_.node.peek(meta::kMetaGroup, state::ServiceId::kMeta);
+  const auto* const catalogue = state::typed<meta::State>(here.machine);
+  if (catalogue != nullptr && here.origin.index >= cluster_limit_index_) {
+    const std::optional<meta::Object> object =
+        catalogue->object(state::ServiceId::kNode, kLimitObject);
+    if (!object.has_value() || !read_whole(object->options, cluster_limit_)) {
+      cluster_limit_ = 0;
+    }
+  }
+  const uint64_t wanted = cluster_limit_ > 0 ? cluster_limit_ : limits_.configured;
+  const uint64_t limit = std::min(wanted, limits_.highest);
+  if (std::exchange(bytes_max_, limit) == limit) {
+    return;
+  }
+  const char* const source = cluster_limit_ > 0 ? "CONFIG SET maxmemory" : "memory.state_max";
+  if (limit == wanted) {
+    parts_.log.info("memory", {{"limit", limit}, {"source", source}});
+  } else {
+    parts_.log.warning("memory", {{"limit", limit},
+                                  {"source", source},
+                                  {"what",
+                                   "the limit was lowered to three quarters of the memory of the "
+                                   "machine or control group"}});
+  }
+}
+
+// ---- enforcing it -------------------------------------------------------------------------------
+
+// The limit applies to the memory that the state uses, and not to the resident size of the process.
+// The heap retains some freed memory, so deleting or evicting keys would not end a shortage.
+MemoryWatch::Usage MemoryWatch::measure(const std::vector<GroupId>& groups) const {
+  Usage usage;
+  for (const GroupId id : groups) {
+    const node::GroupState& replica = parts_.node.group(id)->state();
+    const state::GroupMachine& machine = replica.machine();
+    const uint64_t allocated = machine.memory_bytes();
+    usage.allocated += allocated;
+    usage.used += allocated;
+    for (const verb::ServiceInfo& service : all_services()) {
+      const state::Hosted* const hosted = machine.service(service.id);
+      uint64_t bytes = hosted == nullptr ? 0 : hosted->memory_bytes();
+      if (const kv::State* const keys = state::typed<kv::State>(hosted)) {
+        const kv::State::Memory memory = keys->memory();
+        usage.used -= bytes - memory.used_bytes;
+        usage.evictable += replica.is_halted() ? 0 : memory.evictable_bytes;
+        usage.evicted_keys += memory.evicted_keys;
+        bytes = memory.used_bytes;
+      }
+      usage.of_service[static_cast<size_t>(service.id)] += bytes;
+    }
+  }
+  return usage;
+}
+
+// Each group contributes in proportion to its evictable keys. A follower asks too, because its node
+// may have less memory than the leader's. A node that is still replaying its log does not, because
+// its state and its limit may both be out of date.
+void MemoryWatch::evict(const std::vector<GroupId>& groups) {
+  const bool is_replaying = parts_.node.peers().report_of(parts_.node.id()).is_behind &&
+                            parts_.node.replicas().halted().empty();
+  if (usage_.used <= bytes_max_ || usage_.evictable == 0 || is_replaying) {
+    return;
+  }
+  const uint64_t excess = std::min(usage_.used - bytes_max_, kShrinkStepBytes);
+  const double part = static_cast<double>(excess) / static_cast<double>(usage_.evictable);
+  for (const GroupId id : groups) {
+    const auto* const keys =
+        state::typed<kv::State>(parts_.node.peek(id, state::ServiceId::kKv).machine);
+    const uint64_t evictable = keys == nullptr ? 0 : keys->memory().evictable_bytes;
+    if (evictable == 0 || !shrinking_->insert(id).second) {
+      continue;
+    }
+    const kv::Shrink shrink =
+        keys->shrink_by(1 + static_cast<uint64_t>(part * static_cast<double>(evictable)));
+    // After a failure, the next poll asks again.
+    parts_.kv.send_control(id, shrink, {.timeout = kShrinkTimeout},
+                           [id, weak = std::weak_ptr(shrinking_)](const auto&, const auto&) {
+                             if (const auto shrinking = weak.lock()) {
+                               shrinking->erase(id);
+                             }
+                           });
+  }
+}
+
+// While eviction can restore the limit, the groups delay writers instead of rejecting them.
+node::NodeReport::Memory MemoryWatch::own_shortage() const {
+  const uint64_t kept = usage_.used - usage_.evictable;
+  const uint64_t reserve = std::max(bytes_max_ / kDrainReserveParts, kDrainReserveBytesMin);
+  node::Node::ServiceSet services;
+  for (size_t number = 0; kept > bytes_max_ && number < services.size(); ++number) {
+    services.set(number, usage_.of_service[number] > bytes_max_ / kReservedParts);
+  }
+  return {services.to_ullong(), kept <= bytes_max_ + reserve};
+}
+
+// A write through this node also fills the other replicas, so their shortage counts too.
+void MemoryWatch::refuse_growth() {
+  node::NodeReport::Memory shortage = own_shortage();
+  parts_.node.report_memory(shortage);
+  const node::Peers& peers = parts_.node.peers();
+  NodeId full = parts_.node.id();
+  for (const NodeId peer : peers.all()) {
+    const node::NodeReport::Memory other = peers.report_of(peer).memory;
+    if (other.short_services != 0 && peers.is_alive(peer)) {
+      full = shortage.short_services == 0 ? peer : full;
+      shortage.short_services |= other.short_services;
+      shortage.has_reserve = shortage.has_reserve && other.has_reserve;
+    }
+  }
+  parts_.node.set_memory_reserve(shortage.has_reserve);
+  const node::Node::ServiceSet refused(shortage.short_services);
+  if (std::exchange(refused_, refused) == refused) {
+    return;
+  }
+  parts_.node.set_short_of_memory(refused);
   std::string names;
   for (const verb::ServiceInfo& service : all_services()) {
-    const auto number = static_cast<size_t>(service.id);
-    parts_.metrics
-        .gauge("quorate_service_bytes", "The part of quorate_state_bytes that a service holds.",
-               {{"service", std::string(service.name.one)}})
-        .set(static_cast<int64_t>(of[number]));
-    if (bytes > bytes_max_ && of[number] > bytes_max_ / kReservedParts) {
-      refused.set(number);
+    if (refused[static_cast<size_t>(service.id)]) {
       names.append(names.empty() ? "" : ", ").append(service.name.one);
     }
   }
-  if (refused == refused_) {
-    return;
-  }
-  refused_ = refused;
-  parts_.node.set_short_of_memory(refused);
-  const std::string what = refused.any() ? "writes that need more memory are refused for: " + names
-                                         : "all writes are accepted again";
-  parts_.log.warning("memory", {{"state_bytes", bytes}, {"limit", bytes_max_}, {"what", what}});
+  const std::string what =
+      refused.any()
+          ? "node " + std::to_string(full.value()) +
+                " is over its limit, so writes that need more memory are refused for: " + names
+          : "all writes are accepted again";
+  parts_.log.warning("memory",
+                     {{"state_bytes", usage_.used}, {"limit", bytes_max_}, {"what", what}});
 }
 
-void MemoryWatch::return_freed(uint64_t bytes) {
-  peak_ = std::max(peak_, bytes);
-  if (returns_memory_ && !sweep_.has_value() && peak_ - bytes >= kReturnedBytesMin) {
+void MemoryWatch::return_freed() {
+  peak_ = std::max(peak_, usage_.allocated);
+  if (returns_memory_ && !sweep_.has_value() && peak_ - usage_.allocated >= kReturnedBytesMin) {
     sweep_.emplace();
-    peak_ = bytes;
+    peak_ = usage_.allocated;
   }
   if (sweep_.has_value() && !sweep_->step()) {
     sweep_.reset();
+  }
+}
+
+void MemoryWatch::publish_metrics() const {
+  Metrics& metrics = parts_.metrics;
+  set_gauge(metrics, "quorate_state_bytes", "Memory used by the state of this node's replicas.",
+            usage_.used);
+  set_gauge(metrics, "quorate_state_bytes_max",
+            "Limit above which keys are evicted, or writes that need memory are rejected.",
+            bytes_max_);
+  set_gauge(metrics, "quorate_state_evictable_bytes",
+            "The part of quorate_state_bytes that eviction can free.", usage_.evictable);
+  set_counter(metrics, "quorate_state_evicted_keys_total",
+              "Keys that this node's replicas have evicted.", usage_.evicted_keys);
+  for (const verb::ServiceInfo& service : all_services()) {
+    metrics
+        .gauge("quorate_service_bytes", "The part of quorate_state_bytes that a service holds.",
+               {{"service", std::string(service.name.one)}})
+        .set(static_cast<int64_t>(usage_.of_service[static_cast<size_t>(service.id)]));
   }
 }
 

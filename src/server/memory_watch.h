@@ -1,15 +1,25 @@
 // SPDX-License-Identifier: Apache-2.0
 // MemoryWatch: keeps the state of a node within its limit, and returns freed memory to the system.
 //
-// While the state exceeds the limit, commands that need more memory are rejected. A service that
-// uses little memory is exempt, so that a queue's backlog blocks neither locks nor small keys.
+// While the state exceeds the limit, the node asks its groups to evict keys (kv::Shrink). If there
+// are not enough keys with an eviction policy, all nodes reject commands that need more memory.
+// A service that uses little memory is exempt, so that a queue's backlog blocks neither locks nor
+// small keys.
+//
+// The limit comes from the node's configuration, unless CONFIG SET has stored one in the catalogue.
 #pragma once
 
 #include <array>
 #include <cstdint>
+#include <memory>
 #include <optional>
+#include <set>
+#include <vector>
 
+#include "base/function.h"
 #include "base/metrics.h"
+#include "kv/api.h"
+#include "meta/api.h"
 #include "node/node.h"
 #include "os/process.h"
 #include "server/log.h"
@@ -24,30 +34,64 @@ class MemoryWatch {
 
   struct Parts {
     node::Node& node;
+    kv::Api& kv;
     Metrics& metrics;
     const Log& log;
+  };
+  struct Limits {
+    uint64_t configured = 0;
+    uint64_t highest = 0;  // the most that the machine and the control group have room for
   };
   // The objects in `parts` must outlive this one. If `returns_memory` is true, freed heap memory is
   // returned to the system. It is false for an embedded node, whose heap belongs to the host
   // program.
-  MemoryWatch(const Parts& parts, uint64_t bytes_max, bool returns_memory)
-      : parts_(parts), bytes_max_(bytes_max), returns_memory_(returns_memory) {}
+  MemoryWatch(const Parts& parts, const Limits& limits, bool returns_memory)
+      : parts_(parts), meta_(parts.node), limits_(limits), returns_memory_(returns_memory) {}
 
   // Measures the state, and starts or stops refusing writes. Should be called several times a
   // second.
   void poll(Instant now);
+  // Stores a limit for all nodes; zero restores their configured limits. This node uses the new
+  // limit when `done` is called.
+  void set_cluster_limit(uint64_t bytes, UniqueFunction<void(const Status&)> done);
+
   [[nodiscard]] uint64_t bytes_max() const { return bytes_max_; }
+  // These are the values of the last poll.
+  [[nodiscard]] uint64_t used_bytes() const { return usage_.used; }
+  [[nodiscard]] uint64_t evicted_keys() const { return usage_.evicted_keys; }
 
  private:
-  using ByService = std::array<uint64_t, state::kServicesMax>;
+  struct Usage {
+    uint64_t allocated = 0;
+    uint64_t used = 0;  // counts against the limit
+    uint64_t evictable = 0;
+    uint64_t evicted_keys = 0;
+    std::array<uint64_t, state::kServicesMax> of_service = {};  // parts of `used`
+  };
 
-  void refuse_growth(uint64_t bytes, const ByService& of);
-  void return_freed(uint64_t bytes);
+  void check(const std::vector<GroupId>& groups);
+  void update_limit();
+  [[nodiscard]] Usage measure(const std::vector<GroupId>& groups) const;
+  void evict(const std::vector<GroupId>& groups);
+  [[nodiscard]] node::NodeReport::Memory own_shortage() const;
+  void refuse_growth();
+  void return_freed();
+  void publish_metrics() const;
 
   const Parts parts_;
-  const uint64_t bytes_max_;
+  meta::Api meta_;
+  const Limits limits_;
   const bool returns_memory_;
+  uint64_t cluster_limit_ = 0;  // from the catalogue; zero if it has none
+  Index cluster_limit_index_;   // the local catalogue is stale until it has applied this entry
+  uint64_t bytes_max_ = 0;
+  Usage usage_;
   node::Node::ServiceSet refused_;
+  // The groups with a Shrink in flight. Callbacks hold a weak pointer, which shows whether this
+  // object still exists.
+  const std::shared_ptr<std::set<GroupId>> shrinking_ = std::make_shared<std::set<GroupId>>();
+  uint64_t evicted_keys_logged_ = 0;
+  Instant next_eviction_log_at_;
   uint64_t peak_ = 0;  // largest state since memory was last returned
   std::optional<os::HeapSweep> sweep_;
   Instant next_check_at_;

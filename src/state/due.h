@@ -42,6 +42,10 @@ class Due {
   // Returns the item of next(), valid until the next change. REQUIRES: !empty().
   [[nodiscard]] std::string_view first_item() const;
   void remove_first();
+  // Returns the item with this zero-based rank. REQUIRES: rank < size().
+  [[nodiscard]] std::string_view item_at(size_t rank) const {
+    return entries_.key(order_.at_rank(rank).ref()).substr(sizeof(uint64_t));
+  }
   // Calls visit(stamp, item) in order for the items due by `through`, until it returns false.
   // Returns the deadline of the first item that was not accepted, or Stamp::never().
   template <class Visit>
@@ -62,6 +66,8 @@ class Due {
   [[nodiscard]] size_t memory_bytes() const {
     return entries_.memory_bytes() + order_.memory_bytes();
   }
+  // See Table::used_bytes().
+  [[nodiscard]] size_t used_bytes() const { return memory_bytes() - entries_.unused_bytes(); }
   void check_invariants() const {
     entries_.check_invariants();
     order_.check_invariants();

@@ -60,8 +60,7 @@ char* Slab::large_at(const char* slot) {
 }
 
 bool Slab::is_full(const Chunk& chunk) {
-  return chunk.free_head == kNoOffset &&
-         chunk.fresh * kUnit + bytes_of(chunk.size_class) > kChunkBytes;
+  return chunk.free_head == kNoBlock && (chunk.fresh + 1u) * chunk.block_bytes > chunk.bytes;
 }
 
 Slab::Ref Slab::allocate(size_t bytes) {
@@ -69,44 +68,43 @@ Slab::Ref Slab::allocate(size_t bytes) {
   const uint16_t size_class = class_of(bytes);
   const uint32_t number = chunk_with_room(size_class);
   Chunk& chunk = chunks_[number];
-  uint16_t offset = chunk.free_head;
-  if (offset != kNoOffset) {
-    std::memcpy(&chunk.free_head, chunk.base + offset * kUnit, sizeof(chunk.free_head));
+  uint16_t block = chunk.free_head;
+  if (block != kNoBlock) {
+    std::memcpy(&chunk.free_head, chunk.at(block), sizeof(chunk.free_head));
   } else {
-    offset = chunk.fresh;
-    chunk.fresh = static_cast<uint16_t>(chunk.fresh + bytes_of(size_class) / kUnit);
+    block = chunk.fresh++;
   }
   ++chunk.live;
-  live_bytes_ += bytes_of(size_class);
+  live_bytes_ += chunk.block_bytes;
   if (is_full(chunk)) {
     unlink(number);
   }
   if (size_class == kLargeClass) {
     const size_t capacity_bytes = capacity(bytes);
-    auto* const block = static_cast<char*>(::operator new(capacity_bytes));
-    std::memcpy(chunk.base + offset * kUnit, &block, sizeof(block));
+    auto* const large = static_cast<char*>(::operator new(capacity_bytes));
+    std::memcpy(chunk.at(block), &large, sizeof(large));
     large_bytes_ += capacity_bytes;
   }
-  return number << kOffsetBits | offset;
+  return number << kBlockBits | block;
 }
 
 void Slab::free(Ref ref, size_t bytes) {
-  const uint32_t number = ref >> kOffsetBits;
-  const auto offset = static_cast<uint16_t>(ref & kOffsetMask);
+  const uint32_t number = ref >> kBlockBits;
+  const auto block = static_cast<uint16_t>(ref & kBlockMask);
   ASSERT(number < chunks_.size());
   Chunk& chunk = chunks_[number];
   ASSERT(chunk.base != nullptr && chunk.live > 0 && chunk.size_class == class_of(bytes));
-  char* const slot = chunk.base + offset * kUnit;
+  char* const slot = chunk.at(block);
   if (chunk.size_class == kLargeClass) {
     ::operator delete(large_at(slot));
     large_bytes_ -= capacity(bytes);
   }
   const bool was_full = is_full(chunk);
   std::memcpy(slot, &chunk.free_head, sizeof(chunk.free_head));
-  chunk.free_head = offset;
+  chunk.free_head = block;
   --chunk.live;
-  live_bytes_ -= bytes_of(chunk.size_class);
-  freed_bytes_ += bytes_of(chunk.size_class);
+  live_bytes_ -= chunk.block_bytes;
+  freed_bytes_ += chunk.block_bytes;
   if (was_full) {
     link(number);
   }
@@ -130,13 +128,18 @@ uint32_t Slab::chunk_with_room(uint16_t size_class) {
     number = free_numbers_.back();
     free_numbers_.pop_back();
   } else {
-    ASSERT(number < kChunksMax, "the owner's quota keeps a table below 32 GiB");
+    ASSERT(number < kChunksMax, "the owner limits the size of its table");
     chunks_.emplace_back();
   }
-  chunks_[number] = Chunk{};
-  chunks_[number].base = static_cast<char*>(::operator new(kChunkBytes));
-  chunks_[number].size_class = size_class;
-  ++chunk_count_;
+  const size_t block_bytes = bytes_of(size_class);
+  const size_t bytes = number < narrow_chunks_
+                           ? kChunkBytes
+                           : std::min(block_bytes << kBlockBits, kWideChunkBytesMax);
+  chunks_[number] = {.base = static_cast<char*>(::operator new(bytes)),
+                     .size_class = size_class,
+                     .block_bytes = static_cast<uint16_t>(block_bytes),
+                     .bytes = static_cast<uint32_t>(bytes)};
+  chunk_bytes_ += bytes;
   link(number);
   return number;
 }
@@ -170,29 +173,29 @@ void Slab::unlink(uint32_t number) {
 void Slab::release(uint32_t number) {
   unlink(number);
   ::operator delete(chunks_[number].base);
+  chunk_bytes_ -= chunks_[number].bytes;
   chunks_[number] = Chunk{};
   free_numbers_.push_back(number);
-  --chunk_count_;
 }
 
-std::vector<uint16_t> Slab::live_offsets(const Chunk& chunk) {
+std::vector<uint16_t> Slab::live_blocks(const Chunk& chunk) {
   std::vector<bool> is_free(chunk.fresh, false);
-  for (uint16_t offset = chunk.free_head; offset != kNoOffset;) {
-    is_free[offset] = true;
-    std::memcpy(&offset, chunk.base + offset * kUnit, sizeof(offset));
+  for (uint16_t block = chunk.free_head; block != kNoBlock;) {
+    is_free[block] = true;
+    std::memcpy(&block, chunk.at(block), sizeof(block));
   }
-  std::vector<uint16_t> offsets;
-  for (size_t offset = 0; offset < chunk.fresh; offset += bytes_of(chunk.size_class) / kUnit) {
-    if (!is_free[offset]) {
-      offsets.push_back(static_cast<uint16_t>(offset));
+  std::vector<uint16_t> blocks;
+  for (size_t block = 0; block < chunk.fresh; ++block) {
+    if (!is_free[block]) {
+      blocks.push_back(static_cast<uint16_t>(block));
     }
   }
-  return offsets;
+  return blocks;
 }
 
 void Slab::free_large_blocks(const Chunk& chunk) {
-  for (const uint16_t offset : live_offsets(chunk)) {
-    ::operator delete(large_at(chunk.base + offset * kUnit));
+  for (const uint16_t block : live_blocks(chunk)) {
+    ::operator delete(large_at(chunk.at(block)));
   }
 }
 
@@ -208,8 +211,8 @@ void Slab::compact(const OnMoved& on_moved) {
   for (; next_to_compact_ < end && moved < kMovesMax; ++next_to_compact_) {
     const Chunk& chunk = chunks_[next_to_compact_];
     if (chunk.base != nullptr && chunk.size_class != kLargeClass &&
-        chunk.live * bytes_of(chunk.size_class) <= kChunkBytes * 3 / 4) {
-      const size_t steps_each = 1 + bytes_of(chunk.size_class) / 1024;
+        size_t{chunk.live} * chunk.block_bytes <= chunk.bytes / 4 * 3) {
+      const size_t steps_each = 1 + size_t{chunk.block_bytes} / 1024;
       moved += steps_each * evacuate(next_to_compact_, on_moved);
     }
   }
@@ -225,11 +228,11 @@ size_t Slab::evacuate(uint32_t number, const OnMoved& on_moved) {
   // the target.
   unlink(number);
   std::vector<Ref> moved;
-  for (const uint16_t offset : live_offsets(chunks_[number])) {
+  for (const uint16_t block : live_blocks(chunks_[number])) {
     if (with_room_[size_class] == 0) {
       break;
     }
-    const Ref from = moved.emplace_back(number << kOffsetBits | offset);
+    const Ref from = moved.emplace_back(number << kBlockBits | block);
     const Ref to = allocate(bytes);
     std::memcpy(at(to), at(from), bytes);
     on_moved(from, to);
@@ -257,36 +260,35 @@ void Slab::clear() {
   free_numbers_.clear();
   with_room_ = {};
   large_bytes_ = 0;
-  chunk_count_ = 0;
+  chunk_bytes_ = 0;
   live_bytes_ = 0;
   freed_bytes_ = 0;
   next_to_compact_ = 0;
 }
 
 size_t Slab::memory_bytes() const {
-  return chunk_count_ * kChunkBytes + large_bytes_ + chunks_.capacity() * sizeof(Chunk) +
+  return chunk_bytes_ + large_bytes_ + chunks_.capacity() * sizeof(Chunk) +
          (free_numbers_.capacity() + with_room_.capacity()) * sizeof(uint32_t);
 }
 
 void Slab::check_invariants() const {
-  size_t count = 0;
+  size_t chunk_bytes = 0;
   size_t live_bytes = 0;
   for (uint32_t number = 0; number < chunks_.size(); ++number) {
     const Chunk& chunk = chunks_[number];
     if (chunk.base == nullptr) {
       continue;
     }
-    ++count;
-    live_bytes += chunk.live * bytes_of(chunk.size_class);
-    const size_t units = bytes_of(chunk.size_class) / kUnit;
+    chunk_bytes += chunk.bytes;
+    live_bytes += size_t{chunk.live} * chunk.block_bytes;
     size_t freed = 0;
-    for (uint16_t offset = chunk.free_head; offset != kNoOffset; ++freed) {
-      ASSERT(offset < chunk.fresh && offset % units == 0);
-      std::memcpy(&offset, chunk.base + offset * kUnit, sizeof(offset));
+    for (uint16_t block = chunk.free_head; block != kNoBlock; ++freed) {
+      ASSERT(block < chunk.fresh);
+      std::memcpy(&block, chunk.at(block), sizeof(block));
     }
-    ASSERT(chunk.live + freed == chunk.fresh / units, "each used block is live or in the chain");
+    ASSERT(chunk.live + freed == chunk.fresh, "each used block is live or in the chain");
   }
-  ASSERT(count == chunk_count_ && live_bytes == live_bytes_);
+  ASSERT(chunk_bytes == chunk_bytes_ && live_bytes == live_bytes_);
 }
 
 }  // namespace quorate::state

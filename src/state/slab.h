@@ -6,7 +6,10 @@
 // of one size class share chunks of 64 KiB; a chunk returns to the heap when its last block is
 // freed. Blocks over kSmallBytesMax are allocated from the heap, with a slot of 8 bytes.
 //
-//   reference = chunk number (19 bits) | offset in the chunk in units of 8 bytes (13 bits)
+//   reference = chunk number (19 bits) | number of the block in its chunk (13 bits)
+//
+// Chunks of 64 KiB would limit a slab to 32 GiB. So the chunks beyond the first 8 GiB are wide:
+// they have 8,192 blocks or 1 MiB, whichever is less.
 //
 // Scattered deletions leave chunks that are nearly empty, and whose free space only blocks of the
 // same size class can use. compact() moves the blocks out of such chunks. No other call moves a
@@ -62,6 +65,8 @@ class Slab {
   static constexpr size_t kSmallBytesMax = 8 * 1024;
 
   Slab() = default;
+  // `narrow_chunks` is the number of chunks of 64 KiB.
+  explicit Slab(uint32_t narrow_chunks) : narrow_chunks_(narrow_chunks) {}
   Slab(const Slab&) = delete;
   Slab& operator=(const Slab&) = delete;
   ~Slab();
@@ -84,14 +89,14 @@ class Slab {
   void compact(const OnMoved& on_moved);
 
   [[nodiscard]] char* at(Ref ref) {
-    const Chunk& chunk = chunks_[ref >> kOffsetBits];
-    char* const slot = chunk.base + size_t{ref & kOffsetMask} * kUnit;
+    const Chunk& chunk = chunks_[ref >> kBlockBits];
+    char* const slot = chunk.at(ref & kBlockMask);
     return chunk.size_class == kLargeClass ? large_at(slot) : slot;
   }
   [[nodiscard]] const char* at(Ref ref) const { return const_cast<Slab*>(this)->at(ref); }
   // Prefetches the first three cache lines of a block, which cover most small blocks completely.
   void prefetch(Ref ref) const {
-    const char* const at = chunks_[ref >> kOffsetBits].base + size_t{ref & kOffsetMask} * kUnit;
+    const char* const at = chunks_[ref >> kBlockBits].at(ref & kBlockMask);
     fetch_ahead(at);
     fetch_ahead(at + 64);
     fetch_ahead(at + 128);
@@ -107,7 +112,7 @@ class Slab {
   }
   void prefetch_block() const {
     if (!chunks_.empty() && chunks_.back().base != nullptr) {
-      fetch_ahead(chunks_.back().base + chunks_.back().fresh * kUnit, kUsualBytes);
+      fetch_ahead(chunks_.back().at(chunks_.back().fresh), kUsualBytes);
     }
   }
 
@@ -115,17 +120,21 @@ class Slab {
   [[nodiscard]] static size_t capacity(size_t bytes);
   // The memory that was allocated from the heap.
   [[nodiscard]] size_t memory_bytes() const;
+  // The part of memory_bytes() that is free for new blocks.
+  [[nodiscard]] size_t unused_bytes() const { return chunk_bytes_ - live_bytes_; }
   void check_invariants() const;
 
  private:
   static constexpr size_t kUsualBytes = 192;
-  static constexpr uint32_t kOffsetBits = 13;
-  static constexpr uint32_t kOffsetMask = (1u << kOffsetBits) - 1;
+  static constexpr uint32_t kBlockBits = 13;
+  static constexpr uint32_t kBlockMask = (1u << kBlockBits) - 1;
   static constexpr size_t kUnit = 8;
-  static constexpr size_t kChunkBytes = kUnit << kOffsetBits;
-  static constexpr uint32_t kChunksMax = (1u << (32 - kOffsetBits)) - 1;
+  static constexpr size_t kChunkBytes = kUnit << kBlockBits;
+  static constexpr size_t kWideChunkBytesMax = 1024 * 1024;
+  static constexpr uint32_t kNarrowChunks = 1u << 17;
+  static constexpr uint32_t kChunksMax = (1u << (32 - kBlockBits)) - 1;
   static constexpr uint32_t kNoChunk = 0xffffffff;
-  static constexpr uint16_t kNoOffset = 0xffff;
+  static constexpr uint16_t kNoBlock = 0xffff;
   static constexpr uint16_t kLargeClass = 0;
   static constexpr size_t kClasses = 1 + 128 + 3 * 16;
   static constexpr size_t kUnusedBytesMin = 1024 * 1024;
@@ -133,11 +142,15 @@ class Slab {
   struct Chunk {
     char* base = nullptr;  // null: the number is free for reuse
     uint16_t size_class = 0;
-    uint16_t free_head = kNoOffset;  // chain of freed blocks, by their offset in units
-    uint16_t fresh = 0;              // offset of the first block that was never used, in units
-    uint16_t live = 0;               // blocks in use
-    uint32_t previous = kNoChunk;    // chunks of the class that have room, doubly linked
+    uint16_t block_bytes = 0;
+    uint16_t free_head = kNoBlock;  // chain of freed blocks
+    uint16_t fresh = 0;             // the first block that was never used
+    uint16_t live = 0;              // blocks in use
+    uint32_t previous = kNoChunk;   // chunks of the class that have room, doubly linked
     uint32_t next = kNoChunk;
+    uint32_t bytes = 0;
+
+    [[nodiscard]] char* at(size_t block) const { return base + block * block_bytes; }
   };
 
   static uint16_t class_of(size_t bytes);
@@ -149,12 +162,12 @@ class Slab {
   void unlink(uint32_t number);
   void release(uint32_t number);
   void free_large_blocks(const Chunk& chunk);
-  // Returns the offsets of the blocks in use.
-  [[nodiscard]] static std::vector<uint16_t> live_offsets(const Chunk& chunk);
+  // Returns the numbers of the blocks in use.
+  [[nodiscard]] static std::vector<uint16_t> live_blocks(const Chunk& chunk);
   // Moves the blocks of a chunk into other chunks while these have room. Returns their number.
   size_t evacuate(uint32_t number, const OnMoved& on_moved);
   [[nodiscard]] bool is_sparse() const {
-    return chunk_count_ * kChunkBytes > live_bytes_ + live_bytes_ / 4 + kUnusedBytesMin;
+    return unused_bytes() > live_bytes_ / 4 + kUnusedBytesMin;
   }
   [[nodiscard]] static bool is_full(const Chunk& chunk);
 
@@ -164,11 +177,12 @@ class Slab {
   // block, since a node may have tens of thousands of tables that stay empty.
   std::vector<uint32_t> with_room_;
   size_t large_bytes_ = 0;
-  size_t chunk_count_ = 0;
+  size_t chunk_bytes_ = 0;
   size_t live_bytes_ = 0;   // total size of the live blocks, not counting heap-allocated large ones
   size_t freed_bytes_ = 0;  // bytes freed since compact() last started from the first chunk
   // the chunk at which compact() continues; 0 if no pass is in progress
   uint32_t next_to_compact_ = 0;
+  uint32_t narrow_chunks_ = kNarrowChunks;
 };
 
 // Entries: stores a key and its record in one Slab block. The indexes of a Table point to these.
@@ -233,6 +247,7 @@ class Entries {
   void prefetch_room() const { slab_.prefetch_room(); }
   void prefetch_block() const { slab_.prefetch_block(); }
   [[nodiscard]] size_t memory_bytes() const { return slab_.memory_bytes(); }
+  [[nodiscard]] size_t unused_bytes() const { return slab_.unused_bytes(); }
   void check_invariants() const { slab_.check_invariants(); }
 
  private:

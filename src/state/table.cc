@@ -260,8 +260,13 @@ void Table::compact() {
 }
 
 size_t Table::memory_bytes() const {
-  return entries_.memory_bytes() + hash_.memory_bytes() + order_.memory_bytes() +
+  return used_bytes() + entries_.unused_bytes() +
          (freeze_ == nullptr ? 0 : freeze_->aside->memory_bytes());
+}
+
+size_t Table::used_bytes() const {
+  return entries_.memory_bytes() - entries_.unused_bytes() + hash_.memory_bytes() +
+         order_.memory_bytes();
 }
 
 std::unique_ptr<SnapshotSource> Table::freeze(std::string header) {

@@ -220,6 +220,9 @@ class Table {
   // The size of keys and records without overhead; the same on every replica.
   [[nodiscard]] uint64_t bytes() const { return bytes_; }
   [[nodiscard]] size_t memory_bytes() const;
+  // The part of memory_bytes() that the entries and indexes use now. It leaves out free blocks, and
+  // the old records that a snapshot needs.
+  [[nodiscard]] size_t used_bytes() const;
   [[nodiscard]] uint64_t digest() const { return digest_; }
   // Counts lookups and cursor steps (see kCommandWorkMax). It is not part of the replicated state.
   [[nodiscard]] uint64_t work() const { return work_; }

@@ -450,7 +450,7 @@ TEST(table, any_bytes_restore_to_an_error) {
 
 TEST(slab, references_stay_apart_and_chunks_return) {
   Prng prng(testing::seed(19));
-  Slab slab;
+  Slab slab(40);  // so that both narrow and wide chunks occur
   std::vector<std::pair<Slab::Ref, std::string>> blocks;
   for (int step = 0; step < 30'000; ++step) {
     if (prng.bernoulli(1, 2) || blocks.empty()) {
@@ -475,6 +475,35 @@ TEST(slab, references_stay_apart_and_chunks_return) {
   slab.check_invariants();
   slab.clear();
   EXPECT_EQ(slab.allocate(8), 0u);
+}
+
+TEST(slab, a_wide_chunk_has_more_blocks_and_can_be_compacted) {
+  constexpr size_t kBlockBytes = 104;
+  Slab slab(0);
+  std::vector<Slab::Ref> refs;
+  for (size_t at = 0; at < 4 * 8'192; ++at) {
+    refs.push_back(slab.allocate(kBlockBytes));
+    std::memcpy(slab.at(refs.back()), &at, sizeof(at));
+  }
+  EXPECT_EQ(refs.back(), refs.size() - 1) << "every reference is used";
+  for (size_t at = 0; at < refs.size(); ++at) {
+    if (at % 8 != 0) {
+      slab.free(refs[at], kBlockBytes);
+    }
+  }
+  EXPECT_EQ(slab.unused_bytes(), refs.size() / 8 * 7 * kBlockBytes);
+  while (slab.wants_compaction()) {
+    slab.compact([&](Slab::Ref, Slab::Ref to) {
+      size_t at = 0;
+      std::memcpy(&at, slab.at(to), sizeof(at));
+      refs[at] = to;
+    });
+  }
+  slab.check_invariants();
+  EXPECT_EQ(slab.unused_bytes(), refs.size() / 8 * kBlockBytes) << "one chunk is left";
+  for (size_t at = 0; at < refs.size(); at += 8) {
+    ASSERT_EQ(std::memcmp(slab.at(refs[at]), &at, sizeof(at)), 0);
+  }
 }
 
 TEST(slab, a_capacity_holds_what_was_asked_for) {

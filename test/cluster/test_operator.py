@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """An operator can rely on what a node reports."""
+import concurrent.futures
 import json
 import re
 import shutil
@@ -135,6 +136,30 @@ def test_at_the_limit_a_value_may_shrink_and_freed_memory_returns_to_the_system(
         client.flushall()
         cluster.wait(lambda: "" if metric(node, "quorate_process_resident_bytes") < less
                      else "the process has kept its memory")
+
+
+def test_writers_are_slowed_down_when_snapshots_fall_behind(directory):
+    """A turn of the loop writes one small piece of a snapshot, but a batch of each writer."""
+    with Cluster(directory, count=1, settings={"storage.snapshot_log_bytes": "1MiB"}) as cluster:
+        node = cluster.start().nodes[1]
+        is_over = threading.Event()
+
+        def write(number):
+            client = redis.Redis(port=node.resp, socket_timeout=60)
+            count = 0
+            while not is_over.is_set():
+                count += 1
+                assert client.set(f"{{a}}{number}-{count % 8}", "v" * 400_000)
+
+        with concurrent.futures.ThreadPoolExecutor(8) as pool:
+            writers = [pool.submit(write, number) for number in range(8)]
+            try:
+                cluster.wait(lambda: "" if "throttled" in node.log_text() else "nobody is slowed")
+            finally:
+                is_over.set()
+            for writer in writers:
+                writer.result()
+        assert metric(node, "quorate_node_throttled_micros_total") > 0
 
 
 def test_a_client_does_not_wander_into_another_cluster(directory):

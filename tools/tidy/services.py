@@ -15,6 +15,7 @@ LISTS = ("src/server/all_", "src/server/assembly.")
 # Maps (service, place) to the reason why the server's code there needs that service.
 FOUNDATIONS = {
     ("kv", "src/server/key_groups."): "it tells the API of keys where they are",
+    ("kv", "src/server/memory_watch."): "keys are the only data that a node may evict",
     ("kv", "src/server/node_caches."): "a cache region holds the keys of a keyspace",
     ("kv", "src/server/resp_"): "a command of Redis is a transaction on keys",
     ("kv", "src/server/console/sampler."): "the same",

@@ -238,7 +238,11 @@ void lpos(Call& call) {
   }
 }
 
-constexpr Keys kSourceAndTarget = {1, 2, 1, two_keys<kReadWrite, rights::kWrite>};
+constexpr Keys kSourceAndTarget = {.first = 1,
+                                   .last = 2,
+                                   .step = 1,
+                                   .find = two_keys<kReadWrite, rights::kWrite>,
+                                   .is_move = true};
 constexpr uint32_t kWaits = kWrite | kNoScript | kBlocking;
 
 constexpr Command kListCommands[] = {

@@ -4,6 +4,7 @@
 
 #include "base/limits.h"
 #include "redis/families.h"
+#include "redis/messages.h"
 #include "redis/plain/hash.h"
 #include "redis/plain/set.h"
 #include "state/decimal.h"
@@ -171,8 +172,12 @@ void object_idletime(Call& call) {
   call.reply.null();
 }
 
+// Each replica counts accesses by itself, so a command must not return the count.
 void object_freq(Call& call) {
-  Call::require(!call.find(call[2]).found,
+  const bool is_found = call.find(call[2]).found;
+  Call::require(!is_found || !setting_of(call.session.view, kPolicySetting).ends_with("lfu"),
+                "ERR the access frequency of keys is not reported");
+  Call::require(!is_found,
                 "ERR An LFU maxmemory policy is not selected, access frequency not tracked. Please "
                 "note that when switching between policies at runtime LRU and LFU data will take "
                 "some time to adjust.");

@@ -62,6 +62,7 @@ class TouchedKeys {
   void operator()(const kv::ExpireDue&) {}
   // These commands change no value.
   void operator()(const kv::Sweep&) {}
+  void operator()(const kv::Shrink&) {}
   void operator()(const kv::Forget&) {}
   void operator()(const kv::RateLimit&) {}
   void operator()(const kv::SetKeyspace&) {}

@@ -1,0 +1,176 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Tests the memory limit: maxmemory, eviction, and the commands that still work at the limit."""
+import re
+
+import pytest
+import redis
+
+from cluster import STEADY, Cluster
+from redis_random import real_redis
+
+MIB = 1 << 20
+ONE_PARTITION = {**STEADY, "cluster.partitions": 1}
+VALUE = "v" * 900  # too short to be compressed
+
+
+def connect(port):
+    """Returns a client that does not convert replies."""
+    client = redis.Redis(port=port, protocol=2, socket_timeout=60, single_connection_client=True)
+    client.response_callbacks.clear()
+    return client
+
+
+def reply_to(client, *words):
+    try:
+        return client.execute_command(*words)
+    except redis.OutOfMemoryError:
+        return "OOM"
+    except redis.ResponseError as error:
+        return str(error)
+
+
+def metric(node, name):
+    page = node.client(30).get("/metrics").body.decode()
+    return int(re.search(rf"^{name} (\d+)$", page, re.M)[1])
+
+
+def write_mebibytes(client, prefix, count):
+    for batch in range(count):
+        client.mset({f"{prefix}{batch}:{number}": VALUE for number in range(1_100)})
+
+
+def shrink_a_follower(cluster):
+    """Restarts a follower with a limit of 24 MiB, and returns it."""
+    cluster.start().wait_settled()
+    small = cluster.followers(1)[0]
+    small.stop()
+    with (small.directory / "quorate.conf").open("a") as config:
+        config.write('[memory]\nstate_max = "24MiB"\n')
+    small.start()
+    cluster.wait_healthy()
+    return small
+
+
+def test_a_full_node_makes_the_others_refuse_writes_too(directory):
+    with Cluster(directory, settings=ONE_PARTITION) as cluster:
+        small = shrink_a_follower(cluster)
+        other = next(node for node in cluster.running() if node is not small)
+        client = connect(other.resp)
+        with pytest.raises(redis.OutOfMemoryError):
+            write_mebibytes(client, "key", 200)
+        assert f"node {small.number} is over its limit" in other.log_text()
+        assert reply_to(client, "FLUSHALL") == b"OK"
+        cluster.wait(lambda: "" if reply_to(client, "SET", "a", "b") == b"OK" else "still refused")
+
+
+def test_the_limit_of_any_node_evicts_a_cache_for_itself_and_for_other_keyspaces(directory):
+    with Cluster(directory, settings=ONE_PARTITION) as cluster:
+        small = shrink_a_follower(cluster)
+        client = redis.Redis(port=small.resp, socket_timeout=60)
+        assert client.config_set("maxmemory-policy", "allkeys-lfu")
+        client.set("hot", VALUE)
+        for step in range(10):
+            client.mget(["hot"] * 500)
+            write_mebibytes(client, f"cache{step}-", 4)
+
+        def is_within_limit():
+            memory = client.info("memory")
+            assert memory["maxmemory"] == 24 * MIB == metric(small, "quorate_state_bytes_max")
+            return "" if memory["used_memory"] <= 24 * MIB else f"{memory['used_memory']} are used"
+
+        cluster.wait(is_within_limit)
+        keys = client.dbsize()
+        assert keys > 7_000, "only what is needed is evicted"
+        assert client.exists("hot")
+        cluster.wait(lambda: "" if client.info("stats")["evicted_keys"] + client.dbsize() == 44_001
+                     else "the count of evicted keys is wrong")
+
+        assert small.client(30).post("/v1/keyspaces", {"name": "jobs"}).ok
+        jobs = connect(small.resp)
+        jobs.execute_command("KV.USE", "jobs")
+        write_mebibytes(jobs, "job", 5)
+        cluster.wait(is_within_limit)
+        assert jobs.dbsize() == 5_500 and client.dbsize() < keys
+        assert "evicted" in small.log_text() and "are refused" not in small.log_text()
+        cluster.wait_healthy()
+
+
+def test_config_set_maxmemory_reaches_all_nodes_and_survives_a_restart(directory):
+    with Cluster(directory, settings={**ONE_PARTITION, "memory.state_max": "64MiB"}) as cluster:
+        one, _, three = cluster.start().nodes.values()
+
+        def all_have(limit):
+            return "" if all(
+                redis.Redis(port=node.resp).config_get("maxmemory") == {"maxmemory": str(limit)}
+                for node in cluster.running()) else f"not every node has the limit {limit}"
+
+        client = connect(one.resp)
+        assert reply_to(client, "CONFIG", "SET", "maxmemory", "100mb") == b"OK"
+        cluster.wait(lambda: all_have(100 * MIB))
+        assert "has room for at most" in reply_to(client, "CONFIG", "SET", "maxmemory", "999999gb")
+        three.kill()
+        three.start()
+        cluster.wait_healthy()
+        cluster.wait(lambda: all_have(100 * MIB))
+        assert reply_to(client, "CONFIG", "SET", "maxmemory", "0") == b"OK"
+        cluster.wait(lambda: all_have(64 * MIB))
+
+
+def test_a_limit_beyond_the_memory_of_the_machine_is_lowered(directory):
+    with Cluster(directory, count=1, settings={"memory.state_max": "16000GiB"}) as cluster:
+        node = cluster.start().nodes[1]
+        with open("/proc/meminfo") as info:
+            machine = int(info.readline().split()[1]) * 1024
+        assert redis.Redis(port=node.resp).info("memory")["maxmemory"] < machine
+        assert "the limit was lowered" in node.log_text()
+
+
+ADD = " redis.call('xadd', 'events', '*', 'job', string.rep('x', 100)) return 1"
+LIKE_REDIS = [
+    *(("CONFIG", "SET", "maxmemory", size) for size in ("-1", "1tb", "1.5mb", "mb1")),
+    ("CONFIG", "SET", "maxmemory-policy", "sometimes"),
+    *(command for size in ("50m", "50MB", "70000k", "70000kb", "60000000b", "1")
+      for command in (("CONFIG", "SET", "maxmemory", size), ("CONFIG", "GET", "maxmemory"))),
+    *(tuple(line.split()) for line in (
+        "SET new x", "RPUSH waiting x", "INCR count", "XADD stream * a b", "HSET job a b",
+        "LPOP waiting", "BRPOP waiting 1", "ZPOPMIN delayed", "BZPOPMIN delayed 1",
+        "EXPIRE job 100", "PERSIST job", "XREADGROUP GROUP workers me STREAMS stream >",
+        "XAUTOCLAIM stream workers you 0 0 JUSTID", "XACK stream workers 1-1", "LREM waiting 1 c",
+        "HDEL job old", "GET new")),
+    *(("EVAL", script + ADD, 0) for script in (
+        "", "redis.call('llen', 'waiting')", "redis.call('lpop', 'waiting')",
+        "redis.call('del', 'missing')", "#!lua flags=allow-oom\n",
+        "#!lua\nredis.call('lpop', 'waiting')")),
+    ("CONFIG", "SET", "maxmemory", "0"),
+    ("SET", "new", "x"),
+]
+
+
+def test_at_the_limit_workers_drain_their_queues_and_the_rest_is_refused_as_in_redis(directory):
+    with Cluster(f"{directory}/cluster", count=1, settings=ONE_PARTITION) as cluster, \
+            real_redis(directory) as port:
+        ours, theirs = connect(cluster.start().nodes[1].resp), connect(port)
+        for line in ("RPUSH waiting a b c d e f g h i j k l m n", "ZADD delayed 1 a 2 b 3 c",
+                     "HSET job old 1 kept 1", "XADD stream 1-1 a b",
+                     "XGROUP CREATE stream workers 0"):
+            assert reply_to(ours, *line.split()) == reply_to(theirs, *line.split())
+        for words in LIKE_REDIS:
+            assert reply_to(ours, *words) == reply_to(theirs, *words), words
+
+        # Redis refuses these.
+        assert reply_to(ours, "CONFIG", "SET", "maxmemory", "1") == b"OK"
+        for line in ("LMOVE waiting active LEFT RIGHT", "RPOPLPUSH waiting active",
+                     "BLMOVE waiting active LEFT RIGHT 1", "BRPOPLPUSH waiting active 1"):
+            assert isinstance(reply_to(ours, *line.split()), bytes), line
+        assert reply_to(ours, "EVAL", "redis.call('rpoplpush', 'waiting', 'active')" + ADD, 0) == 1
+
+
+def test_scripts_cannot_use_more_than_the_reserve(directory):
+    with Cluster(directory, count=1, settings=ONE_PARTITION) as cluster:
+        client = connect(cluster.start().nodes[1].resp)
+        assert reply_to(client, "CONFIG", "SET", "maxmemory", "1") == b"OK"
+        script = "#!lua flags=allow-oom\nreturn redis.call('set', KEYS[1], ARGV[1])"
+        with pytest.raises(redis.OutOfMemoryError):
+            for number in range(200):
+                client.eval(script, 1, number, "v" * MIB)
+        assert client.dbsize() > 20
