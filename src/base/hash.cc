@@ -1,9 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "base/hash.h"
 
+#include <unistd.h>
+
 #include <array>
+#include <bit>
 #include <cstring>
 
+#include "base/assert.h"
 #include "base/prng.h"
 
 namespace quorate {
@@ -103,6 +107,40 @@ uint64_t hash64(std::string_view bytes, uint64_t seed) {
   const uint64_t first = left > 8 ? load<uint64_t>(at) : word_at(at, left);
   const uint64_t second = left > 8 ? word_at(at + 8, left - 8) : 0;
   return mix64(fold(first ^ kFirst ^ state, second ^ kSecond) ^ state);
+}
+
+KeyedHash::KeyedHash() {
+  static const auto kSecret = [] {
+    decltype(secret_) secret;
+    const int result = getentropy(secret.data(), sizeof(secret));
+    ASSERT(result == 0, "the kernel provides random bytes");
+    return secret;
+  }();
+  secret_ = kSecret;
+}
+
+// Both factors of each product contain a part of the secret, so an input cannot make one of them
+// zero, which would erase the bytes before it.
+uint64_t KeyedHash::operator()(std::string_view bytes) const {
+  uint64_t state = fold(bytes.size() ^ secret_[0], secret_[1]);
+  const auto absorb = [&](uint64_t first, uint64_t second) {
+    state += fold(first ^ state, second ^ secret_[2] ^ std::rotl(state, 32));
+  };
+  const char* at = bytes.data();
+  size_t left = bytes.size();
+  for (; left > 16; at += 16, left -= 16) {
+    absorb(load<uint64_t>(at), load<uint64_t>(at + 8));
+  }
+  if (left > 8) {
+    absorb(load<uint64_t>(at), load<uint64_t>(at + left - 8));
+  } else {
+    absorb(word_at(at, left), 0);
+  }
+  return mix64(state);
+}
+
+uint64_t KeyedHash::operator()(uint64_t number) const {
+  return mix64(fold(number ^ secret_[0], secret_[1]));
 }
 
 }  // namespace quorate

@@ -1,7 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-// Stable hash functions. Placement and digests depend on their values, so they must never change.
+// Hash functions. Placement and digests depend on the values of crc16() and hash64(), so these must
+// never change. KeyedHash is for hash tables, and has other values in each process.
 #pragma once
 
+#include <array>
 #include <cstdint>
 #include <string_view>
 
@@ -26,8 +28,22 @@ inline constexpr uint32_t kSlots = 16384;
 // key has one.
 [[nodiscard]] uint16_t slot_of(std::string_view key);
 
-// A fast, non-cryptographic 64-bit hash for tables and digests. Tables with untrusted keys pass a
-// random seed. That makes collisions harder to construct, but does not rule them out.
+// A fast, non-cryptographic 64-bit hash for digests. It is easy to construct inputs that collide
+// with every seed, so a hash table whose keys come from clients must use KeyedHash instead.
 [[nodiscard]] uint64_t hash64(std::string_view bytes, uint64_t seed = 0);
+
+// A fast hash that depends on a random secret of the process, so that a client cannot choose keys
+// that all fall into one bucket of a table (hash flooding). Neither its values nor the order of the
+// buckets may affect the state or any reply.
+class KeyedHash {
+ public:
+  KeyedHash();
+
+  [[nodiscard]] uint64_t operator()(std::string_view bytes) const;
+  [[nodiscard]] uint64_t operator()(uint64_t number) const;
+
+ private:
+  std::array<uint64_t, 3> secret_;
+};
 
 }  // namespace quorate

@@ -131,7 +131,7 @@ class Holder {
   void count_invalidation(const Invalidation& invalidation, uint32_t lease);
 
   const NodeId self_;
-  std::unordered_map<LineId, Line> lines_;
+  std::unordered_map<LineId, Line, LineHash> lines_;
   std::map<uint32_t, Region> regions_;
   std::vector<Lease> leases_;
   std::vector<Scope> scopes_;
@@ -141,7 +141,7 @@ class Holder {
   std::map<RequestId, Request> requests_;
   // For each line, the request in flight that further readers may join instead of sending their
   // own.
-  std::unordered_map<LineId, RequestId> current_;
+  std::unordered_map<LineId, RequestId, LineHash> current_;
   RequestId next_request_ = 1;
 };
 

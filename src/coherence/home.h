@@ -134,8 +134,8 @@ class Home {
     bool leads = false;
     Instant writes_from;
     Instant kept_at;  // when a line was last handed out
-    std::unordered_map<LineId, Places> holders;
-    std::unordered_map<LineId, uint32_t> busy;  // for each line, the number of unapplied writes
+    std::unordered_map<LineId, Places, LineHash> holders;
+    std::unordered_map<LineId, uint32_t, LineHash> busy;  // for each line, the number of unapplied writes
     uint32_t busy_wholly = 0;                   // unapplied writes that may change every line
     Places anybody = 0;                         // nodes that may have cached any line of the group
     std::vector<Write> writes;

@@ -7,6 +7,7 @@
 #include <cstdint>
 #include <vector>
 
+#include "base/hash.h"
 #include "base/ids.h"
 #include "base/time.h"
 
@@ -15,6 +16,12 @@ namespace quorate::coherence {
 // Identifies a cache line: a hash of the name of the data that a response depends on, such as a
 // key. Two keys with the same hash share a line, which only causes unnecessary invalidations.
 using LineId = Strong<struct LineTag, uint64_t>;
+
+// A client can choose keys with any line ids, so maps hash the ids again with a secret.
+struct LineHash {
+  size_t operator()(LineId line) const noexcept { return hash(line.value()); }
+  KeyedHash hash;
+};
 
 // The lines that a command may change.
 struct TouchedLines {

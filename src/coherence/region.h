@@ -124,7 +124,7 @@ class Region {
   // The ghost queue of S3-FIFO: ids recently evicted from small_, oldest first. An id can appear
   // twice, so each entry has a sequence number, and gone_numbers_ holds the newest one of each id.
   std::deque<std::pair<LineId, uint64_t>> gone_;
-  std::unordered_map<LineId, uint64_t> gone_numbers_;
+  std::unordered_map<LineId, uint64_t, LineHash> gone_numbers_;
   uint64_t gone_count_ = 0;
 };
 

@@ -141,8 +141,8 @@ class Story {
   std::optional<Operations> operations_;
 };
 
-std::unique_ptr<Hosted> make(uint64_t hash_seed) {
-  return host<State>(State::Options{.hash_seed = hash_seed, .history_bytes_max = 10'000});
+std::unique_ptr<Hosted> make() {
+  return host<State>(State::Options{.history_bytes_max = 10'000});
 }
 
 std::string image_of(Hosted& machine) {
@@ -163,8 +163,8 @@ TEST(kv_model, replicas_agree_also_through_snapshots_taken_under_change) {
   for (uint64_t seed = 1; seed <= 40; ++seed) {
     Story story(seed);
     Prng prng(testing::seed(seed));
-    std::unique_ptr<Hosted> leader = make(1);
-    std::unique_ptr<Hosted> follower = make(2);
+    std::unique_ptr<Hosted> leader = make();
+    std::unique_ptr<Hosted> follower = make();
     std::unique_ptr<SnapshotSource> source;
     std::string image;
     uint64_t digest_then = 0;
@@ -183,13 +183,13 @@ TEST(kv_model, replicas_agree_also_through_snapshots_taken_under_change) {
       }
       if (source != nullptr && !source->next(1 + prng.below(300), image)) {
         source.reset();
-        std::unique_ptr<Hosted> restored = make(index);
+        std::unique_ptr<Hosted> restored = make();
         ASSERT_TRUE(restore(*restored, image).ok()) << "seed " << seed;
         ASSERT_EQ(restored->digest(), digest_then) << "seed " << seed << " index " << index;
         restored->check_invariants();
       }
       if (source == nullptr && prng.bernoulli(1, 200)) {
-        std::unique_ptr<Hosted> fresh = make(index);
+        std::unique_ptr<Hosted> fresh = make();
         ASSERT_TRUE(restore(*fresh, image_of(*follower)).ok());
         follower = std::move(fresh);
       }
@@ -204,13 +204,13 @@ TEST(kv_model, replicas_agree_also_through_snapshots_taken_under_change) {
 
 TEST(kv_model, a_damaged_image_is_refused_and_leaves_nothing) {
   Story story(7);
-  std::unique_ptr<Hosted> machine = make(1);
+  std::unique_ptr<Hosted> machine = make();
   for (uint64_t index = 1; index <= 100; ++index) {
     std::string answer;
     machine->apply(story.next(), {story.now(), Index(index)}, &answer);
   }
   const std::string image = image_of(*machine);
-  std::unique_ptr<Hosted> other = make(2);
+  std::unique_ptr<Hosted> other = make();
   for (size_t cut = 0; cut < image.size(); cut += 3) {
     EXPECT_FALSE(restore(*other, std::string_view(image).substr(0, cut)).ok());
     EXPECT_EQ(other->digest(), 0u);
@@ -371,7 +371,7 @@ TEST(kv_model, a_dump_under_change_is_the_state_at_its_end) {
   size_t complete = 0;
   for (uint64_t seed = 1; seed <= 40; ++seed) {
     Story story(seed);
-    const std::unique_ptr<Hosted> machine = make(seed);
+    const std::unique_ptr<Hosted> machine = make();
     Dumper dumper;
     for (uint64_t index = 1; index <= 1'000; ++index) {
       std::string answer;

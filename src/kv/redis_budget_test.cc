@@ -27,7 +27,7 @@ class KvBudget : public ::testing::Test {
   // whether they produce answers.
   void start(redis::Budget budget) {
     leader.emplace(State::Options{.make_interpreter = redis::make_lua, .budget = budget});
-    follower.emplace(State::Options{.hash_seed = 77, .budget = budget});
+    follower.emplace(State::Options{.budget = budget});
   }
 
   static std::string times(size_t count, const std::string& text) {

@@ -25,7 +25,7 @@ uint64_t scaled(uint64_t value, uint64_t part, uint64_t whole) {
 }  // namespace
 
 State::State(const Options& options)
-    : table_(options.hash_seed, redis::kRowMark),
+    : table_(redis::kRowMark),
       log_(options.history_bytes_max),
       redis_(std::make_unique<RedisPart>(
           keys_, log_, rows_, undo_, RedisPart::Options{options.make_interpreter, options.budget})),

@@ -47,7 +47,6 @@ class RedisPart;
 class State : public MachineVerbs<Command, Query, Answer>, private Table::RestoreObserver {
  public:
   struct Options {
-    uint64_t hash_seed = 0;  // seeds the hash function of the Table
     size_t history_bytes_max = limits::kKvHistoryBytesMax;
     // Items per background command that builds or clears an index, or erases dropped data.
     uint64_t cleanup_items = limits::kExpireItemsMax;

@@ -54,7 +54,7 @@ class KvScript final : public testing::Script {
 
  private:
   static std::unique_ptr<Hosted> make() {
-    return host<State>(State::Options{.hash_seed = 1, .history_bytes_max = 4'096});
+    return host<State>(State::Options{.history_bytes_max = 4'096});
   }
 
   Answer apply(const Line& line, const Command& command) {

@@ -235,9 +235,10 @@ void HashIndex::clear() {
   size_ = 0;
 }
 
+// The number of overflow buckets depends on the secret of the hash, and the result decides when
+// snapshots are taken. So their usual share is counted, which keeps simulations repeatable.
 size_t HashIndex::memory_bytes() const {
-  return buckets_.memory_bytes() + overflow_.memory_bytes() +
-         overflow_free_.capacity() * sizeof(uint32_t) + moving_.capacity() * sizeof(Ref);
+  return buckets_.memory_bytes() + bucket_count_ / 6 * sizeof(Bucket);
 }
 
 void HashIndex::check_invariants() const {

@@ -26,15 +26,10 @@ namespace quorate::state {
 
 class HashIndex {
  public:
-  // `entries` must outlive the index. `seed` protects against hash flooding, and is not part of the
-  // replicated state.
-  HashIndex(const Entries& entries, uint64_t seed) : entries_(entries), seed_(seed) {}
+  // `entries` must outlive the index.
+  explicit HashIndex(const Entries& entries) : entries_(entries) {}
 
-  [[nodiscard]] uint64_t hash(std::string_view key) const { return hash64(key, seed_); }
-  // Returns the unseeded hash64(key), reusing `hash` if the index has no seed.
-  [[nodiscard]] uint64_t unseeded(std::string_view key, uint64_t hash) const {
-    return seed_ == 0 ? hash : hash64(key);
-  }
+  [[nodiscard]] uint64_t hash(std::string_view key) const { return hash_(key); }
   [[nodiscard]] Ref find(uint64_t hash, std::string_view key) const;
   // Prefetches the bucket for an upcoming lookup.
   void prefetch(uint64_t hash) const {
@@ -111,7 +106,7 @@ class HashIndex {
   uint32_t overflow_open();
 
   const Entries& entries_;
-  const uint64_t seed_;
+  const KeyedHash hash_;
   Buckets buckets_;
   Buckets overflow_;
   std::vector<uint32_t> overflow_free_;

@@ -13,7 +13,7 @@ constexpr uint64_t tagged(uint8_t tag) { return uint64_t{tag} << 56; }
 TEST(HashIndex, a_slot_that_was_freed_is_never_looked_at) {
   for (int tag = 0; tag < 256; ++tag) {
     Entries entries;
-    HashIndex index(entries, 0);
+    HashIndex index(entries);
     const uint64_t hash = tagged(static_cast<uint8_t>(tag));
     const Ref stays = entries.make("stays", {"", ""});
     const Ref goes = entries.make("goes", {"", ""});
@@ -28,7 +28,7 @@ TEST(HashIndex, a_slot_that_was_freed_is_never_looked_at) {
 // A bucket's slots are compared eight at a time. A match must not spill into a neighbouring slot.
 TEST(HashIndex, only_slots_of_the_same_tag_are_looked_at) {
   Entries entries;
-  HashIndex index(entries, 0);
+  HashIndex index(entries);
   std::vector<Ref> refs;
   for (int i = 0; i < 8; ++i) {
     refs.push_back(entries.make("key", {"", ""}));

@@ -118,8 +118,8 @@ class Table::Source final : public SnapshotSource {
   bool ended_ = false;
 };
 
-Table::Table(uint64_t seed, std::optional<char> unhashed)
-    : unhashed_(unhashed), hash_(entries_, seed), order_(entries_) {}
+Table::Table(std::optional<char> unhashed)
+    : unhashed_(unhashed), hash_(entries_), order_(entries_) {}
 
 Table::~Table() { ASSERT(freeze_ == nullptr, "a snapshot source outlives its table"); }
 
@@ -132,8 +132,12 @@ Table::Place Table::locate(std::string_view key) const {
   ASSERT(key.size() <= kKeyBytesMax);
   Place place;
   place.key_ = key;
-  place.hash_ = hash_.hash(key);
-  place.ref_ = is_hashed(key) ? hash_.find(place.hash_, key) : order_.find(key);
+  if (is_hashed(key)) {
+    place.hash_ = hash_.hash(key);
+    place.ref_ = hash_.find(place.hash_, key);
+  } else {
+    place.ref_ = order_.find(key);
+  }
   return place;
 }
 
@@ -178,13 +182,13 @@ void Table::insert(const Place& place, const RecordParts& record) {
     hash_.insert(place.hash_, ref);
   }
   order_.insert(ref);
-  digest_ += hash64(entries_.record(ref), hash_.unseeded(place.key_, place.hash_));
+  digest_ += digest_of(place.key_, entries_.record(ref));
   bytes_ += place.key_.size() + record.size();
 }
 
 void Table::replace(const Place& place, const RecordParts& record) {
   const std::string_view old = entries_.record(place.ref_);
-  const uint64_t key_hash = hash_.unseeded(place.key_, place.hash_);
+  const uint64_t key_hash = hash64(place.key_);
   digest_ -= hash64(old, key_hash);
   bytes_ -= old.size();
   Ref ref = place.ref_;
@@ -209,7 +213,7 @@ void Table::erase(const Place& place) {
   if (journal_ != nullptr) {
     journal_->add(place.key_, old);
   }
-  digest_ -= hash64(old, hash_.unseeded(place.key_, place.hash_));
+  digest_ -= digest_of(place.key_, old);
   bytes_ -= place.key_.size() + old.size();
   if (is_hashed(place.key_)) {
     hash_.erase(place.hash_, place.ref_);

@@ -104,10 +104,9 @@ class Table {
  public:
   static constexpr size_t kKeyBytesMax = Entries::kKeyBytesMax;
 
-  // `seed` protects the hash index against keys that were chosen to collide; any value gives the
-  // same state. Keys that begin with the byte `unhashed` are only in the ordered index. That saves
-  // memory and makes insertions faster, but a lookup has to search the tree.
-  explicit Table(uint64_t seed = 0, std::optional<char> unhashed = std::nullopt);
+  // Keys that begin with the byte `unhashed` are only in the ordered index. That saves memory and
+  // makes insertions faster, but a lookup has to search the tree.
+  explicit Table(std::optional<char> unhashed = std::nullopt);
   Table(const Table&) = delete;
   Table& operator=(const Table&) = delete;
   // REQUIRES: no snapshot source is alive.

@@ -6,6 +6,7 @@
 
 #include <functional>
 #include <map>
+#include <set>
 #include <string>
 #include <vector>
 
@@ -96,7 +97,7 @@ Status restore(Table& table, const std::string& image, Prng& prng) {
 
 TEST(table, compaction_frees_the_memory_of_scattered_deletions) {
   Prng prng(testing::seed(1));
-  Table table(1, 'u');
+  Table table('u');
   Model model;
   for (int number = 0; number < 60'000; ++number) {
     const std::string key = (number % 2 == 0 ? "u" : "h") + std::to_string(number);
@@ -125,11 +126,27 @@ TEST(table, compaction_frees_the_memory_of_scattered_deletions) {
   expect_equal(table, model);
 }
 
+// In a table that used hash64(), these keys would share one bucket, whatever the seed.
+TEST(table, keys_that_were_chosen_to_collide_are_spread_over_the_buckets) {
+  Entries entries;
+  const HashIndex index(entries);
+  std::set<uint64_t> stable;
+  std::set<uint64_t> buckets;
+  for (uint64_t number = 0; number < 1'000; ++number) {
+    const uint64_t words[] = {number, 0xa0761d6478bd642f, 0};
+    const std::string_view key(reinterpret_cast<const char*>(words), sizeof(words));
+    stable.insert(hash64(key, number));
+    buckets.insert(index.hash(key) % 4'096);
+  }
+  EXPECT_EQ(stable.size(), 1u);
+  EXPECT_GT(buckets.size(), 800u);
+}
+
 TEST(table, does_what_a_map_does) {
   for (uint64_t seed = 1; seed <= 10; ++seed) {
     for (const KeyMaker& make_key : key_makers()) {
       Prng prng(testing::seed(seed));
-      Table table(seed, "kp\0s"[seed % 5]);  // so that some or all keys are not hashed
+      Table table("kp\0s"[seed % 5]);  // so that some or all keys are not hashed
       Model model;
       for (int step = 0; step < 4'000; ++step) {
         change(prng, make_key, table, model);
@@ -196,7 +213,7 @@ TEST(table, walks_both_ways_from_any_key) {
 // of their own keys.
 TEST(table, a_search_may_be_for_what_no_key_begins_with) {
   for (const int count : {1, 2, 40, 5'000}) {
-    Table table(1);
+    Table table;
     Model model;
     const auto put = [&](std::string key) {
       table.put(key, "r");
@@ -320,8 +337,8 @@ TEST(table, an_empty_table_has_no_ends) {
 
 TEST(table, the_digest_does_not_depend_on_the_way_there) {
   Prng prng(testing::seed(5));
-  Table forth(1);
-  Table back(2);
+  Table forth;
+  Table back;
   Model model;
   for (int step = 0; step < 3'000; ++step) {
     change(prng, key_makers()[0], forth, model);
@@ -341,7 +358,7 @@ TEST(table, an_image_shows_the_moment_of_the_freeze) {
   for (uint64_t seed = 1; seed <= 60; ++seed) {
     Prng prng(testing::seed(seed));
     const KeyMaker make_key = key_makers()[seed % 5];
-    Table table(seed);
+    Table table;
     Model model;
     for (uint64_t step = prng.below(3'000); step > 0; --step) {
       change(prng, make_key, table, model);
@@ -360,7 +377,7 @@ TEST(table, an_image_shows_the_moment_of_the_freeze) {
     }
     expect_equal(table, model);
     table.check_invariants();
-    Table restored(seed + 1);
+    Table restored;
     ASSERT_TRUE(restore(restored, image, prng).ok());
     expect_equal(restored, then);
     restored.check_invariants();

@@ -88,7 +88,7 @@ class MachineScript : public testing::Script, public Heard {
 
  private:
   static std::unique_ptr<Hosted> make() {
-    return host<State>(typename State::Options{.hash_seed = 1});
+    return host<State>();
   }
   Answer apply_bytes(const std::string& bytes) {
     answer_.clear();

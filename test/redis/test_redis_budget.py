@@ -167,6 +167,17 @@ def test_a_request_for_hours_is_refused(single, bomb):
     expect_refusal(single, bomb, timed=True)
 
 
+def test_keys_that_were_chosen_to_collide_cost_no_more_than_others(single):
+    # A block that ends with this word makes hash64() forget the bytes before it. The key follows a
+    # prefix in the table, so all alignments are tried.
+    erasing = (0xa0761d6478bd642f).to_bytes(8, "little")
+    before = processor_seconds(single)
+    for padding in range(16):
+        client_of(single).mset({b"%016d" % n + b"x" * padding + erasing + b"y" * 16: b""
+                                for n in range(40_000 if padding == 7 else 4_000)})
+    assert processor_seconds(single) - before < 2
+
+
 def test_all_replicas_refuse_alike_and_again_after_a_restart(three):
     client = client_of(three.running()[0])
     client.set("t", "0" * 11_400)

@@ -279,8 +279,8 @@ class Story {
   std::deque<std::string> texts_;
 };
 
-std::unique_ptr<Hosted> make(uint64_t hash_seed) {
-  return host<State>(State::Options{.hash_seed = hash_seed});
+std::unique_ptr<Hosted> make() {
+  return host<State>();
 }
 
 std::string image_of(Hosted& machine) {
@@ -301,8 +301,8 @@ TEST(lock_model, replicas_agree_also_through_snapshots_taken_under_change) {
   for (uint64_t seed = 1; seed <= 30; ++seed) {
     Story story(seed);
     Prng prng(testing::seed(seed));
-    const std::unique_ptr<Hosted> leader = make(1);
-    std::unique_ptr<Hosted> follower = make(2);
+    const std::unique_ptr<Hosted> leader = make();
+    std::unique_ptr<Hosted> follower = make();
     for (uint64_t index = 1; index <= 1'000; ++index) {
       const std::string body = story.next();
       std::string answer;
@@ -313,7 +313,7 @@ TEST(lock_model, replicas_agree_also_through_snapshots_taken_under_change) {
       ASSERT_EQ(leader->digest(), follower->digest()) << "seed " << seed << " index " << index;
       if (prng.bernoulli(1, 20)) {
         leader->check_invariants();
-        follower = make(index);
+        follower = make();
         ASSERT_TRUE(restore(*follower, image_of(*leader)).ok());
         follower->check_invariants();
         ASSERT_EQ(leader->digest(), follower->digest()) << "seed " << seed << " index " << index;
@@ -349,7 +349,7 @@ TEST(lock_model, a_lease_ends_one_lease_from_now_or_from_the_end_of_the_wait_tha
 
 TEST(lock_model, an_image_shows_the_moment_of_its_freeze) {
   Story story(7);
-  const std::unique_ptr<Hosted> machine = make(1);
+  const std::unique_ptr<Hosted> machine = make();
   std::unique_ptr<SnapshotSource> source;
   std::string image;
   uint64_t digest_then = 0;
@@ -363,7 +363,7 @@ TEST(lock_model, an_image_shows_the_moment_of_its_freeze) {
     }
     if (source != nullptr && !source->next(32, image)) {
       source.reset();
-      const std::unique_ptr<Hosted> fresh = make(3);
+      const std::unique_ptr<Hosted> fresh = make();
       ASSERT_TRUE(restore(*fresh, image).ok());
       fresh->check_invariants();
       ASSERT_EQ(fresh->digest(), digest_then);

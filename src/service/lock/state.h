@@ -50,12 +50,6 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   using Companion = lock::Detector;
   using Stats = lock::Stats;
 
-  struct Options {
-    uint64_t hash_seed = 0;  // seeds the hash function of the Table
-  };
-  State() : State(Options{}) {}
-  explicit State(const Options& options) : table_(options.hash_seed) {}
-
   // REQUIRES: the command passed check().
   [[nodiscard]] Answer apply(const Command& command, const ApplyContext& context);
   // REQUIRES: the query passed check(). Views in the result are valid until the next apply().

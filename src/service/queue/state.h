@@ -52,7 +52,6 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   using Stats = queue::Stats;
 
   struct Options {
-    uint64_t hash_seed = 0;  // seeds the hash function of the Table
     // The storage for long message bodies when memory is short. If null, all bodies stay in memory.
     // It must outlive the state machine.
     SpillDisk* disk = nullptr;
@@ -62,8 +61,7 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   };
   State() : State(Options{}) {}
   explicit State(const Options& options)
-      : table_(options.hash_seed),
-        spill_(options.spill_block_bytes),
+      : spill_(options.spill_block_bytes),
         bytes_max_(options.bytes_max) {
     if (options.disk != nullptr) {
       spill_.use(*options.disk);

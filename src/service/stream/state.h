@@ -43,12 +43,11 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   [[nodiscard]] static std::string_view home_of(const auto& verb) { return verb.pool; }
 
   struct Options {
-    uint64_t hash_seed = 0;                        // seeds the hash function of the Table
     uint64_t bytes_max = limits::kStreamBytesMax;  // must be equal on all replicas
   };
   State() : State(Options{}) {}
   explicit State(const Options& options)
-      : table_(options.hash_seed), bytes_max_(options.bytes_max) {}
+      : bytes_max_(options.bytes_max) {}
 
   // REQUIRES: the command passed check(). The views of the answer are valid until the next apply().
   [[nodiscard]] Answer apply(const Command& command, const ApplyContext& context);
