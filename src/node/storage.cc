@@ -22,7 +22,7 @@ struct Copy {
 // readable copy is the newest.
 constexpr Copy kCopies[] = {{"identity", "identity.new"}, {"identity.copy", "identity.copy.new"}};
 constexpr uint32_t kMagic = 0x51524944;  // "DIRQ"
-constexpr uint8_t kIdentityVersion = 11;
+constexpr uint8_t kIdentityVersion = 12;
 constexpr size_t kBytesMax = 256 + 5 * (size_t{limits::kGroupsMax} + 1);
 constexpr const char* kProgramName = "version";
 constexpr size_t kProgramBytesMax = 100;
