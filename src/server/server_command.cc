@@ -9,6 +9,7 @@
 #include <csignal>
 #include <cstdlib>
 #include <iostream>
+#include <set>
 
 #include "cli/files.h"
 #include "cli/table.h"
@@ -221,6 +222,21 @@ std::vector<std::string> doubts_of(const Config& config, const ConfigSources& so
   if (const Status status = check_acceptance(files_of(config));
       !status.ok() && days.ok() && *days >= 0) {
     doubts.push_back(status.message());
+  }
+  // Redirects and Sentinel replies send clients to the advertised addresses.
+  std::set<std::string> hosts;
+  for (const std::optional<Address>& address : {config.http_advertise, config.resp_advertise}) {
+    if (config.tls() && address.has_value()) {
+      hosts.insert(address->host);
+    }
+  }
+  for (const std::string& host : hosts) {
+    if (const Result<bool> is_valid = is_valid_for(config.tls_certificate, host);
+        is_valid.ok() && !*is_valid) {
+      doubts.push_back("the certificate " + config.tls_certificate + " is not valid for " + host +
+                       ", which this node advertises, so clients that connect to that host refuse "
+                       "it. Create one that names the host with 'quorate certs'");
+    }
   }
   return doubts;
 }

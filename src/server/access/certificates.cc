@@ -249,6 +249,15 @@ Result<std::string> describe_certificate(const std::string& file) {
   return std::string(name) + "  " + (hosts.empty() ? "" : hosts + "  ") + "until " + until;
 }
 
+Result<bool> is_valid_for(const std::string& file, const std::string& host) {
+  const Result<Certificate> certificate = read_certificate(file);
+  RETURN_IF_ERROR(certificate);
+  if (is_ip_address(host)) {
+    return X509_check_ip_asc(certificate->get(), host.c_str(), 0) == 1;
+  }
+  return X509_check_host(certificate->get(), host.data(), host.size(), 0, nullptr) == 1;
+}
+
 Result<Stamp> end_of_certificate(const std::string& file) {
   const Result<Certificate> certificate = read_certificate(file);
   RETURN_IF_ERROR(certificate);

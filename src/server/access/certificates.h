@@ -43,6 +43,8 @@ struct CertificateRequest {
 
 // Returns a summary such as "node-1  localhost 127.0.0.1  until 2028-03-01".
 [[nodiscard]] Result<std::string> describe_certificate(const std::string& file);
+// True if a client that connects to `host` accepts the names in the certificate.
+[[nodiscard]] Result<bool> is_valid_for(const std::string& file, const std::string& host);
 [[nodiscard]] Result<Stamp> end_of_certificate(const std::string& file);
 // The whole days from `now` until `end`; negative after `end`.
 [[nodiscard]] int64_t days_until(Stamp end, Stamp now);
