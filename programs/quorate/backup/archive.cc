@@ -22,7 +22,8 @@ constexpr std::string_view kBaseName = "base-";
 constexpr std::string_view kBaseEnd = ".qb";
 constexpr std::string_view kChangeName = "changes-";
 constexpr std::string_view kChangeEnd = ".ql";
-// It sorts first, so that a tool that copies a growing archive in order copies it first.
+// This name sorts before all other files of an archive. A tool that copies a growing archive in
+// name order therefore copies it first, and the copy has every change that this file lists.
 constexpr char kArchivedName[] = "/archived";
 
 std::optional<uint64_t> number_of(std::string_view name, std::string_view begin,
@@ -46,8 +47,8 @@ std::string path_of(const std::string& directory, std::string_view begin, uint64
   return directory + "/" + std::string(begin) + digits.data() + std::string(end);
 }
 
-// Returns the body if it has the shape on which all readers rely. A checksum only shows that the
-// block is what somebody has written.
+// Parses the JSON body of a block. Returns nullopt if a field does not have the type that readers
+// assume. The checksum only rules out corruption; it does not prove that the writer was correct.
 std::optional<json::object> checked_body(const Block& block) {
   json::value parsed = parse_json(block.body);
   if (!parsed.is_object()) {
@@ -59,7 +60,7 @@ std::optional<json::object> checked_body(const Block& block) {
       return std::nullopt;
     }
   }
-  // The cluster checks settings when they are restored.
+  // Blocks with settings need no further check here: the cluster validates them during the restore.
   constexpr BlockKind kSettings[] = {BlockKind::kKeyspace, BlockKind::kIndex, BlockKind::kQueue,
                                      BlockKind::kAccess,   BlockKind::kCache, BlockKind::kJob};
   if (std::ranges::count(kSettings, block.kind) != 0) {
@@ -89,7 +90,7 @@ void take_block(const Block& block, size_t number, const json::object& body, Con
       break;
     case BlockKind::kPage:
       for (const json::value& each : get_list(body, "entries")) {
-        if (each.get_object().contains("keyspace")) {  // a row has none
+        if (each.get_object().contains("keyspace")) {  // an element of a collection has none
           contents.places[get_number(each.get_object(), "keyspace")].insert(group);
         }
         ++contents.entries;
@@ -156,7 +157,8 @@ Result<Archive> Archive::open(const std::string& directory) {
   std::error_code error;
   Archive archive;
   archive.directory_ = directory;
-  // An archiver may be running. The files that are listed after this have all that it promises.
+  // An archiver may be writing to the directory. Read `archived` before listing the files, so that
+  // the listed files contain every revision that `archived` names.
   archive.archived_ = read_archived(directory + kArchivedName);
   for (fs::directory_iterator at(directory, error), end; !error && at != end; at.increment(error)) {
     const std::string name = at->path().filename().string();
@@ -176,8 +178,8 @@ Result<Archive> Archive::open(const std::string& directory) {
   };
   std::sort(archive.bases_.begin(), archive.bases_.end(), by_number);
   std::sort(archive.changes_.begin(), archive.changes_.end(), by_number);
-  // Readers skip files that they cannot read. Without this check, they would take the files of a
-  // newer release for damage, and use an older state.
+  // Fail if the newest files have an unknown format. Readers skip files that they cannot read, so
+  // they would otherwise treat the files of a newer release as damaged and restore an older state.
   const auto check_newest = [](const auto& files) {
     const Status opened =
         files.empty() ? Status::success() : BackupReader::open(files.back().path).status();
@@ -217,8 +219,8 @@ std::string Archive::change_path(uint64_t number) const {
   return path_of(directory_, kChangeName, number, kChangeEnd);
 }
 
-// The last file whose writer knew all of these groups, at revisions that are not beyond the known
-// ones.
+// The header of a file has the revision at which each group stood when the file was started. This
+// finds the newest file that starts at or before `known` in every group.
 size_t Archive::first_after(const Revisions& known) const {
   for (size_t number = changes_.size(); number > 0; --number) {
     const std::optional<json::object> header = read_header(changes_[number - 1].path);
@@ -237,7 +239,8 @@ size_t Archive::first_after(const Revisions& known) const {
   return 0;
 }
 
-// The header of a file has the revisions that its writer knew, and its blocks add to them.
+// Only the newest file with a readable header is needed: the header has the revisions that all
+// earlier files reach, and the blocks of the file advance them.
 Result<Archive::End> Archive::end() const {
   End end;
   for (size_t number = changes_.size(); number > 0; --number) {
@@ -248,13 +251,14 @@ Result<Archive::End> Archive::end() const {
     end.cluster = get_bytes(*header, "cluster");
     end.revisions = revisions_of(*header);
     const auto grow = [&end](const Stretch& stretch) {
-      // A group that was added later starts with the state of its base.
+      // The header lacks a group that the archiver began to follow after it had started this file.
       const auto known = end.revisions.try_emplace(stretch.group, stretch.after).first;
       known->second = std::max(known->second, stretch.through);
       uint64_t& time = end.times[stretch.group];
       time = std::max(time, stretch.to_ms);
     };
-    // Changes after a damaged block must be requested again.
+    // Reading stops at a damaged block. The error is ignored, because the archiver resumes from
+    // there and requests the remaining changes from the cluster again.
     (void)read_changes(changes_[number - 1].path, [&](BlockKind kind, const json::object& body) {
       if (kind == BlockKind::kChanges) {
         grow(stretch_of(body));

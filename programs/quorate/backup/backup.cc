@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "programs/quorate/backup/backup.h"
 
-// quorate backup: saves a cluster to a file, or also every change of a key to an archive, while the
-// cluster serves; and restores it.
+// quorate backup: saves a running cluster to one file, or continuously to an archive that also has
+// every later change of a key. It also verifies and restores both kinds of backup.
 #include <algorithm>
 #include <boost/json/serialize.hpp>
 #include <csignal>
@@ -20,7 +20,8 @@ namespace {
 
 namespace json = boost::json;
 
-// Runs a command only if its argument is a local path. A URL or "-" would be taken for a file name.
+// Runs the command `kRun` only if its argument is a local path. Without this check, a URL or "-"
+// would silently be used as a file name.
 template <Exit (*kRun)(Session&)>
 Exit with_local_path(Session& session) {
   const std::string& path = session.arguments().words[0];
@@ -57,7 +58,8 @@ Result<Copied> copy_all(Session& session, const std::string& path) {
   }
 }
 
-// Another node might answer with an older copy, or with an empty one.
+// Copies the data of the one node that --node names, after the majority was lost. The client must
+// not fail over to another node, whose replicas may be older or empty.
 Result<Copied> copy_survivor(Session& session, const std::string& path) {
   client::Options options = session.client_options();
   options.others = nullptr;
@@ -76,7 +78,9 @@ Exit create(Session& session) {
   if (!copied.ok()) {
     return session.fail(copied.status());
   }
-  if (!is_survivor) {  // the backup is good, whether or not the metric of its age learns of it
+  // Tell the cluster, which reports the time of the last backup as a metric. A failure is ignored,
+  // because the backup itself is complete.
+  if (!is_survivor) {
     (void)session.call({.method = "POST", .target = "/cluster/backups", .idempotent = true});
   }
   json::object said = {
@@ -103,7 +107,8 @@ Result<Follower::Options> read_follow_options(const Arguments& arguments) {
                            .once = arguments.has("--once")};
 }
 
-// A signal ends it between two steps, so that it can report how far it came.
+// Runs the archiver. SIGINT and SIGTERM only set a flag, so that the archiver can finish its
+// current step and sync its files before it exits.
 Exit follow(Session& session) {
   const Result<Follower::Options> options = read_follow_options(session.arguments());
   if (!options.ok()) {
@@ -139,7 +144,8 @@ Exit verify_file(Session& session, const std::string& path) {
   return Exit::kDone;
 }
 
-// The time that can be restored from a base: up to the next base, or to the end or a gap.
+// The result of checking the changes that follow one base backup. Any time from that base up to
+// `to_ms` can be restored. `problem` says why the range ends early, if it does.
 struct Stretched {
   uint64_t to_ms = 0;
   Status problem;
@@ -256,7 +262,8 @@ std::span<const Command> backup_commands() { return kCommands; }
 Exit backup_main(const std::vector<std::string>& words, Io& io) {
   constexpr std::string_view kIntro =
       "Backups of a running cluster: one file with checksums, or an archive of every change.";
-  // A bare word is more likely a misspelt command than the name of a file.
+  // "quorate backup FILE" is short for "quorate backup create FILE", but only if FILE has a dot or
+  // a slash. Any other word is more likely a misspelt command.
   const auto is_command = [](const std::string& word) {
     return word.starts_with("-") || word.find_first_of("./") == std::string::npos;
   };

@@ -19,7 +19,8 @@ constexpr std::string_view kBackupMagic = "QRBACKUP";
 constexpr std::string_view kChangeMagic = "QRCHANGE";
 static_assert(kBackupMagic.size() == kChangeMagic.size());
 constexpr size_t kHeadBytes = 1 + 4 + 4;
-// A page may exceed its target by one value of the maximum size, and JSON makes it larger.
+// The size limit of a block when reading. It is generous, because a page of keys may exceed its
+// target size by one value of the maximum size, and JSON encoding enlarges it further.
 constexpr uint32_t kBodyBytesMax = 64 * 1024 * 1024;
 
 std::string part_of(const std::string& path) { return path + ".part"; }
@@ -54,7 +55,8 @@ Result<BackupWriter> BackupWriter::open(const std::string& path) {
   }
   Result<File> file = create_file(part_of(path));
   RETURN_IF_ERROR(file);
-  (void)::fchmod(::fileno(file->get()), S_IRUSR | S_IWUSR);  // all that is stored stands in it
+  // Only the owner may read the file, because it contains all data of the cluster.
+  (void)::fchmod(::fileno(file->get()), S_IRUSR | S_IWUSR);
   BackupWriter writer(std::move(*file), path);
   RETURN_IF_ERROR(write_file(writer.file_.get(), kBackupMagic, part_of(path)));
   return writer;
@@ -128,7 +130,8 @@ Result<BackupReader> BackupReader::open(const std::string& path) {
   return reader;
 }
 
-// A header that is damaged or missing is left to the caller of next().
+// Checks the format version in the header block, then rewinds to that block. A damaged or missing
+// header is not an error here: the caller finds it when it reads the blocks with next().
 Status BackupReader::check_format() {
   const Result<std::optional<Block>> first = next();
   if (std::fseek(file_.get(), kBackupMagic.size(), SEEK_SET) != 0) {
@@ -139,7 +142,7 @@ Status BackupReader::check_format() {
   }
   const boost::json::value header = parse_json((*first)->body);
   const uint64_t format = header.is_object() ? get_number(header.get_object(), "format") : 0;
-  if (format == kBackupFormat || format == 0) {  // a header without a format counts as damage
+  if (format == kBackupFormat || format == 0) {  // 0: no format field, so not a newer release
     return Status::success();
   }
   return Status(Code::kPreconditionFailed, path_ + " has format " + std::to_string(format) +

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// The files of backups and archives: blocks, each with its checksum, one after the other; written
-// and read with one block in memory. Format: docs/formats/backup.md.
+// Reads and writes the files of backups and archives. A file is a sequence of blocks, each with a
+// checksum. Only one block is in memory at a time. The format is in docs/formats/backup.md.
 //
 //   file  = "QRBACKUP" or "QRCHANGE", block...
 //   block = kind u8, length u32, crc32c u32 of kind, length and body; body (JSON)
@@ -15,25 +15,25 @@
 
 namespace quorate::cli {
 
-// The `format` in the header of each file.
+// The version of the file format. The header block of each file has it in the field `format`.
 inline constexpr uint64_t kBackupFormat = 2;
 
 enum class BlockKind : char {
   kHeader = 'H',
   kKeyspace = 'K',
-  kGroup = 'G',  // a group begins; what came of it before does not count
+  kGroup = 'G',  // starts the copy of a group; discards any earlier pages of that group
   kPage = 'P',
-  kComplete = 'C',  // the group is complete
+  kComplete = 'C',  // ends the copy of a group, and gives its revision
   kIndex = 'I',
-  kQueue = 'Q',     // a queue begins
-  kMessages = 'M',  // of the queue that began last
+  kQueue = 'Q',     // starts a queue, and gives its name and settings
+  kMessages = 'M',  // messages of the queue that the last kQueue block names
   kAccess = 'A',    // a user or token
   kCache = 'R',     // the settings of a cache region
   kJob = 'J',       // a stream job
   kEnd = 'E',
-  // These are in the files of changes only:
+  // The following kinds appear only in an archive's files of changes.
   kChanges = 'L',
-  kTimes = 'T',  // up to when the changes of each group are known
+  kTimes = 'T',  // for each group, the time up to which the archive has all changes
 };
 
 struct Block {
@@ -41,9 +41,11 @@ struct Block {
   std::string body;
 };
 
-// The file appears under its name when finish() has made it durable. If it is given up, nothing is
-// left of it. After a write that failed, as on a full disk, part of a block may be in the file:
-// then it is broken, and every later call fails too.
+// Writes a backup under a temporary name. finish() syncs the file and renames it to `path`. If the
+// writer is destroyed before that, it deletes the temporary file.
+//
+// A failed write, for example on a full disk, may leave part of a block in the file. The writer is
+// then "broken": every later call returns the same error.
 class BackupWriter {
  public:
   ~BackupWriter();
@@ -64,8 +66,9 @@ class BackupWriter {
   Status failure_;
 };
 
-// The file grows from its first block on. After a crash its last block may be cut off. It breaks as
-// a BackupWriter does.
+// Appends blocks to a file of changes. The file has its final name from the start, so a crash may
+// leave its last block truncated. After a failed write or sync, the writer is "broken": every later
+// call returns the same error.
 class ChangeWriter {
  public:
   // REQUIRES: the file does not exist.
@@ -88,8 +91,8 @@ class BackupReader {
  public:
   // Returns kPreconditionFailed if the file has a format that this release does not know.
   [[nodiscard]] static Result<BackupReader> open(const std::string& path);
-  // Returns nothing at the end of the file, and kCorrupted if a block is damaged or cut off;
-  // reading ends there.
+  // Returns the next block, or nullopt at the end of the file. Returns kCorrupted if the block is
+  // damaged or truncated; the caller must then stop reading.
   [[nodiscard]] Result<std::optional<Block>> next();
   // True if this is a file of changes and not a backup.
   [[nodiscard]] bool is_of_changes() const { return is_of_changes_; }
@@ -105,7 +108,7 @@ class BackupReader {
   bool is_of_changes_ = false;
 };
 
-// Makes a file durable, or changes to the names in a directory.
+// Calls fsync on a file, or on a directory to make its new and renamed entries durable.
 [[nodiscard]] Status sync_path(const std::string& path);
 
 }  // namespace quorate::cli

@@ -16,7 +16,8 @@ using client::Answer;
 
 namespace {
 
-// If a group changes faster than it is read, its copy is restarted so many times.
+// The maximum number of attempts to copy one group. An attempt fails if the group changes faster
+// than it can be read.
 constexpr int kTriesOfGroup = 5;
 
 }  // namespace
@@ -36,7 +37,7 @@ Result<json::object> ask(Session& session, client::Call call) {
 }
 
 Result<ClusterShape> shape_of(Session& session) {
-  // This route has no consistency levels, so it refuses the header that ask() may add.
+  // Do not use ask() here: with --survivor it adds a consistency header, which this route rejects.
   const Result<Answer> answer = session.call({.target = "/cluster/status", .reads = true});
   RETURN_IF_ERROR(answer);
   const json::object status = object_of(answer);
@@ -113,7 +114,8 @@ Status ClusterCopy::begin_group() {
   return write(BlockKind::kGroup, {{"group", group_}});
 }
 
-// Restarts the copy of the group if more was changed since the last page than its history holds.
+// Each page also carries the changes since the previous page, which the group takes from its
+// limited history. If the history no longer has them all, the copy of the group starts over.
 Status ClusterCopy::copy_page() {
   json::object query = {{"group", group_}};
   if (!cursor_.empty()) {
@@ -147,7 +149,9 @@ Status ClusterCopy::take_page(const json::object& page) {
                {{"group", group_}, {"revision", copied.revision}, {"at_ms", copied.at_ms}});
 }
 
-// Uses the group that was copied last, because its history most probably goes back to its copy.
+// Advances end_ms_ to the current time of the cluster, which a request for a group's changes
+// returns. That request fails if the group's history no longer reaches back to its copy, so this
+// asks the group that was copied last. If it fails anyway, the local clock is used.
 Status ClusterCopy::take_time() {
   if (complete_.empty()) {
     return Status::success();
@@ -165,12 +169,14 @@ Status ClusterCopy::take_time() {
   return Status::success();
 }
 
-// Keyspaces and indexes come last. A change of theirs before this moment is in the file, and one
-// after the copy of its group is in the archive's changes too: to do it twice makes no difference.
+// Writes the definitions of keyspaces and indexes and the settings, and ends the file. They are
+// read last, so they reflect every change up to now. In an archive, such a change may also be in
+// the files of changes; applying it twice is harmless.
 Status ClusterCopy::finish() {
   Result<std::vector<json::object>> keyspaces = keyspaces_of(session_);
   RETURN_IF_ERROR(keyspaces);
-  for (redis::Db db = 1; db < redis::kDatabases; ++db) {  // for their indexes
+  // keyspaces_of() omits the Redis databases 1 to 15, but they can have indexes too.
+  for (redis::Db db = 1; db < redis::kDatabases; ++db) {
     keyspaces->push_back({{"name", kv::name_of_database(db)},
                           {"id", kv::keyspace_of({}, db).value()},
                           {"database", db}});
@@ -183,7 +189,7 @@ Status ClusterCopy::finish() {
     const Result<std::vector<json::object>> indexes =
         indexes_of(session_, get_bytes(keyspace, "name"));
     if (indexes.status().code() == Code::kNotFound) {
-      continue;  // it was dropped meanwhile
+      continue;  // the keyspace was dropped after it was listed
     }
     RETURN_IF_ERROR(indexes);
     if (!keyspace.contains("database")) {

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// ClusterCopy: copies all keys, queues, keyspaces, indexes and settings of a cluster into a backup
-// file, page by page, while the cluster serves. Other requests for backups are here, too.
+// ClusterCopy: copies all keys, queues, keyspaces, indexes and settings of a running cluster into a
+// backup file, page by page. This file also declares the HTTP requests that backup and restore
+// share.
 #pragma once
 
 #include <boost/json/array.hpp>
@@ -17,14 +18,16 @@
 namespace quorate::cli {
 
 struct ClusterShape {
-  std::string cluster;  // its identity
-  uint64_t groups = 0;  // that hold keys: 1, 2, ...
+  std::string cluster;  // the id of the cluster
+  uint64_t groups = 0;  // number of Raft groups that hold keys; their ids start at 1
 };
 
+// Sends a read request and returns the JSON object in the response. With --survivor, the request
+// asks for eventual consistency, so that it needs no quorum.
 [[nodiscard]] Result<boost::json::object> ask(Session& session, client::Call call);
 [[nodiscard]] Result<ClusterShape> shape_of(Session& session);
-// Returns the keyspaces in the form of GET /v1/keyspaces, including those that are being dropped,
-// but not the databases 1 to 15.
+// Returns the keyspaces as GET /v1/keyspaces lists them. The result includes keyspaces that are
+// being dropped, but not the built-in ones for the Redis databases 1 to 15.
 [[nodiscard]] Result<std::vector<boost::json::object>> keyspaces_of(Session& session);
 // Returns the indexes in the form of GET /v1/kv:indexes, without those that have failed.
 [[nodiscard]] Result<std::vector<boost::json::object>> indexes_of(Session& session,
@@ -32,7 +35,8 @@ struct ClusterShape {
 
 class ClusterCopy {
  public:
-  // The copy has the group's state at a revision, and nothing that is newer than the time.
+  // Describes the finished copy of one group: it is the group's state at `revision`, and has no
+  // change that is later than `at_ms`.
   struct Copied {
     uint64_t revision = 0;
     uint64_t at_ms = 0;
@@ -41,9 +45,9 @@ class ClusterCopy {
   ClusterCopy(Session& session, BackupWriter file, ClusterShape shape)
       : session_(session), file_(std::move(file)), shape_(std::move(shape)), queues_(session) {}
 
-  // Copies the next page, or the parts before and after all pages. Returns true once the file is
-  // complete. After a failure that may be retried, the next call continues at the same place,
-  // unless the file is broken.
+  // Does the next small piece of the copy, such as one page of keys or messages. Returns true once
+  // the file is complete. After a retryable error, the next call resumes at the same place, unless
+  // a write to the file has failed (see is_broken()).
   [[nodiscard]] Result<bool> step();
   [[nodiscard]] bool is_broken() const { return file_.is_broken(); }
 
@@ -65,10 +69,10 @@ class ClusterCopy {
   Session& session_;
   BackupWriter file_;
   const ClusterShape shape_;
-  uint64_t group_ = 0;  // that is being copied; 0: none was yet
-  std::string cursor_;  // in it
+  uint64_t group_ = 0;  // the group that is being copied; 0 before the first
+  std::string cursor_;  // where the next page of that group starts
   bool in_group_ = false;
-  int tries_ = 0;  // of the group
+  int tries_ = 0;  // how often the copy of that group has had to restart
   uint64_t entries_ = 0;
   SettingsCount settings_;
   uint64_t end_ms_ = 0;

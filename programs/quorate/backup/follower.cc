@@ -24,9 +24,10 @@ namespace {
 constexpr auto kIdlePause = std::chrono::milliseconds(100);
 constexpr auto kSyncInterval = std::chrono::seconds(1);
 constexpr auto kWeatherPause = std::chrono::milliseconds(500);
-// At this size the next file begins, so that old files can be removed.
+// A new file of changes is started at this size, so that old changes can be deleted file by file.
 constexpr uint64_t kFileBytesMax = 64ull * 1024 * 1024;
 
+// Returns true if the error is transient, so that a retry may succeed.
 bool passes(const Status& status) { return row_of(status.code()).retry != Retry::kNo; }
 
 }  // namespace
@@ -120,7 +121,8 @@ Status Follower::check_cluster(const std::string& cluster) const {
                           ", and this is " + shape_.cluster + ": give another directory");
 }
 
-// Continues at the end of the files, once the cluster answers.
+// Finds the position at which to resume, from the existing files. This runs at the start and after
+// a failed write. It needs the cluster, to check that the archive belongs to it.
 Status Follower::take_up() {
   Result<ClusterShape> shape = shape_of(session_);
   RETURN_IF_ERROR(shape);
@@ -132,7 +134,7 @@ Status Follower::take_up() {
   RETURN_IF_ERROR(end);
   if (synced_.has_value()) {
     end->step_back(*synced_);
-  } else if (!archive_.changes().empty()) {  // the last archiver may have been killed before a sync
+  } else if (!archive_.changes().empty()) {  // the last archiver may have died before its sync
     RETURN_IF_ERROR(sync_path(archive_.changes().back().path));
   }
   RETURN_IF_ERROR(check_cluster(end->cluster));
@@ -155,7 +157,8 @@ Status Follower::take_up() {
       }
     }
   }
-  // Changes that follow a gap cannot be restored until there is a new base.
+  // Check that the newest state can be restored. If the archive has a gap, the changes after it are
+  // useless without a new base, so start one.
   if (const Status whole = has_base_ ? Plan::make(options_.directory, {}).status() : Status();
       whole.code() == Code::kCorrupted) {
     say("damaged", whole.message() + ". Starting a new base backup");
@@ -166,9 +169,9 @@ Status Follower::take_up() {
   return Status::success();
 }
 
-// Nobody knows how much of a broken file can be read, so the follower reads it, as after a restart,
-// and asks the cluster again for the rest. What came after the last sync counts as missing, because
-// it may only be in the memory of this machine.
+// Discards a writer whose write has failed. It is unknown how much of a failed file of changes is
+// readable, so take_up() runs again, as after a restart. Changes after the last successful sync are
+// requested again even if they are readable, because they may exist only in the page cache.
 void Follower::drop_broken() {
   if (copy_ != nullptr && copy_->is_broken()) {
     copy_.reset();
@@ -192,12 +195,12 @@ Status Follower::begin_file() {
   const Status synced = written.ok() ? file->sync() : written;
   if (!synced.ok()) {
     std::error_code error;
-    fs::remove(path, error);  // a full disk would collect one for each try
+    fs::remove(path, error);  // otherwise each retry on a full disk would leave a file
     return synced;
   }
   file_ = std::move(*file);
   synced_ = {positions_, times_, {}};
-  keyspaces_.clear();  // each file says by itself how they are called
+  keyspaces_.clear();  // each file must repeat the definitions of the keyspaces
   RETURN_IF_ERROR(sync_path(options_.directory));
   return note_keyspaces({});
 }
@@ -212,7 +215,8 @@ json::array Follower::groups() const {
   return groups;
 }
 
-// Changes need no sync of their own, because they can be requested again after a crash.
+// Records the time up to which each group is archived, and syncs the file. Blocks of changes are
+// not synced one by one, because after a crash they can be requested from the cluster again.
 Status Follower::write_times() {
   synced_at_ = Clock::now();
   if (!file_.has_value()) {
@@ -231,8 +235,9 @@ Status Follower::sync() {
   return note_archived(positions_);
 }
 
-// If the file `archived` was lost, nobody knows where the old changes should end. A new file would
-// hide that, so it is only written once a new base has made those changes unnecessary.
+// The file `archived` is the only way to detect that the last changes of an archive are missing. If
+// it was lost, recreating it would hide such a loss. It is therefore written again only after a new
+// base has made the old changes unnecessary.
 Status Follower::note_archived(const Revisions& revisions) {
   const bool is_lost = !archive_.archived().ok() && !archive_.bases().empty() && !has_base_;
   return is_lost ? Status::success() : archive_.note_archived(revisions);
@@ -240,7 +245,7 @@ Status Follower::note_archived(const Revisions& revisions) {
 
 // ---- bases -------------------------------------------------------------------------------------
 
-// Removes the incomplete base of an archiver that was killed.
+// Starts a new base backup. First removes any incomplete base that a killed archiver has left.
 Status Follower::begin_base() {
   std::error_code error;
   for (fs::directory_iterator at(options_.directory, error), end; !error && at != end;
@@ -249,7 +254,7 @@ Status Follower::begin_base() {
       fs::remove(at->path(), error);
     }
   }
-  RETURN_IF_ERROR(note_archived({}));  // no base is ever without that file
+  RETURN_IF_ERROR(note_archived({}));  // the file `archived` must exist before any base does
   Result<BackupWriter> file = BackupWriter::open(archive_.base_path(++last_number_));
   RETURN_IF_ERROR(file);
   copy_ = std::make_unique<ClusterCopy>(session_, std::move(*file), shape_);
@@ -259,7 +264,7 @@ Status Follower::begin_base() {
 Status Follower::step_base() {
   const Result<bool> whole = copy_->step();
   if (whole.status().code() == Code::kPreconditionFailed) {
-    copy_.reset();  // begun anew in the next turn
+    copy_.reset();  // the next call of turn() starts a new base
     return Status(Code::kUnavailable, "a group changes faster than it can be copied");
   }
   RETURN_IF_ERROR(whole);
@@ -279,8 +284,8 @@ Status Follower::step_base() {
   return begin_file();
 }
 
-// Removes files that are older than the newest base from which the whole retention period can be
-// restored.
+// Deletes the files that are not needed for the retention period (--keep). It keeps the newest base
+// that was completed before that period began, and everything after that base.
 Status Follower::prune() {
   Result<Archive> archive = Archive::open(options_.directory);
   RETURN_IF_ERROR(archive);
@@ -321,7 +326,8 @@ Result<bool> Follower::poll_all() {
   return moved;
 }
 
-// True if there were changes.
+// Fetches the next changes of `group` and appends them to the file. Returns true if there were any,
+// or if the archive has fallen behind the group's history and needs a new base.
 Result<bool> Follower::poll(uint64_t group) {
   const json::object query = {{"group", group}, {"after", positions_.at(group)}};
   const Result<json::object> trail =
@@ -361,6 +367,7 @@ Status Follower::take_changes(uint64_t group, const json::object& trail) {
   }
   const bool is_all = through == get_number(trail, "revision");
   ASSERT(through >= position);
+  // If more changes remain, the archive is complete only up to the time of the last one received.
   uint64_t to_ms = get_number(trail, "at_ms");
   if (!is_all && !changes.empty()) {
     to_ms = get_number(changes.back().get_object(), "at_ms");
@@ -379,8 +386,9 @@ Status Follower::take_changes(uint64_t group, const json::object& trail) {
   return file_->write(BlockKind::kChanges, json::serialize(body));
 }
 
-// Writes names and settings of keyspaces before the first change that uses a new one or new
-// settings.
+// Changes refer to keyspaces by id. This writes the name and settings of a keyspace to the file
+// before the first change that needs them, and again when the settings change (type "settle"). With
+// no changes, it writes all keyspaces that the file still lacks.
 Status Follower::note_keyspaces(const json::array& changes) {
   const bool has_changes =
       changes.empty() || std::any_of(changes.begin(), changes.end(), [this](const auto& each) {
@@ -402,9 +410,10 @@ Status Follower::note_keyspaces(const json::array& changes) {
       keyspaces_[id] = revision;
     }
   }
+  // A keyspace may have been dropped before it could be listed. Mark it as known, so that its
+  // remaining changes do not each cause another request.
   for (const json::value& each : changes) {
-    keyspaces_.try_emplace(get_number(each.get_object(), "keyspace"),
-                           0);  // gone before it was seen
+    keyspaces_.try_emplace(get_number(each.get_object(), "keyspace"), 0);
   }
   return Status::success();
 }

@@ -1,13 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
-// Follower: the archiver. It copies a cluster into a base and writes all later changes to files
-// beside it, as they come. It may be killed at any moment, and continues where its files end.
+// Follower: the archiver behind `quorate backup follow` (not a Raft follower). It writes a full
+// backup, called a base, and then polls the cluster and appends all later changes to files in the
+// same directory. It may be killed at any moment, and resumes where its files end.
 //
-//   1. A block of changes is written only behind the one before it of its group, so that the files
-//      have no gap but those that are said.
-//   2. What was read from the cluster is on this machine's disk within a second.
-//   3. If the disk is full, it goes on when there is room again, from where the files end.
-//   4. If the cluster's history no longer reaches back to where the archive ends, a new base is
-//      begun at once; what was between is told, and cannot be restored.
+//   1. The changes of each group are written in order of revision. The files have no gaps except
+//      those that rule 4 reports.
+//   2. Changes that were read from the cluster are synced to disk about once a second.
+//   3. If the disk is full, the archiver waits for free space and resumes where the files end.
+//   4. If the cluster has already discarded changes that the archive lacks, the archiver reports
+//      the gap and starts a new base. Times within the gap cannot be restored.
 #pragma once
 
 #include <chrono>
@@ -28,8 +29,8 @@ class Follower {
   struct Options {
     std::string directory;
     uint64_t base_every_ms = 0;
-    uint64_t keep_ms = 0;  // 0: everything is kept
-    bool once = false;     // until all that there is now is in the archive
+    uint64_t keep_ms = 0;  // how far back a restore must be possible; 0: delete no files
+    bool once = false;     // exit as soon as the archive has caught up with the cluster
   };
 
   Follower(Session& session, Options options) : session_(session), options_(std::move(options)) {}
@@ -68,12 +69,13 @@ class Follower {
   Archive archive_;
   std::optional<ChangeWriter> file_;
   std::unique_ptr<ClusterCopy> copy_;
-  Revisions positions_;                     // of the groups that are followed
-  std::map<uint64_t, uint64_t> times_;      // up to which a group is known
-  std::optional<Archive::End> synced_;      // what this process has made durable
-  std::map<uint64_t, uint64_t> keyspaces_;  // those that were noted, with their settings' revision
-  uint64_t newest_base_ms_ = 0;             // by this machine's clock; 0: there is none
-  bool is_taken_up_ = false;                // where the files end is known
+  Revisions positions_;                 // for each group, the last revision that was written
+  std::map<uint64_t, uint64_t> times_;  // for each group, the time up to which it is archived
+  std::optional<Archive::End> synced_;  // positions_ and times_ at the last sync
+  // Maps the id of each keyspace that the current file describes to the revision of its settings.
+  std::map<uint64_t, uint64_t> keyspaces_;
+  uint64_t newest_base_ms_ = 0;  // when the newest base was completed; 0 if there is none
+  bool is_taken_up_ = false;     // take_up() has found the position at which to resume
   bool has_base_ = false;
   Clock::time_point synced_at_;
 };

@@ -15,7 +15,7 @@ namespace json = boost::json;
 
 namespace {
 
-// True if the change was made at or before the moment.
+// Returns true if the change was made at or before the restore point.
 bool is_by(const RestorePoint& point, uint64_t group, const json::object& change) {
   if (point.at_ms.has_value()) {
     return get_number(change, "at_ms") <= *point.at_ms;
@@ -24,7 +24,7 @@ bool is_by(const RestorePoint& point, uint64_t group, const json::object& change
   return revision == point.revisions.end() || get_number(change, "revision") <= revision->second;
 }
 
-// True if the base is not later than the moment.
+// Returns true if the base backup has no data from after the restore point.
 bool is_by(const RestorePoint& point, const Contents& base) {
   if (point.at_ms.has_value()) {
     return base.end_ms <= *point.at_ms;
@@ -35,8 +35,8 @@ bool is_by(const RestorePoint& point, const Contents& base) {
   });
 }
 
-// A revision without a group is only valid if there is a single group; this returns it with that
-// group.
+// "--at 120" names a revision but no group, and is parsed as group 0. This assigns that revision to
+// group 1, or returns an error if the cluster has several groups.
 Result<RestorePoint> placed(RestorePoint point, uint64_t groups) {
   const auto alone = point.revisions.find(0);
   if (alone == point.revisions.end()) {
@@ -98,7 +98,7 @@ Result<Plan> Plan::make(const std::string& path, const Wishes& wishes) {
   return plan;
 }
 
-// Chooses the newest base that is complete and not later than the moment.
+// Chooses the newest base backup that is intact and not later than the restore point.
 Status Plan::choose_base(const Archive& archive, const RestorePoint& wanted) {
   Status damage;
   std::string begins;
@@ -146,7 +146,8 @@ void Plan::name_keyspace(const json::object& keyspace, bool exists) {
   }
 }
 
-// They always exist, but only those that were used are worth a step of the restore.
+// Adds the Redis databases 1 to 15 to the keyspaces. They always exist, so the backup does not list
+// them. Only those with keys or indexes are added; the others have nothing to restore.
 void Plan::name_databases() {
   for (redis::Db db = 1; db < redis::kDatabases; ++db) {
     const uint64_t id = kv::keyspace_of({}, db).value();
@@ -174,7 +175,8 @@ Status Plan::read_trail(const Archive& archive, const RestorePoint& point) {
       }
       return Status::success();
     });
-    // An archiver that is killed cuts off its file. Only the last damage before a gap explains it.
+    // A damaged file is normal: a killed archiver leaves a truncated one, and the next file repeats
+    // the lost changes. So keep only the last error before a gap, which is the likely cause.
     damage = gaps_.empty() ? read : damage;
   }
   const Result<Revisions>& archived = archive.archived();
@@ -191,8 +193,9 @@ Status Plan::read_trail(const Archive& archive, const RestorePoint& point) {
                                        " restores the earlier changes");
 }
 
-// Uses a block only if it begins no later than the present position of its group; otherwise there
-// is a gap.
+// Adds one block of changes to the plan. A block that ends before the revision that its group has
+// reached is a duplicate and is skipped. A block that begins after that revision reveals a gap,
+// which is recorded.
 void Plan::take_stretch(const Stretch& stretch, const json::object& body,
                         const RestorePoint& point) {
   const auto seen = seen_.find(stretch.group);
@@ -223,7 +226,8 @@ void Plan::take_stretch(const Stretch& stretch, const json::object& body,
   seen->second = stretch.through;
 }
 
-// Takes all changes of a command or none, because transactions are atomic.
+// Adds the changes of one command to the plan, unless the last of them is after the restore point.
+// They are taken all or none, so that a restore never contains half a transaction.
 void Plan::take_command(uint64_t group, const std::vector<json::object>& changes,
                         const RestorePoint& point) {
   passed_[group] = !is_by(point, group, changes.back());
@@ -276,8 +280,9 @@ uint64_t Plan::known_ms() const {
   return base_.complete.empty() ? base_.end_ms : known;
 }
 
-// A group that has a change after the moment has all changes before it. Otherwise a block of times
-// must show that there were none.
+// Returns true if the archive has all changes of `group` up to the restore point. That is certain
+// if a later change was read. Otherwise the group's recorded time or revision must reach the point.
+// When restoring the newest state, it is enough that the group has no gap.
 bool Plan::has_reached(const RestorePoint& point, uint64_t group) const {
   const auto passed = passed_.find(group);
   if (passed != passed_.end() && passed->second) {
@@ -333,8 +338,8 @@ bool Plan::is_wanted(uint64_t keyspace) const {
          (!only_.has_value() || *only_ == keyspace);
 }
 
-// Returns the keyspaces with the settings that they had at the moment. If the settings changed
-// before the archiver first saw them, the oldest known ones are used.
+// Returns the keyspaces with the settings that they had at the restore point. If the archive has
+// only later versions of a keyspace's settings, the oldest of those is used.
 std::vector<json::object> Plan::keyspaces() const {
   std::vector<json::object> found;
   for (const auto& [id, named] : keyspaces_) {
@@ -375,6 +380,7 @@ Status Plan::replay(const SeeEntry& see) const {
   return Status::success();
 }
 
+// If the key was touched after `revision`, returns the entry with the expiry time of that touch.
 json::object Plan::with_end(uint64_t keyspace, json::object entry, uint64_t revision) const {
   const auto touched = touched_.find({keyspace, key_of(entry)});
   if (touched != touched_.end() && touched->second.revision > revision) {
@@ -409,7 +415,9 @@ Status Plan::replay_base(const SeeEntry& see) const {
   }
 }
 
-// Damage was found before; it lies after the part that is needed.
+// Replays one file of changes. `done` has the last replayed revision of each group, so that
+// duplicates are skipped. A damaged block is not an error here: make() has already checked that all
+// required changes are readable.
 Status Plan::replay_changes(const std::string& path, Revisions& done, const SeeEntry& see) const {
   const Status read = read_changes(path, [&](BlockKind kind, const json::object& body) {
     const Stretch stretch = stretch_of(body);
@@ -426,7 +434,7 @@ Status Plan::replay_changes(const std::string& path, Revisions& done, const SeeE
         continue;
       }
       at->second = revision;
-      // A row does not say in which database its key is.
+      // Rows (elements of collections) do not name their keyspace, so all of them are passed on.
       const bool is_of_key = type == "put" || type == "delete" || type == "expire";
       if (!is_row(change) && (!is_of_key || !is_wanted(keyspace))) {
         continue;

@@ -26,7 +26,8 @@ Status write_block(BackupWriter& file, BlockKind kind, const json::object& body)
   return file.write(kind, json::serialize(body));
 }
 
-// Ids of messages that came after the copy are not part of it.
+// Returns the page's deduplication ids for messages up to the number `through`. Later messages are
+// not in the backup, so their ids would make the restored queue drop a producer's retry.
 json::array ids_through(const json::object& page, uint64_t through) {
   json::array ids;
   for (const json::value& id : get_list(page, "ids")) {
@@ -46,7 +47,7 @@ Result<bool> QueueCopy::step(BackupWriter& file) {
   const Status status = names_.empty()        ? list_more()
                         : !place_.has_value() ? begin_queue(file)
                                               : copy_page(file);
-  if (status.code() == Code::kNotFound && !names_.empty()) {  // it was removed meanwhile
+  if (status.code() == Code::kNotFound && !names_.empty()) {  // the queue was deleted; skip it
     names_.pop_front();
     place_.reset();
     return false;
@@ -141,8 +142,9 @@ std::string span_text(uint64_t millis) {
   return std::to_string(std::min<uint64_t>(millis, limits::kTtlMillisMax)) + "ms";
 }
 
-// Restores one queue after the other. While messages are restored, none is delivered, so that those
-// of one key stay in order. The queue's limits come last, because they may be lower than its size.
+// Restores queues one at a time. A queue is paused while its messages are restored, so that
+// messages with the same key are delivered in order. Its size limits are set last, because the
+// queue may hold more than they allow.
 class QueueRestore {
  public:
   QueueRestore(Session& session, uint64_t groups, std::optional<uint64_t> then,
@@ -161,7 +163,8 @@ class QueueRestore {
       first[name] = span_text(get_number(settings_, std::string(name) + "_ms"));
     }
     copy_fields(settings_, {"deliveries_max", "drops_oldest"}, first);
-    // Each is in a group of its own, and this cluster may have fewer.
+    // Each partition needs its own Raft group, and this cluster may have fewer groups than the one
+    // that was backed up.
     const uint64_t before = std::max<uint64_t>(get_number(settings_, "partitions"), 1);
     partitions_ = std::min(before, std::max<uint64_t>(groups_, 1));
     has_fewer_ = partitions_ < before;
@@ -184,7 +187,9 @@ class QueueRestore {
         RETURN_IF_ERROR(put_id(std::move(item)));
       }
     }
-    // Said behind all messages of the partition: others would not get their own numbers back.
+    // `through` is the last message number that the partition had assigned. It must be sent only
+    // with the partition's last messages: it advances the queue's counter, so any message that is
+    // restored later would get a new number instead of its original one.
     through_ = get_number(block, "through");
     const Status status = through_ == 0 ? Status::success() : send();
     through_ = 0;
@@ -211,7 +216,8 @@ class QueueRestore {
     const uint64_t at = get_number(message, name);
     return now_ > at ? now_ - at : 0;
   }
-  // Nothing if it has expired.
+  // Converts a message from the backup into an item of the restore request. Returns nullopt if the
+  // message has expired.
   [[nodiscard]] std::optional<json::object> item_of(const json::object& message) const {
     json::object item = {{"number", get_number(message, "id")},
                          {"age", span_text(age_of(message, "produced_at_ms"))}};
@@ -234,8 +240,9 @@ class QueueRestore {
     return item;
   }
 
-  // A partition remembers the ids whose numbers are its own. With fewer partitions than before, a
-  // message that is repeated may go to any of them: each gets the id, with one of its numbers.
+  // Restores one deduplication id. Its message number determines the partition that stores it. If
+  // the queue now has fewer partitions, a producer's retry may reach any of them, so the id is sent
+  // to each partition, with a made-up number that maps to that partition.
   Status put_id(json::object item) {
     if (!has_fewer_) {
       return put(ids_, item);
@@ -278,14 +285,14 @@ class QueueRestore {
   const uint64_t groups_;
   const uint64_t now_;
   RestoredQueues& restored_;
-  std::string name_;  // of the queue that is being restored; empty: none is
+  std::string name_;  // the queue that is being restored; empty if there is none
   json::object settings_;
   uint64_t partitions_ = 1;
-  bool has_fewer_ = false;  // partitions than in the backup
-  std::string messages_;    // of the next request, as JSON
+  bool has_fewer_ = false;  // the queue gets fewer partitions than it had in the backup
+  std::string messages_;    // the messages for the next request, as comma-separated JSON
   std::string ids_;
-  size_t count_ = 0;      // of both
-  uint64_t through_ = 0;  // of the partition whose last messages are being sent
+  size_t count_ = 0;      // number of items in messages_ and ids_ together
+  uint64_t through_ = 0;  // the partition's last message number; 0 except in its last request
 };
 
 }  // namespace

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-// QueueCopy: copies all queues of a cluster into the file of a backup, page by page, while they are
-// used; and restores them from there.
+// QueueCopy: copies all queues of a cluster into a backup file, page by page, while clients keep
+// using them. restore_queues() restores them from that file.
 //
-//   1. A backup has each message that existed during the whole time in which its queue was copied.
-//   2. Messages that a consumer had received are delivered again after a restore.
+//   1. The backup has every message that stayed in its queue throughout the copy of that queue.
+//   2. Messages that were delivered but not yet acknowledged are delivered again after a restore.
 #pragma once
 
 #include <boost/json/object.hpp>
@@ -43,10 +43,10 @@ class QueueCopy {
   [[nodiscard]] Status copy_page(BackupWriter& file);
 
   Session& session_;
-  std::deque<std::string> names_;  // listed, and not copied yet
-  std::string listed_;             // the last one that was listed
-  bool is_listed_ = false;         // all of them are
-  std::optional<Place> place_;     // in the first of names_, once it has begun
+  std::deque<std::string> names_;  // queues that were listed but are not yet fully copied
+  std::string listed_;             // the last name listed; the next page starts after it
+  bool is_listed_ = false;         // true once all queues have been listed
+  std::optional<Place> place_;     // position in names_.front(); empty before its copy starts
   uint64_t queues_ = 0;
   uint64_t messages_ = 0;
 };
@@ -55,8 +55,9 @@ struct RestoredQueues {
   uint64_t queues = 0;
   uint64_t messages = 0;
 };
-// With `then`, the remaining time of messages and leases is the same as it was then. Without it,
-// they expire at their original time.
+// Restores all queues in the file `backup`. If `then` (milliseconds since 1970) is given, TTLs,
+// delays and deduplication ids get the time that they had left at `then`. Otherwise they end at
+// their original times.
 [[nodiscard]] Status restore_queues(Session& session, const std::string& backup,
                                     std::optional<uint64_t> then, RestoredQueues& restored);
 

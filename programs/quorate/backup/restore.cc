@@ -28,19 +28,21 @@
 
 namespace quorate::cli {
 
-// Collections: the lists, sets, sorted sets, hashes and streams of a restore, and the functions,
-// scripts and Redis settings of its keyspaces.
+// Collections: restores lists, sets, sorted sets, hashes and streams, as well as the functions,
+// scripts and Redis settings of keyspaces.
 //
-// A backup has them as heads and rows (redis/store.h), in any order, and their ids are valid only
-// in the group that they came from. So they are put together in memory, read there by the commands
-// of Redis, and sent as plain commands, which the cluster checks like those of any client.
+// A backup stores a collection in the internal format of redis/store.h: a "head" with its metadata,
+// and "rows" with its elements, in any order. The ids that link them are valid only in the original
+// group, so they cannot be copied as they are. This class assembles the collections in memory,
+// reads them with Redis commands, and rebuilds them in the cluster with ordinary write commands.
 
 class Collections {
  public:
-  // Keys expire as late as they had left `then`; if that is not given, when they did.
+  // If `then` (milliseconds since 1970) is given, keys get the TTL that they had left at that time.
+  // Otherwise they keep their original expiry times.
   explicit Collections(std::optional<uint64_t> then) : then_(then) {}
 
-  // Takes every entry of Plan::replay(), in order.
+  // Must be called with every entry of Plan::replay(), in order.
   void add_entry(uint64_t group, uint64_t keyspace, const boost::json::object& entry);
 
   struct Wishes {
@@ -49,13 +51,16 @@ class Collections {
   };
   struct Count {
     uint64_t keys = 0;
-    uint64_t kept = 0;   // that exist
-    uint64_t ended = 0;  // that have expired since
-    // Keys that the cluster has refused, and the reason for the first. The others are restored.
+    uint64_t kept = 0;   // keys that were skipped because the cluster already has them
+    uint64_t ended = 0;  // keys that were skipped because they have expired
+    // The number of keys that the cluster rejected, and the error for the first of them. A rejected
+    // key does not stop the restore.
     uint64_t failed = 0;
     std::string first_failure = {};
   };
-  // These restore a keyspace of the backup into the one with this name.
+  // These two functions restore from the backup's keyspace with the id `keyspace` into the
+  // cluster's keyspace `name`: the first the collections, the second the scripts, functions and
+  // settings.
   [[nodiscard]] Status restore_keys(Session& session, uint64_t keyspace, const std::string& name,
                                     const Wishes& wishes, Count& count);
   [[nodiscard]] Status restore_meta_rows(Session& session, uint64_t keyspace,
@@ -86,7 +91,8 @@ bool has_all_rows(const state::Table& rows, std::string_view stored) {
 
 }  // namespace
 
-// The collections that one keyspace had in one group.
+// A read-only, in-memory view of the collections that one keyspace had in one group. It executes
+// Redis commands locally, so that read_keys() can read it like a remote server.
 class Collections::Image final : public redis::View, public Peer {
  public:
   Image(Group& group, uint64_t keyspace)
@@ -192,14 +198,16 @@ Status Collections::restore_keys(Session& session, uint64_t keyspace, const std:
   return Status::success();
 }
 
-// Each group of the keyspace has all shelves. Scripts that only EVAL has cached are left out:
-// SCRIPT LOAD would keep them for ever.
+// Restores the Redis settings, scripts and functions of a keyspace. Each group of the keyspace has
+// a copy of them, so the commands are deduplicated in a set. Scripts that were only cached by EVAL
+// are skipped, because restoring them with SCRIPT LOAD would exempt them from eviction.
 Status Collections::restore_meta_rows(Session& session, uint64_t keyspace,
                                       const std::string& name) {
   const std::string meta_prefix = redis::meta_rows_prefix(static_cast<uint32_t>(keyspace));
   const std::string settings = meta_prefix + static_cast<char>(redis::MetaRows::kSettings);
   const std::string scripts = meta_prefix + static_cast<char>(redis::MetaRows::kScripts) + 's';
-  const std::string no_age(sizeof(uint64_t), '\0');  // see redis/scripts.cc
+  // A stored script begins with an age, which is 0 if it came from SCRIPT LOAD (redis/scripts.cc).
+  const std::string no_age(sizeof(uint64_t), '\0');
   std::set<Strings> commands;
   for (auto& [number, group] : groups_) {
     for (auto at = group.rows.at_or_after(meta_prefix);
@@ -230,8 +238,9 @@ namespace {
 namespace json = boost::json;
 using client::Answer;
 
-// The last of what came of each key, until there is enough of it for a batch: so a key that is
-// written and deleted again and again is sent once, and batches keep the order of its changes.
+// Buffers entries and uploads them in batches. Only the latest entry of each key is buffered, so a
+// key that changes many times is sent once per batch. Batches are sent one after the other, so a
+// later change of a key always overwrites an earlier one.
 class Batch {
  public:
   Batch(Session& session, std::map<uint64_t, std::string> names, std::optional<uint64_t> then)
@@ -240,7 +249,7 @@ class Batch {
   Status add(uint64_t keyspace, const json::object& entry) {
     const auto name = names_.find(keyspace);
     if (name == names_.end()) {
-      return Status::success();  // it was dropped while the backup was made
+      return Status::success();  // the keyspace was dropped during the backup
     }
     bytes_ += get_bytes(entry, "value").size() + kOverheadBytes;
     entries_[{keyspace, get_bytes(entry, "key")}] = entry;
@@ -318,7 +327,8 @@ Status change_keyspace(Session& session, const std::string& name, const json::ob
       .status();
 }
 
-// Names by number, for the entries; and what is to be limited when they are there.
+// The keyspaces of a restore. `names` maps their ids in the backup to their names. `quotas` are the
+// limits to set after all keys have been restored.
 struct Keyspaces {
   std::map<uint64_t, std::string> names;
   std::vector<std::pair<std::string, json::object>> quotas;
@@ -328,10 +338,12 @@ bool has_quota(const json::object& keyspace) {
   return get_number(keyspace, "keys_max") + get_number(keyspace, "bytes_max") != 0;
 }
 
-// Leaves out the quota, which may be lower than the present size, or than the size during the
-// restore. An existing keyspace keeps its own settings, except the default one, which always
-// exists. If it has no quota, it gets that of the backup: a restore that did not come to its end
-// may have made it.
+// Creates one keyspace of the backup, without its quota. The quota is only noted in `made` and set
+// later, because the data may exceed it, at least while changes are replayed.
+//
+// A keyspace that already exists keeps its settings, with two exceptions. The keyspace "default"
+// always exists, and gets the settings of the backup. A keyspace without a quota gets the quota of
+// the backup, because an interrupted restore may have created it.
 Status make_keyspace(Session& session, const json::object& keyspace, uint64_t groups,
                      Keyspaces& made) {
   const std::string name = get_bytes(keyspace, "name");
@@ -341,7 +353,7 @@ Status make_keyspace(Session& session, const json::object& keyspace, uint64_t gr
   }
   json::object settings;
   if (const json::value* const above = keyspace.if_contains("compress_above")) {
-    settings["compress_above"] = *above;  // a backup of before says nothing of it
+    settings["compress_above"] = *above;  // older backups do not have this field
   }
   if (name == "default") {
     const bool is_usual = !settings.empty() &&
@@ -380,7 +392,8 @@ Result<Keyspaces> make_keyspaces(Session& session, const Plan& plan) {
   return made;
 }
 
-// After the keys, so that none of the states that a replay goes through offends a unique one.
+// Creates the indexes. This must run after the keys are restored, because an intermediate state of
+// the replay could violate a unique index.
 Status make_indexes(Session& session, const Plan& plan,
                     const std::map<uint64_t, std::string>& names) {
   for (const Plan::IndexWish& index : plan.indexes()) {
@@ -422,8 +435,8 @@ struct Restored : Collections::Count {
   RestoredSettings settings = {};
 };
 
-// Restores deleted keys into a cluster that is in use. So it deletes nothing, and writes over keys
-// that exist only by --force.
+// Implements --prefix, which recovers lost keys in a cluster that is in use. It never deletes a
+// key, and overwrites existing keys only with --force.
 Status restore_prefix(Session& session, const Plan& plan, std::optional<uint64_t> then,
                       Restored& restored) {
   const Arguments& arguments = session.arguments();
@@ -465,7 +478,9 @@ Status restore_prefix(Session& session, const Plan& plan, std::optional<uint64_t
                                            "; --keyspace chooses another keyspace, or db1 to db15");
 }
 
-// Strings are sent while the files are read. Until the end, a collection counts as a deleted key.
+// Restores all keys. Strings are uploaded while the files are read. Collections are uploaded at the
+// end, when all their elements are known. Until then the key of a collection is sent as a deletion,
+// which removes any earlier string with that name.
 Status restore_keys(Session& session, const Plan& plan,
                     const std::map<uint64_t, std::string>& names, std::optional<uint64_t> then,
                     Restored& restored) {
@@ -526,8 +541,9 @@ Status carry_out(Session& session, const Plan& plan, const RestorePoint& point,
   return restore_settings(session, plan.base().path, names, restored.settings);
 }
 
-// A backup copies one group after the other. Only the changes of an archive bring them all to one
-// moment.
+// Returns the time that the restored data represents. A backup copies its groups one after the
+// other, so this is a range, unless later changes from an archive brought all groups to the same
+// time. A range of less than a second is shown as a single time.
 std::string time_range_of(const Plan& plan) {
   uint64_t first = plan.to_ms();
   for (const auto& [group, at_ms] : plan.base().times) {
@@ -537,7 +553,8 @@ std::string time_range_of(const Plan& plan) {
   return is_one_instant ? time_text(first) : time_text(first) + " to " + time_text(plan.to_ms());
 }
 
-// The changes of an archive are of keys alone.
+// Returns the summary that a restore prints. An archive records changes of keys but not of queues,
+// so the queues may be older than the keys; the summary then gives their time separately.
 std::string describe(const Plan& plan, const Restored& restored) {
   std::string text = "ok, " + std::to_string(restored.keys) + " stored";
   text += restored.kept == 0 ? "" : ", " + std::to_string(restored.kept) + " exist and were kept";

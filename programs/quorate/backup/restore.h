@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// quorate restore: what a plan says, put into a cluster.
+// quorate restore: writes the data that a Plan (plan.h) selects from a backup into a cluster.
 #pragma once
 
 #include "cli/session.h"
@@ -8,7 +8,7 @@ namespace quorate::cli {
 
 [[nodiscard]] Exit restore(Session& session);
 
-// ", 2 queues with 40 messages"; nothing if there is no queue.
+// Returns a text such as ", 2 queues with 40 messages", or "" if `queues` is 0.
 [[nodiscard]] std::string describe_queues(uint64_t queues, uint64_t messages);
 
 }  // namespace quorate::cli

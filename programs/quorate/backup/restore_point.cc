@@ -17,8 +17,8 @@ Status invalid_restore_point() {
                 "cursor such as 3:120,4:7");
 }
 
-// Takes digits from the front. Returns false if there are none, or if the number has more than 64
-// bits.
+// Parses a decimal number and removes it from the front of `text`. Returns false if there are no
+// digits, or if the number does not fit into 64 bits.
 bool take_number(std::string_view& text, uint64_t& number) {
   const auto [end, error] = std::from_chars(text.data(), text.data() + text.size(), number);
   if (error != std::errc()) {
@@ -28,7 +28,7 @@ bool take_number(std::string_view& text, uint64_t& number) {
   return true;
 }
 
-// Takes a field with exactly so many digits, and a value of at most `max`.
+// Like take_number(), but reads exactly `digits` digits, and rejects a value above `max`.
 bool take_field(std::string_view& text, size_t digits, uint64_t max, uint64_t& number) {
   std::string_view field = text.substr(0, digits);
   if (field.size() < digits || !take_number(field, number) || !field.empty() || number > max) {
@@ -46,7 +46,7 @@ bool take_one_of(std::string_view& text, std::string_view known) {
   return true;
 }
 
-// ".250", if there is a point; digits beyond milliseconds are cut.
+// Parses an optional fraction of a second, such as ".250". Digits after the third are ignored.
 bool take_fraction(std::string_view& text, uint64_t& millis) {
   millis = 0;
   if (!take_one_of(text, ".")) {
@@ -63,7 +63,7 @@ bool take_fraction(std::string_view& text, uint64_t& millis) {
   return digits > 0;
 }
 
-// "Z" or "+01:00".
+// Parses a time zone, "Z" or an offset such as "+01:00", into minutes east of UTC.
 bool take_zone(std::string_view& text, int64_t& minutes) {
   if (take_one_of(text, "Zz")) {
     minutes = 0;
@@ -110,7 +110,8 @@ std::optional<uint64_t> parse_seconds(std::string_view text) {
   return is_time ? std::optional(seconds * 1'000 + millis) : std::nullopt;
 }
 
-// Parses a cursor of a watch. A keyspace in front of it has no meaning here.
+// Parses the cursor of a watch, such as "3:120,4:7" (GROUP:REVISION pairs), or a single revision. A
+// cursor may begin with a keyspace and a slash; that prefix is ignored.
 bool parse_cursor(std::string_view text, std::map<uint64_t, uint64_t>& revisions) {
   text.remove_prefix(text.find('/') + 1);
   uint64_t group = 0;

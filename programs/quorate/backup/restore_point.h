@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Moment: what "--at" names: a time, or a revision in each group. Times are milliseconds since
-// 1970.
+// RestorePoint: the value of "--at", which is either a time or a revision for each group. Times are
+// milliseconds since 1970.
 #pragma once
 
 #include <cstdint>
@@ -15,12 +15,16 @@ namespace quorate::cli {
 
 struct RestorePoint {
   std::optional<uint64_t> at_ms = {};
-  std::map<uint64_t, uint64_t> revisions = {};  // by group; {0, R}: of the only group there is
+  // Maps group ids to revisions. Group 0 stands for a revision that was given without a group.
+  std::map<uint64_t, uint64_t> revisions = {};
   [[nodiscard]] bool is_newest() const { return !at_ms.has_value() && revisions.empty(); }
 };
 
-// "2026-11-21T10:00:00.250Z" (or +01:00, or a blank for the T), "@1764000000.250" seconds since
-// 1970, "3:120,4:7" as a watch says it, or one revision. kInvalidArgument for anything else.
+// Parses one of these forms, and returns kInvalidArgument for anything else:
+//   - a time: "2026-11-21T10:00:00.250Z", also with "+01:00" for the Z or a space for the T;
+//   - seconds since 1970: "@1764000000.250";
+//   - GROUP:REVISION pairs, as in the cursor of a watch: "3:120,4:7";
+//   - a single revision: "120".
 [[nodiscard]] Result<RestorePoint> parse_restore_point(std::string_view text);
 [[nodiscard]] std::string time_text(uint64_t at_ms);
 

@@ -17,7 +17,8 @@ std::string millis_text(const json::object& object, std::string_view name) {
   return std::to_string(get_number(object, name)) + "ms";
 }
 
-// Calls see(item) for each item of a list in pages. `name`: the field with the name of an item.
+// Fetches a paginated list from `path` and calls see(item) for each item. `list` is the response
+// field with the items. `name` is the item field whose value is the cursor for the next page.
 template <class See>
 Status each_item(Session& session, const std::string& path, const std::string& list,
                  const std::string& name, const See& see) {
@@ -67,7 +68,7 @@ Status copy_jobs(Session& session, std::vector<Block>& blocks) {
     const Target target = Target("/v1/jobs/" + percent_encode(name)).add("pool", pool);
     const Result<json::object> job = ask(session, {.target = target.text()});
     if (job.status().code() == Code::kNotFound) {
-      continue;  // it was removed meanwhile
+      continue;  // the job was deleted after it was listed
     }
     RETURN_IF_ERROR(job);
     json::object body = {
@@ -86,7 +87,8 @@ Status copy_jobs(Session& session, std::vector<Block>& blocks) {
   return Status::success();
 }
 
-// The path has the name, so the body must not have it.
+// Removes the name in `field` from a request body and returns it percent-encoded. The API expects
+// the name in the URL, and not in the body.
 std::string take_name(json::object& body, const std::string& field) {
   const std::string name = percent_encode(get_bytes(body, field));
   body.erase(field);

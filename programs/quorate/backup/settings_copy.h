@@ -1,13 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
-// SettingsCopy: what people have set up in a cluster besides keyspaces and queues: users, tokens,
-// caches and stream jobs. A backup has a block for each, whose body is the request that restores
-// it.
+// Backs up and restores users, tokens, cache settings and stream jobs. A backup has one block for
+// each of them, whose body is the HTTP request body that recreates it.
 //
-//   1. A restore never replaces what exists, not even with --force: another password of the person
-//      who restores would lock him out.
-//   2. A restored job does not run. Its checkpoints are not in the backup, because the queues and
-//      topics that it writes have gone on since, and so have those that it reads: a job that went
-//      on from there would lose rows or write them twice.
+//   1. A restore never replaces an existing item, even with --force. Replacing a password could
+//      lock out the person who runs the restore.
+//   2. A restored stream job is paused and has no checkpoints. The queues and topics that it reads
+//      and writes have changed since its last checkpoint, so resuming from there would lose rows or
+//      write them twice.
 #pragma once
 
 #include <cstdint>
@@ -25,9 +24,9 @@ struct SettingsCount {
   uint64_t caches = 0;
   uint64_t jobs = 0;
 
-  // Counts a block if it is one of these.
+  // Increments the counter for this kind of block. Blocks of other kinds are ignored.
   void add(BlockKind kind);
-  // ", 3 users and tokens, 1 cache"; empty if there is nothing.
+  // Returns a text such as ", 3 users and tokens, 1 cache", or "" if all counts are 0.
   [[nodiscard]] std::string text(const std::string& before = ", ") const;
   void write(boost::json::object& said) const;
 };
@@ -36,9 +35,10 @@ struct SettingsCount {
 
 struct RestoredSettings {
   SettingsCount made = {};
-  SettingsCount kept = {};  // that exist
+  SettingsCount kept = {};  // items that already existed and were left unchanged
 };
-// Leaves out the settings of caches without a keyspace.
+// Restores the users, tokens, cache settings and stream jobs in the file `backup`. A cache has the
+// name of its keyspace, and is skipped unless that name is in `keyspaces`.
 [[nodiscard]] Status restore_settings(Session& session, const std::string& backup,
                                       const std::set<std::string>& keyspaces,
                                       RestoredSettings& restored);
