@@ -54,7 +54,7 @@ two seconds.
 )";
 
 struct DevOptions {
-  int nodes = 0;  // zero: the number stored in the directory, or kNodes
+  int nodes = 0;  // 0: the number from an earlier run in `directory`, or else kNodes
   int port_offset = 0;
   std::string directory = "data/dev";
   bool fresh = false;
@@ -69,8 +69,8 @@ constexpr int kRespPort = 7000;
 constexpr int kRaftPort = 9000;
 constexpr int kPortOffsetMax = 50'000;
 
-// Stops a node without a leadership transfer. All nodes stop together, so SIGTERM would only make
-// each transfer its leaderships to another node that is about to stop.
+// The signal that makes a node stop without transferring its leaderships. All nodes stop together,
+// so with SIGTERM each would only hand its groups to another node that is about to stop.
 constexpr int kStopSignal = SIGUSR1;
 
 struct Child {
@@ -81,8 +81,8 @@ struct Child {
   int output = -1;      // read end of its log pipe
   std::string partial;  // an incomplete log line
   bool ready = false;
-  bool was_ready = false;  // has been ready before, so its configuration is valid
-  bool ended = false;      // it was stopped, or removed from the cluster
+  bool was_ready = false;  // was ready at least once, so its configuration is valid
+  bool ended = false;      // exited normally (stopped or removed), and is not restarted
   std::optional<SteadyTime> restart_at;
 };
 
@@ -225,7 +225,8 @@ Words arguments_of(int number, const DevOptions& options) {
 
 class Cluster {
  public:
-  // `config` is the configuration of any one node. Only the settings common to all are used.
+  // `config` is the configuration of one of the nodes. It is used only for settings that all nodes
+  // share, such as TLS and access control.
   Cluster(DevOptions options, Config config)
       : options_(std::move(options)), config_(std::move(config)) {
     colours_ = isatty(STDOUT_FILENO) == 1;
@@ -287,7 +288,8 @@ class Cluster {
     _exit(127);
   }
 
-  // Reads log lines. The poll timeout is short, so that signals and exits are noticed promptly.
+  // Waits briefly for log output of the nodes and prints it. The timeout is short, so that the
+  // caller notices signals and exited nodes promptly.
   void pump() {
     std::vector<pollfd> waiting;
     for (const Child& child : children_) {
@@ -295,7 +297,9 @@ class Cluster {
         waiting.push_back({child.output, POLLIN, 0});
       }
     }
-    const bool stopping = signals_sent_ > 0;  // a log closes just before its process exits
+    // A node's pipe closes just before its process exits, so nothing wakes poll() for the exit
+    // itself. Use a shorter timeout while the nodes are stopping.
+    const bool stopping = signals_sent_ > 0;
     poll(waiting.data(), waiting.size(), stopping ? 5 : 100);
     for (Child& child : children_) {
       read_lines(child);
@@ -322,6 +326,7 @@ class Cluster {
     }
   }
 
+  // Prints a log line with the node's name and a shortened time, and watches for "ready". Example:
   // "2026-01-31T12:00:00.123456Z info  ready node=1" -> "node1 | 12:00:00.123 info  ready node=1"
   void show(Child& child, std::string_view line) {
     static constexpr std::string_view kColours[] = {"\033[36m", "\033[32m", "\033[33m",

@@ -26,7 +26,7 @@ namespace quorate::cli {
 namespace {
 
 constexpr int kInterrupts[] = {SIGINT, SIGTERM, SIGHUP};
-constexpr int kPollTimeoutMillis = 50;  // how often a silent command is checked for signals
+constexpr int kPollTimeoutMillis = 50;  // interval of the check for signals while reading
 constexpr int kBySignalBase = 128;
 constexpr int kNoSuchProgram = 127;
 
@@ -40,8 +40,8 @@ std::vector<char*> pointers_to(const std::vector<std::string>& words) {
   return pointers;
 }
 
-// Reads until EOF, which comes when the last writer has exited. Returns false on a timeout or
-// signal.
+// Appends everything from the pipe `source` to `text`, until all its writers have closed it.
+// Returns false if the deadline `end` passes or a blocked signal arrives first.
 bool read_all(int source, std::string& text, std::chrono::steady_clock::time_point end) {
   std::array<char, 4096> bytes;
   while (std::chrono::steady_clock::now() < end && !HeldSignals::came()) {

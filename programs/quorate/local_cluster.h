@@ -1,9 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
-// LocalCluster: three nodes on this machine for the duration of the tour, as processes of this
+// LocalCluster: the three nodes that `quorate tour` runs on this machine, each as a process of this
 // binary. They use the ports of `quorate dev` if those are free, so that the examples of the guide
 // work in a second terminal.
 //
-// This file also has the functions that run the tour's processes, all of which die with the tour.
+// This file also has the functions that start the tour's child processes. The kernel kills these
+// processes when the tour exits.
 #pragma once
 
 #include <sys/types.h>
@@ -18,8 +19,9 @@
 
 namespace quorate::cli {
 
-// Blocks SIGINT, SIGTERM and SIGHUP until the tour has cleaned up. The destructor unblocks them, so
-// that the shell sees that the program was interrupted.
+// Blocks SIGINT, SIGTERM and SIGHUP while it exists, so that the tour can clean up first. The
+// destructor unblocks them. A pending signal then ends the process, and the shell sees that the
+// program was interrupted.
 class HeldSignals {
  public:
   HeldSignals();
@@ -27,7 +29,7 @@ class HeldSignals {
   HeldSignals(const HeldSignals&) = delete;
   HeldSignals& operator=(const HeldSignals&) = delete;
 
-  // Returns true if one of the signals is pending.
+  // Returns true if SIGINT, SIGTERM or SIGHUP has arrived and is still blocked.
   [[nodiscard]] static bool came();
 
  private:
@@ -52,7 +54,7 @@ class TemporaryFolder {
 using Environment = std::vector<std::string>;  // "NAME=value"
 
 struct Program {
-  std::vector<std::string> words;  // the first is a path
+  std::vector<std::string> words;  // argv; the first word is the path of the executable
   Environment environment;
   std::string folder;  // working directory
   int output = -1;     // descriptor for stdout and stderr; stdin is empty
@@ -68,7 +70,8 @@ struct Output {
 };
 inline constexpr int kTimedOut = 124;
 
-// Runs a command with /bin/sh. It is killed after `timeout`, or when a held signal arrives.
+// Runs a command line with /bin/sh and returns its output. The command is killed after `timeout`,
+// or when a signal that HeldSignals blocks arrives.
 [[nodiscard]] Output run_line(const std::string& line, const std::string& folder,
                               const Environment& environment, Duration timeout);
 

@@ -35,7 +35,8 @@ using quorate::server::Words;
 
 using quorate::cli::CompletionItem;
 
-// A top-level command. Help, completion and dispatch all use the same table of these.
+// A top-level command, such as "kv" or "backup". The help text, shell completion and dispatch all
+// use the one list that topics() returns.
 struct Topic {
   std::string_view name;
   std::string_view summary;
@@ -43,7 +44,7 @@ struct Topic {
   std::span<const quorate::cli::Command> commands = {};
   std::vector<CompletionItem> words = {};
   std::vector<CompletionItem> flags = {};
-  std::string_view heading = {};  // printed above this entry in the help
+  std::string_view heading = {};  // a section title, printed above this entry in the help
 };
 
 template <quorate::cli::Exit (*run)(const Words&, quorate::cli::Io&)>
@@ -131,8 +132,8 @@ std::vector<Topic> demo_topics() {
             {"--help", "show the help"}}}};
 }
 
-// Services with hand-written commands have their own entry point. Commands for all other services
-// are generated from their verbs.
+// Returns the commands for the services. The services in the list below have hand-written commands.
+// For every other service, the subcommands are generated from its declared operations (verbs).
 std::vector<Topic> service_topics() {
   namespace cli = quorate::cli;
   std::vector<Topic> all = {
@@ -164,7 +165,7 @@ std::vector<Topic> service_topics() {
       found->summary = service.name.about;
       continue;
     }
-    static std::deque<std::vector<cli::Command>> commands;  // the topics keep references
+    static std::deque<std::vector<cli::Command>> commands;  // each Topic points into this
     const std::vector<cli::Command>& own = commands.emplace_back(cli::verb_commands(service, {}));
     all.push_back({service.name.one, service.name.about,
                    [&service, &own](const Words& words) {
@@ -313,8 +314,8 @@ int unknown(const std::string& name) {
   return 2;
 }
 
-// Common flags may precede the command: "quorate --node a:8001 kv get x". This moves them behind
-// the first two words, where the command's parser expects them.
+// Flags that all commands share may come first, as in "quorate --node a:8001 kv get x". This moves
+// them behind the command and subcommand ("kv get"), where the command's parser expects them.
 Words with_flags_behind(Words words) {
   Words flags;
   while (!words.empty() && words[0].starts_with("--")) {

@@ -29,18 +29,18 @@ extern char** environ;
 
 namespace quorate::cli {
 
-// The chapters of the tour: commands, each with an explanation and its expected output.
+// One step of the tour: a shell command, with its explanation and its expected result.
 
 struct TourStep {
   std::string_view text;     // explanation, in lines of at most 76 characters
-  std::string_view command;  // for /bin/sh; kLastNode and the ports are substituted
+  std::string_view command;  // run by /bin/sh, after LAST_NODE and *_PORT are replaced
   std::string_view output;   // text that the output must contain
   int code = 0;              // expected exit code
 };
 
 struct TourChapter {
   std::string_view title;
-  std::string_view needs;  // a command; the chapter is skipped if it fails
+  std::string_view needs;  // a shell command; the chapter is skipped if it fails
   std::span<const TourStep> steps;
 };
 
@@ -48,7 +48,7 @@ inline constexpr std::string_view kLastNode = "LAST_NODE";
 inline constexpr std::string_view kFirstPort = "FIRST_PORT";
 inline constexpr std::string_view kLastPort = "LAST_PORT";
 inline constexpr std::string_view kTourCounter = "tour/counter";
-// Removes the tour's data from a cluster that keeps running afterwards.
+// The shell command that removes the tour's data from an existing cluster (--node) at the end.
 inline constexpr std::string_view kTourCleanUp =
     "quorate kv delete-range --prefix tour/ && quorate queue rm tour-mail";
 
@@ -166,7 +166,7 @@ namespace json = boost::json;
 using SteadyClock = std::chrono::steady_clock;
 
 constexpr std::chrono::milliseconds kBefore(1'000);  // time to keep incrementing before the kill
-constexpr std::chrono::milliseconds kAfter(1'500);   // and after it
+constexpr std::chrono::milliseconds kAfter(1'500);   // time to keep incrementing after the kill
 
 // Returns the leader of the group that served `answer`, or 0 if it is unknown.
 int leader_for(client::HttpClient& http, const client::Answer& answer) {
@@ -181,8 +181,9 @@ int leader_for(client::HttpClient& http, const client::Answer& answer) {
   return 0;
 }
 
-// Increments `key` in a loop and kills its leader on the way. Each increment has an idempotency
-// key, so that a retry is applied only once. Returns an error if any increment fails.
+// Increments `key` in a loop, and after kBefore kills the leader of the key's group. Each increment
+// has an idempotency key, so that a retry is applied only once. Returns an error if any increment
+// fails.
 Result<Failover> count_through_failover(LocalCluster& cluster, const std::string& key) {
   client::HttpClient http({.nodes = cluster.addresses()});
   const std::string target = "/v1/kv/" + percent_encode(key) + "/increment";
@@ -212,7 +213,7 @@ Result<Failover> count_through_failover(LocalCluster& cluster, const std::string
 }
 
 constexpr Duration kCommandMax = Duration::seconds(60);
-constexpr int kKeyMillis = 200;  // poll interval for signals while waiting for a key
+constexpr int kKeyMillis = 200;  // interval of the check for signals while waiting for Enter
 
 // Returns the environment for the commands of the tour. If the tour runs its own cluster, the
 // caller's QUORATE_* variables are dropped, because they describe another cluster.
@@ -268,7 +269,7 @@ class Tour {
                 isatty(STDIN_FILENO) == 1),
         is_own_(!session.arguments().has("--node")) {}
 
-  // Returns false if a command did not behave as expected, which is printed.
+  // Runs the tour. If a command does not behave as expected, prints why and returns false.
   bool run() {
     session_.print(pauses_ ? "Each step shows a command. Enter runs it; q ends the tour.\n" : "");
     const bool ok = open() && run_chapters() && (!is_own_ || kill_a_node());
@@ -312,8 +313,10 @@ class Tour {
   [[nodiscard]] bool show_page() const {
     const bool has_screen =
         std::getenv("DISPLAY") != nullptr || std::getenv("WAYLAND_DISPLAY") != nullptr;
-    const std::string line = "command -v xdg-open && { setsid xdg-open http://" + nodes_[0] +
-                             " >/dev/null 2>&1 & }";  // detached: xdg-open may become the browser
+    // Run xdg-open in the background and in its own session, because it may not return until the
+    // browser exits.
+    const std::string line =
+        "command -v xdg-open && { setsid xdg-open http://" + nodes_[0] + " >/dev/null 2>&1 & }";
     return pauses_ && has_screen &&
            run_line(line, folder_, make_environment(folder_, "", true), kCommandMax).code == 0;
   }
@@ -389,7 +392,8 @@ class Tour {
 
   // ---- one step ---------------------------------------------------------------------------------
 
-  // Substitutes the placeholders. The Redis ports are known only for the tour's own cluster.
+  // Replaces LAST_NODE, FIRST_PORT and LAST_PORT in a command. The Redis ports are known only if
+  // the tour started the cluster itself; otherwise they become 0.
   [[nodiscard]] std::string filled(std::string_view text) const {
     std::string line(text);
     const auto fill = [&line](std::string_view name, const std::string& value) {
@@ -475,7 +479,7 @@ class Tour {
 };
 
 Exit tour(Session& session) {
-  const HeldSignals held;  // deferred until the nodes and their data are gone
+  const HeldSignals held;  // delays Ctrl-C until the nodes and their data are removed
   const TemporaryFolder folder;
   if (folder.path().empty()) {
     return session.fail(Status(Code::kUnavailable, "cannot make a temporary folder"));
