@@ -71,7 +71,8 @@ bool read_sizes(int argc, char** argv, int& at, std::vector<uint32_t>& sizes) {
   return !sizes.empty();
 }
 
-// `at` is the index of the option, and is advanced to its last argument.
+// Parses the option at argv[at], and advances `at` to the option's last argument. Returns false if
+// the option is unknown or its value is missing or invalid.
 bool read_option(int argc, char** argv, int& at, Arguments& arguments) {
   const std::string_view word = argv[at];
   if (word == "--quick") {
@@ -110,7 +111,7 @@ bool read_option(int argc, char** argv, int& at, Arguments& arguments) {
 }
 
 int bench_main(int argc, char** argv) {
-  os::keep_freed_memory();  // as a server does
+  os::keep_freed_memory();  // use the same allocator settings as a real server
   if (argc >= 2 && std::string_view(argv[1]) == "node") {
     return node_main(argc, argv);
   }

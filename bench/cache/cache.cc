@@ -34,7 +34,8 @@ namespace {
 constexpr size_t kRatedKeys = 10'000;
 constexpr size_t kRatedEntries = 1'000;
 
-// The eviction policy alone, without a node around it.
+// Simulates a cache with the node's eviction policy but without a node. Its hit rate is the
+// reference for the hit rate of the real cache.
 class Policy {
  public:
   explicit Policy(coherence::Eviction eviction)
@@ -65,7 +66,8 @@ std::string rated_key(const std::string& prefix, uint64_t number) {
   return prefix + "-" + std::to_string(number);
 }
 
-// Feeds the same reads to the node and to a Policy, to compare their hit rates.
+// Sends Zipf-distributed reads to a node, and feeds the same keys to a simulated cache (Policy), so
+// that the two hit rates can be compared.
 class Reads final : public Conversation {
  public:
   Reads(coherence::Eviction eviction, std::string prefix, size_t keys)
@@ -86,7 +88,7 @@ class Reads final : public Conversation {
   }
 
   uint64_t found = 0;
-  uint64_t hits = 0;  // hits of the Policy
+  uint64_t hits = 0;  // reads that were hits in the simulated cache
 
  private:
   const std::string prefix_;
@@ -137,7 +139,7 @@ void measure_hit_rates(Report& report, const Arguments& arguments, const Quorate
 
 void measure_embedded_hits(Report& report, const Arguments& arguments,
                            const std::string& directory) {
-  constexpr int kTogether = 20;  // reading the clock costs a fifth of a hit
+  constexpr int kTogether = 20;  // reads per timing; reading the clock costs a fifth of a hit
   // A newly started node allows no caching until any leases of an earlier leader have expired.
   constexpr auto kOldLeases = std::chrono::seconds(6);
   DatabaseOptions options = {.directory = directory};
@@ -189,7 +191,7 @@ Conversation::Heard hear_http(std::string_view answer, std::string_view& body) {
                                                         : Conversation::Heard::kWrong;
 }
 
-// `body` includes the trailing CRLF.
+// Checks a RESP response and sets `body` to its value, including the trailing CRLF.
 Conversation::Heard hear_resp(std::string_view answer, std::string_view& body) {
   if (resp_size(answer) == 0) {
     return Conversation::Heard::kPart;
@@ -199,21 +201,22 @@ Conversation::Heard hear_resp(std::string_view answer, std::string_view& body) {
                                           : Conversation::Heard::kWrong;
 }
 
-// A read/write workload that detects stale reads. Each value starts with the number of its write. A
-// value is stale if another write started after that write was acknowledged, and was itself
-// acknowledged before the read was sent.
+// A read/write workload that detects stale reads. Writes are numbered, and each value starts with
+// the number of its write. A read that returns the value of write A is stale if some write B of
+// that key started after A was acknowledged, and B was acknowledged before the read was sent.
 class Mixed final : public Conversation {
  public:
   Mixed(Speech speech, size_t keys)
       : speech_(speech), zipf_(keys), replaced_(keys), acknowledged_(1), asked_(kCacheClients) {}
 
-  // Starts another run over the same keys, keeping the history of their writes.
+  // Starts another run with this share of reads. It resets the latencies, but keeps the history of
+  // the writes, which the check for stale reads needs.
   void begin(uint64_t reads_percent) {
     reads_percent_ = reads_percent;
     reads = writes = Histogram();
   }
 
-  // Reads every key that was written.
+  // Reads back every key that was written. The run fails if a value is missing or stale.
   Proof find_written(const std::vector<uint16_t>& ports) {
     for (size_t key = 0; key < replaced_.size(); ++key) {
       if (replaced_[key] != 0) {
@@ -237,7 +240,8 @@ class Mixed final : public Conversation {
     question.begun = ++now_;
     question.replaced = replaced_[question.key];
     question.sent = Time::now();
-    // Each protocol uses its own keys, because it numbers its writes independently.
+    // The HTTP and RESP workloads use different keys. Each numbers its writes from 1, so one would
+    // misinterpret the values of the other.
     const std::string key =
         (speech_ == Speech::kResp ? "resp-" : "key-") + std::to_string(question.key);
     if (question.reads) {
@@ -283,7 +287,7 @@ class Mixed final : public Conversation {
     return heard;
   }
 
-  Histogram reads;  // ns
+  Histogram reads;  // latencies in nanoseconds
   Histogram writes;
 
  private:
@@ -300,9 +304,9 @@ class Mixed final : public Conversation {
   uint64_t reads_percent_ = 0;
   const Zipf zipf_;
   Prng prng_{7};
-  uint64_t now_ = 0;                    // logical clock
-  std::vector<uint64_t> replaced_;      // per key: start of the last acknowledged write
-  std::vector<uint64_t> acknowledged_;  // per write: time of its response; 0: pending
+  uint64_t now_ = 0;                    // logical clock; ticks at each request and response
+  std::vector<uint64_t> replaced_;      // per key: the latest start of any acknowledged write
+  std::vector<uint64_t> acknowledged_;  // per write: when it was acknowledged; 0 if not yet
   std::vector<Question> asked_;
   std::vector<size_t> unread_;  // keys that find_written() has yet to read
   uint64_t found_ = 0;
@@ -380,8 +384,8 @@ class CacheBench {
         load.find_written(ports(speech)));
   }
 
-  // One client reads from a node that does not lead its keys: first one key repeatedly (hits), then
-  // keys that have never been read (misses).
+  // Measures the latency of cache hits and misses. One client reads at a node that is not the
+  // leader for its keys: first one key repeatedly (hits), then keys that were never read (misses).
   void one_client() {
     if (!arguments_.wants("cache_hit_p50") && !arguments_.wants("cache_miss_p50")) {
       return;
@@ -402,7 +406,7 @@ class CacheBench {
     uint64_t asked = 0;
     HttpConversation misses(
         1, [&](size_t) { return http_request("GET", "/v1/caches/default/" + key_of(asked++)); });
-    const Ran missed = run_closed_loop({http}, 1, {keys}, misses);  // a missing key is an error
+    const Ran missed = run_closed_loop({http}, 1, {keys}, misses);  // a 404 fails the run
     report_.add({"cache_miss_p50", "miss p50 (keyspace) by HTTP, one client",
                  millis_at(missed.took, 500'000), "ms", 1.5, Better::kLower,
                  "the first read of a key that another node leads"},

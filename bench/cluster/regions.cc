@@ -1,9 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-// bench regions: three nodes connected through a delaying relay, at several round-trip times R.
+// bench regions: three nodes that are connected through a relay which delays their traffic, to
+// simulate a round-trip time R between regions.
 //
-// Up to 70 ms, the results are compared with published ones whose round-trip times are unknown: we
-// assume 2 ms for one region, 30 ms for a country and 70 ms for the world. Beyond that, each target
-// is derived from R. Clients have no delay to the node that they use.
+// For R up to 70 ms, the results are compared with those that another system has published. Its
+// round-trip times are unknown: we assume 2 ms within a region, 30 ms within a country and 70 ms
+// worldwide. For larger R, each target is computed from R. Traffic between a client and its node is
+// not delayed.
 #include <algorithm>
 #include <atomic>
 #include <thread>
@@ -30,7 +32,7 @@ struct PublishedRegion {
 constexpr PublishedRegion kPublishedRegions[] = {
     {2, 15.2, 3'850, 2.4}, {30, 42.5, 1'860, 5.8}, {70, 98.7, 820, 12.3}};
 
-// A cluster with a given round-trip time, and the measurements on it.
+// Starts a three-node cluster with the given round-trip time between nodes, and measures it.
 class Regions {
  public:
   Regions(Report& report, const Arguments& arguments, const std::string& directory,
@@ -91,7 +93,7 @@ class Regions {
 
   void rebuild() {
     const uint64_t keys = arguments_.sized(2'000, 300, 5);
-    std::string value(100'000, 0);  // random, or the store would compress it
+    std::string value(100'000, 0);  // random bytes, so that the store cannot compress them
     Prng prng(1);
     std::ranges::generate(value, [&prng] { return static_cast<char>(prng.below(256)); });
     const uint16_t leader = store_.leader();
@@ -153,8 +155,9 @@ class Regions {
         {"values read back", client.ask({"GET", "key"}) == bulk("value") ? 1u : 0u, 1});
   }
 
-  // A read is due every 20 ms. Reads that were due during a slow one also count as slow, to avoid
-  // coordinated omission.
+  // Measures the percentage of reads that the node at `port` serves locally, that is, in less than
+  // half a round trip. A read is due every 20 ms. Reads that would have been due during a slow read
+  // also count as slow, to avoid coordinated omission.
   void count_local(const char* id, uint16_t port, const Words& words) {
     constexpr double kGapMillis = 20;
     RedisClient client(port);
@@ -214,7 +217,8 @@ class Regions {
         {"deadlocks resolved", found, times});
   }
 
-  // Each election adds one to the term of its group.
+  // Returns the sum of the Raft terms of all groups, and the number of groups. Each election
+  // increments a term, so the growth of the sum is the number of elections.
   [[nodiscard]] std::pair<double, uint64_t> terms_and_groups() const {
     const std::string status = store_.get("/cluster/status");
     const std::string_view name = "\"term\":";
@@ -258,7 +262,8 @@ class Regions {
         {"values read back", written, seconds.size()});
   }
 
-  // Sends 30 values per second without waiting for responses. Returns how many it sent.
+  // Sends 30 SETs per second without waiting for the responses, until `ends` is true. Returns how
+  // many it sent.
   static uint64_t write_steadily(uint16_t port, const std::string& value,
                                  const std::atomic<bool>& ends) {
     RedisClient client(port);
@@ -275,7 +280,7 @@ class Regions {
 
   Report& report_;
   const Arguments& arguments_;
-  const double trip_;  // in milliseconds
+  const double trip_;  // the round-trip time between nodes, in milliseconds
   Relay relay_;
   QuorateStore store_;
 };
@@ -304,7 +309,8 @@ std::vector<Comparison> measure_regions(Report& report, const Arguments& argumen
     if (wants(trip, "preset")) {
       Regions(report, arguments, directory, trip, {"--consensus-preset", "global"}).with_preset();
     }
-    // Most of the data is in a snapshot, as after a long run.
+    // The flag makes snapshots frequent. The rebuilt node then receives most of the data as a
+    // snapshot, as it would in a cluster that has run for a long time.
     if (wants(trip, "rebuild")) {
       Regions(report, arguments, directory, trip, {"--storage-snapshot-state-percent", "1"})
           .rebuild();

@@ -103,7 +103,8 @@ class Scale {
     return runs[runs.size() / 2];
   }
 
-  // The locks of one domain live in one group, which a hash chooses.
+  // Runs the lock workload. All locks of one domain (a namespace of locks) are in one Raft group,
+  // chosen by a hash of the domain's name. Four domains per group spread the load over the groups.
   Work locks() {
     LockLoadOptions options{.ports = store_.ports(), .seconds = seconds_};
     options.domains = 4 * groups_;
@@ -134,8 +135,9 @@ class Scale {
     return {ran.operations, ran.seconds, read_back_of(written, value)};
   }
 
-  // Each client writes to one group at its leader, as a Redis Cluster client does. The number of
-  // clients per node is constant, because fewer clients would mean smaller batches.
+  // Runs pipelined SETs. Each client writes to one group and connects to its leader, as a Redis
+  // Cluster client does. The number of clients grows with the number of nodes; otherwise each node
+  // of a larger cluster would get smaller batches, which cost more per write.
   Work keys() {
     constexpr uint32_t kPipeline = 16;
     std::vector<std::string> tags(groups_);
@@ -159,7 +161,8 @@ class Scale {
   }
 
  private:
-  // The statistics returned for a domain cover its whole group, so each group is counted once.
+  // Returns the number of lock grants in the cluster. The statistics for a domain cover all domains
+  // in its Raft group, so they are stored per group to avoid counting a group twice.
   [[nodiscard]] uint64_t count_grants(uint32_t domains) const {
     std::vector<uint64_t> grants(groups_);
     for (uint32_t domain = 0; domain < domains; ++domain) {
@@ -190,7 +193,7 @@ class Scale {
 struct PublishedService {
   const char* name;
   Work (Scale::*load)();
-  double per_second[4];  // with 3, 5, 7 and 9 nodes
+  double per_second[4];  // published throughput with 3, 5, 7 and 9 nodes
 };
 constexpr PublishedService kPublishedServices[] = {
     {"locks", &Scale::locks, {1'200, 1'800, 2'100, 2'300}},
@@ -205,7 +208,8 @@ std::string cost_note(const Scaled& scaled) {
   return note;
 }
 
-// Checks the formula of docs/guide/capacity.md. Its constant comes from a separate 3-node run.
+// Measures each cluster size, and checks the capacity formula of docs/guide/capacity.md. The
+// formula needs the CPU time of one SET, which comes from a separate measurement with 3 nodes.
 std::vector<Comparison> measure_sizes(Report& report, const Arguments& arguments,
                                       const std::string& directory) {
   std::vector<Comparison> tables = {
@@ -218,7 +222,7 @@ std::vector<Comparison> measure_sizes(Report& report, const Arguments& arguments
     Scale scale(arguments, directory, nodes);
     const std::string id = "nodes" + std::to_string(nodes) + "_";
     const std::string what = std::to_string(nodes) + " nodes: ";
-    (void)scale.measure(&Scale::keys);  // creates the keys
+    (void)scale.measure(&Scale::keys);  // an unreported first run creates the keys
     cost_us = nodes == 3 ? scale.median_of_keys().cpu_us : cost_us;
     const Scaled keys = scale.median_of_keys();
     report.add({id + "cost", what + "processor time of a pipelined SET, against 3 nodes",
@@ -247,8 +251,9 @@ std::vector<Comparison> measure_sizes(Report& report, const Arguments& arguments
   return tables;
 }
 
-// The nodes are the processes of one server. Their Raft ports use a loopback address that no other
-// bench uses.
+// Measures the CPU use of many idle nodes, all started by one `quorate server --processes N`. They
+// need more Raft ports than take_ports() reserves, so they listen on a loopback address that no
+// other bench uses.
 void measure_idle_nodes(Report& report, const Arguments& arguments, const std::string& directory) {
   const uint64_t nodes = arguments.sized(50, 10, 2);
   const uint16_t base = take_ports();

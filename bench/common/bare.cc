@@ -22,7 +22,8 @@ constexpr size_t kBlock = 4096;
 constexpr off_t kFileBytes = 16 * 1024 * 1024;
 constexpr size_t kAnswer = 128;
 
-// A file that is filled once, so that later writes only overwrite and change no metadata.
+// A log file that is filled with zeros in advance. Later writes only overwrite existing blocks, so
+// fdatasync has no file system metadata to write.
 class Log {
  public:
   Log(const std::string& path, size_t bytes)
@@ -70,7 +71,9 @@ void follow(const std::string& path, uint16_t port, size_t bytes) {
   close(fd);
 }
 
-// Like a leader, waits for only one of the two responses. The other is read in a later round.
+// Runs one replication round. Like a Raft leader of three nodes, it waits for only one follower;
+// the other's response is read in a later round. `owed` counts each follower's outstanding
+// responses.
 bool lead_round(const int followers[2], int owed[2], const std::string& message, Log& log) {
   std::string answer(kAnswer, '\0');
   for (int i = 0; i < 2; ++i) {

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// The hardware baseline for a replicated write, measured in the same run that is compared with it.
+// Measures what the hardware alone needs for a replicated write. Benches take this baseline in the
+// same run as the result that they compare with it. There are two measurements:
 //
 // sync:  one process overwrites 4 KiB of a preallocated file and calls fdatasync.
 // round: three processes with one file each, over loopback TCP. The first sends `bytes` to the
@@ -20,7 +21,9 @@ struct Latency {
   double mean_us = 0;
 };
 
-// These return all zeros on failure.
+// Each function repeats its measurement `rounds` times. It returns all zeros if the first round
+// fails. If a later one fails, measure_bare_sync() also returns zeros, and measure_bare_round()
+// returns the latencies so far.
 // REQUIRES: `directory` exists and is writable.
 [[nodiscard]] Latency measure_bare_sync(const std::string& directory, int rounds);
 [[nodiscard]] Latency measure_bare_round(const std::string& directory, int rounds,

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// The entry points of the benches, and the groups of rows that are shared between source files.
+// The entry point of each bench, and the measurements that one source file provides to another. A
+// "row" is one measurement in the report of a bench.
 #pragma once
 
 #include <cstdint>
@@ -12,29 +13,32 @@ namespace quorate::bench {
 
 class QuorateStore;
 
-// Runs "bench node ...", the process behind a Child (load.h). Runs until its parent dies.
+// The entry point of "quorate-bench node ...", which runs one node for the class Child (load.h).
+// The process runs until it is killed or its parent dies.
 [[nodiscard]] int node_main(int argc, char** argv);
 
 [[nodiscard]] int run_core(const Arguments& arguments);
 
 [[nodiscard]] int run_kv(const Arguments& arguments);
 
-// Rows of the kv bench: the work of one replica, without disk and network.
+// Part of the kv bench: measures the state machine of one replica, without disk and network.
 void run_kv_state(Report& report, const Arguments& arguments);
-// Rows of the kv bench: the latency that a client sees while a million keys expire, and during a
-// snapshot. Starts a server, which can settle while other rows run, and returns the function that
-// measures. The expiry row is too slow for --quick unless --only selects it.
+// Part of the kv bench: measures the latency that a client sees while a million keys expire, and
+// during a snapshot. This call only starts a server, which can finish its start-up while other
+// measurements run. The returned function does the measuring. With --quick, the expiry is measured
+// only if --only selects it.
 [[nodiscard]] std::function<void()> begin_kv_pauses(Report& report, const Arguments& arguments,
                                                     const std::string& directory);
-// Rows of the kv bench: embedded reads on a follower. Defined in embedded.cc.
+// Part of the kv bench: measures reads in a program that embeds a follower. See embedded.cc.
 void run_kv_reads(Report& report, const Arguments& arguments, const std::string& directory);
 [[nodiscard]] int run_redis(const Arguments& arguments);
 [[nodiscard]] int run_embedded(const Arguments& arguments);
 [[nodiscard]] int run_lock(const Arguments& arguments);
 [[nodiscard]] int run_queue(const Arguments& arguments);
 [[nodiscard]] int run_cache(const Arguments& arguments);
-// Rows of the cache bench: the hit rate of a follower, and the latency of a hit in a program that
-// embeds a node. The target hit rate is that of the eviction policy alone, minus one point.
+// Parts of the cache bench. The first measures the hit rate on a follower; its target is the hit
+// rate of a simulation of the eviction policy, minus one percentage point. The second measures the
+// latency of a hit in a program that embeds a node.
 void measure_hit_rates(Report& report, const Arguments& arguments, const QuorateStore& store);
 void measure_embedded_hits(Report& report, const Arguments& arguments,
                            const std::string& directory);

@@ -27,14 +27,14 @@ constexpr size_t kAnswerBytes = 4096;  // receive buffer per client
 // clients and receives their responses. EpollTraffic, the fallback, needs two calls per request.
 class Traffic {
  public:
-  // `bytes` are valid during the call.
+  // Receives the bytes that arrived for a client. `bytes` is valid only during the call.
   using Hear = UniqueFunction<void(size_t client, std::string_view bytes)>;
 
   virtual ~Traffic() = default;
 
   // The request is sent now or by the next wait().
   [[nodiscard]] virtual bool send(size_t client, std::string_view request) = 0;
-  // Waits for at most a second until some clients have received bytes, and passes these on.
+  // Waits up to one second for incoming bytes, and calls `hear` for each client that has some.
   // Returns false if a connection has failed.
   [[nodiscard]] virtual bool wait(Hear& hear) = 0;
 };
@@ -77,8 +77,9 @@ class EpollTraffic final : public Traffic {
   bool is_watched_ = true;
 };
 
-// With DEFER_TASKRUN, the kernel touches the clients' buffers only inside wait() and send(). They
-// may therefore be freed while responses are still in flight.
+// The io_uring implementation. With IORING_SETUP_DEFER_TASKRUN, the kernel touches the clients'
+// buffers only during wait() and send(). The buffers may therefore be freed while receives are
+// still pending.
 class RingTraffic final : public Traffic {
  public:
   explicit RingTraffic(const std::vector<int>& descriptors) : clients_(descriptors.size()) {
@@ -138,13 +139,14 @@ class RingTraffic final : public Traffic {
 
  private:
   static constexpr unsigned kEntries = 256;
-  // Small batches let the servers work on one batch while the load prepares the next.
+  // The maximum number of responses that one wait() handles. A small limit lets the servers work on
+  // one batch of requests while the load generator prepares the next.
   static constexpr unsigned kClientsAtOnce = 32;
   static constexpr uint64_t kFailedSend = UINT64_MAX;
 
   struct Client {
     int descriptor = -1;
-    std::string request;  // must stay valid until it is sent
+    std::string request;  // a copy, because the kernel reads it after send() returns
     std::array<char, kAnswerBytes> answer;
   };
 
@@ -160,7 +162,7 @@ class RingTraffic final : public Traffic {
     io_uring_sqe* const entry = next_entry();
     std::array<char, kAnswerBytes>& answer = clients_[client].answer;
     io_uring_prep_recv(entry, clients_[client].descriptor, answer.data(), answer.size(), 0);
-    entry->ioprio |= IORING_RECVSEND_POLL_FIRST;  // the response is rarely there yet
+    entry->ioprio |= IORING_RECVSEND_POLL_FIRST;  // wait first: no response is there yet
     entry->user_data = client;
   }
 

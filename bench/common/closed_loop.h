@@ -25,22 +25,23 @@ class Conversation {
   virtual ~Conversation() = default;
   // Called at the start of each run, which uses new connections.
   virtual void on_connect(size_t /*clients*/) {}
-  // The result is valid until the next call.
+  // Returns the next request of `client`. The bytes are valid until the next call.
   [[nodiscard]] virtual std::string_view next(size_t client) = 0;
-  // `answer` contains all bytes received since the request.
+  // Checks the response to the request of `client`. `answer` has all bytes received since that
+  // request. After kPart, this is called again when more bytes have arrived.
   [[nodiscard]] virtual Heard hear(size_t client, std::string_view answer) = 0;
 };
 
-// The clients stop sending when either limit is reached.
+// The length of a run. The clients stop sending when either limit is reached.
 struct Extent {
   uint64_t operations = UINT64_MAX;
   double seconds = HUGE_VAL;
 };
 
 struct Ran {
-  uint64_t operations = 0;  // all that were sent
+  uint64_t operations = 0;  // completed requests; a run waits for all that it has sent
   double seconds = 0;
-  Histogram took;  // ns
+  Histogram took;  // latency of each request, in nanoseconds
 
   [[nodiscard]] double per_second() const { return static_cast<double>(operations) / seconds; }
 };

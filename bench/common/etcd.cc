@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// The client implements only as much of HTTP/2 (RFC 9113) and protocol buffers as these calls need.
+// A minimal gRPC client for etcd. It implements only the parts of HTTP/2 (RFC 9113) and protocol
+// buffers that the benches need.
 #include "bench/common/etcd.h"
 
 #include <algorithm>
@@ -41,7 +42,8 @@ struct ProtoField {
   std::string bytes;
 };
 
-// These messages have only numbers and bytes. A missing field is zero or empty.
+// Returns the field with this tag from a protobuf message, or an empty field if it is missing. Only
+// varint and length-delimited fields are supported, which is enough for these responses.
 ProtoField field_in(std::string_view message, uint64_t tag) {
   for (Reader reader(message); reader.ok() && reader.left() > 0;) {
     const uint64_t key = reader.varint();
@@ -56,10 +58,11 @@ ProtoField field_in(std::string_view message, uint64_t tag) {
 
 // ---- gRPC ---------------------------------------------------------------------------------------
 
-// One connection, with one call at a time.
+// The client side of one gRPC connection, with one call at a time. It only encodes and decodes; the
+// caller does the I/O.
 class Channel {
  public:
-  // Returns the bytes to send, which are valid until the next call.
+  // Starts a gRPC call. Returns the bytes to send, which are valid until the next call().
   std::string_view call(const std::string& method, const std::string& message) {
     sent_ = std::exchange(owed_, {});
     if (stream_ == 1) {
@@ -79,8 +82,9 @@ class Channel {
     return sent_;
   }
 
-  // `answer` contains all bytes received since call(). Returns the message once the call is
-  // complete. An error response has only trailers and no message, and fails the run.
+  // Parses the response. `answer` has all bytes received since call(). Returns the protobuf
+  // message, or nullopt if the response is incomplete. A gRPC error has no message, and fails the
+  // run.
   std::optional<std::string> hear(std::string_view answer) {
     unread_ += answer.substr(std::exchange(seen_, answer.size()));
     bool has_ended = false;
@@ -113,7 +117,8 @@ class Channel {
   static std::string frame(char type, char flags, uint32_t stream, const std::string& payload) {
     return big_endian(payload.size()).substr(1) + type + flags + big_endian(stream) + payload;
   }
-  // As in other clients, a header is sent once and then referenced in HPACK's dynamic table.
+  // Encodes a header with HPACK. As in real gRPC clients, a header is sent in full once, and
+  // afterwards as an index into the dynamic table.
   std::string header(const std::string& name, const std::string& value) {
     constexpr ptrdiff_t kNewestIndex = 62;
     const auto known = std::find(table_.rbegin(), table_.rend(), value);
@@ -121,7 +126,8 @@ class Channel {
       return {static_cast<char>(0x80 | (kNewestIndex + (known - table_.rbegin())))};
     }
     table_.push_back(value);
-    // A length below 127 is one byte.
+    // 0x40 starts a literal header that is added to the table. All names and values here are
+    // shorter than 127 bytes, so each length takes one byte.
     return std::string{'\x40', static_cast<char>(name.size())} + name +
            static_cast<char>(value.size()) + value;
   }
@@ -129,7 +135,7 @@ class Channel {
     const auto byte = [this](size_t at) { return size_t{static_cast<uint8_t>(unread_[at])}; };
     return byte(0) << 16 | byte(1) << 8 | byte(2);
   }
-  // True if the frame ends the call.
+  // Handles one HTTP/2 frame. Returns true if it ends the response.
   bool take_frame(char type, char flags, const std::string& payload) {
     require(type != kReset && type != kGoAway, "etcd has ended a stream or a connection");
     if (type == kData) {
@@ -144,7 +150,7 @@ class Channel {
   std::vector<std::string> table_;
   std::string method_;
   std::string sent_;
-  std::string owed_;  // acknowledgements to send with the next call
+  std::string owed_;  // acknowledgements of SETTINGS and PING frames, sent with the next call
   std::string unread_;
   std::string data_;
   size_t seen_ = 0;
@@ -184,7 +190,7 @@ std::string ask_etcd(uint16_t port, const std::string& method, const std::string
   return response;
 }
 
-// Asks only for the count of the keys that begin with "key:".
+// Sends a count-only Range request for the keys that begin with "key:", and returns the response.
 std::string range_of_keys(const EtcdStore& store) {
   return ask_etcd(store.leader(), "KV/Range",
                   proto_field(1, "key:") + proto_field(2, "key;") + proto_field(9, 1));
@@ -242,7 +248,8 @@ Side etcd_puts(const EtcdStore& store, uint32_t clients) {
   return {&store, std::make_unique<Calls>(put, [](size_t, const std::string&) {}), check, clients};
 }
 
-// A lock writes a key and an unlock deletes it, so each request creates one revision.
+// In etcd, a lock writes a key and an unlock deletes it. Each request therefore creates one
+// revision, which is how the check below counts the requests that took effect.
 Side etcd_locks(const EtcdStore& store, uint32_t clients) {
   const uint16_t port = store.leader();
   for (uint64_t lease = 1; lease <= clients; ++lease) {

@@ -9,7 +9,7 @@
 
 namespace quorate::bench {
 
-// Three nodes, each with its default settings.
+// A cluster of three etcd processes on this machine, with default settings.
 class EtcdStore final : public Store {
  public:
   explicit EtcdStore(const std::string& directory);
@@ -18,9 +18,9 @@ class EtcdStore final : public Store {
   [[nodiscard]] uint16_t leader() const override;
 };
 
-// Puts with the same keys and values as set_workload().
+// Returns a workload of etcd puts, with the same keys and values as set_workload() uses for SET.
 [[nodiscard]] Side etcd_puts(const EtcdStore& store, uint32_t clients);
-// Each client locks and unlocks its own lock, under its own lease.
+// Returns a workload in which each client locks and unlocks its own lock, under its own lease.
 [[nodiscard]] Side etcd_locks(const EtcdStore& store, uint32_t clients);
 
 }  // namespace quorate::bench

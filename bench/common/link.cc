@@ -20,8 +20,9 @@
 
 namespace quorate::bench {
 
-// Black-box tests use the ports below 31,000, and the kernel those from 32,768. A block is reserved
-// by binding an abstract socket, whose name the kernel frees when the process exits.
+// Benches use ports from 31,000: black-box tests use lower ones, and ephemeral ports start at
+// 32,768. A block is reserved by binding an abstract Unix socket that is named after it. The kernel
+// frees the name when the process exits.
 uint16_t take_ports() {
   const int descriptor = socket(AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC, 0);
   for (int block = 0; block < 50; ++block) {
@@ -105,7 +106,8 @@ std::string command_of(const Words& words) {
   return text;
 }
 
-// `left` counts the elements still to be skipped. An array header adds its elements to it.
+// `left` is the number of RESP values that remain to be skipped. The header of an array adds the
+// array's length to it, so nested arrays need no recursion.
 size_t resp_size(std::string_view heard) {
   size_t at = 0;
   for (int64_t left = 1; left > 0; --left) {

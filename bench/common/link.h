@@ -10,10 +10,12 @@
 
 namespace quorate::bench {
 
-// Returns a base port, and reserves base + 1..9, 101..109 and 201..209 until this process exits.
-// The base is a multiple of ten. No other bench or black-box test uses these ports.
+// Reserves a block of ports until this process exits, and returns its base, a multiple of ten. The
+// block consists of base + 1..9, base + 101..109 and base + 201..209. No other bench or black-box
+// test uses these ports.
 [[nodiscard]] uint16_t take_ports();
-// Returns a descriptor, or -1. Blocking reads on it time out after kTimeoutSeconds.
+// Connects to a loopback port and returns the socket, or -1. Blocking reads on the socket time out
+// after kTimeoutSeconds.
 [[nodiscard]] int connect_to(uint16_t port);
 // A socket that listens on a free loopback port. `flags` are passed to socket().
 struct Listener {
@@ -22,21 +24,22 @@ struct Listener {
 };
 [[nodiscard]] Listener listen_anywhere(int flags = 0);
 [[nodiscard]] bool send_all(int descriptor, std::string_view bytes);
-// Waits for bytes and appends them. Returns false if the connection is lost.
+// Blocks until bytes arrive, and appends them to `heard`. Returns false if the connection is lost
+// or the read times out.
 [[nodiscard]] bool read_more(int descriptor, std::string& heard);
 // Polls `is_done` until it returns true. Fails the run after kTimeoutSeconds.
 void wait_for(std::string_view what, const std::function<bool()>& is_done);
 
 using Words = std::vector<std::string>;
 
-// Encode a bulk string and a command in RESP.
+// These functions encode a bulk string and a command in RESP, the Redis protocol.
 [[nodiscard]] std::string bulk(std::string_view word);
 [[nodiscard]] std::string command_of(const Words& words);
 // Returns the size of the response at the front of `heard`, or zero if it is incomplete.
 [[nodiscard]] size_t resp_size(std::string_view heard);
 
-// A blocking connection. A lost connection or an error response fails the run, except in try_hear()
-// and try_ask().
+// A blocking Redis client. A lost connection or an error response fails the run, except in
+// try_hear() and try_ask().
 class RedisClient {
  public:
   explicit RedisClient(uint16_t port) : descriptor_(connect_to(port)) {}
@@ -48,11 +51,13 @@ class RedisClient {
   // Returns the next response, undecoded.
   std::string hear();
   std::string ask(const Words& words);
-  // These return the response, which may be an error, or "" if the connection is lost.
+  // Unlike hear() and ask(), these two functions do not fail the run. They return an error response
+  // as it is, and "" if the connection is lost.
   [[nodiscard]] std::string try_hear();
   [[nodiscard]] std::string try_ask(const Words& words);
   [[nodiscard]] uint64_t ask_number(const Words& words);
-  // Sends `count` commands in pipelines. Returns how many responses began with `response`.
+  // Sends command(0) to command(count - 1), pipelined. Returns how many of the responses began with
+  // `response`.
   uint64_t ask_many(uint64_t count, const std::function<Words(uint64_t number)>& command,
                     std::string_view response = {});
   [[nodiscard]] int descriptor() const { return descriptor_; }

@@ -140,7 +140,7 @@ bool Host::leads_all() {
     const std::vector<NodeId>& voters = group->raft().config().voters;
     const bool votes = std::find(voters.begin(), voters.end(), node->id()) != voters.end();
     if (id == meta::kMetaGroup && !votes) {
-      continue;  // it has at most five voters, and a learner never leads
+      continue;  // the meta group has few voters; this node is a learner and cannot lead it
     }
     all = all && group->leads() && group->applied() >= group->raft().last_index();
   }
@@ -255,7 +255,7 @@ class Clients {
     kv::encode(kv::Command(std::move(many)), body_);
   }
 
-  // Avoids printf, which would take a noticeable share of the CPU.
+  // Formats the key by hand, because printf would take a noticeable share of the measured CPU time.
   static void make_key(std::string& key, uint64_t number) {
     key.assign("key000000000");
     for (size_t at = key.size(); number > 0; number /= 10) {
@@ -359,8 +359,8 @@ Cluster::Cluster(const HostOptions& options, uint32_t members) {
   own.priority = 10;
   host_ = std::make_unique<Host>(own);
   host_->await("the node with the load to lead", [this] { return host_->leads_all(); });
-  // A new node preallocates its spare segments. Wait for that, so that it does not affect the
-  // results.
+  // A new node preallocates spare WAL segments in the background. Wait until it has finished, so
+  // that this disk traffic does not affect the results.
   (void)host_->run_until(
       [&] { return !own.waits_for_spares || own.is_smallest || settled(own.directory, members); },
       Duration::seconds(20));

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// Embedded load: closed-loop clients that run on the event loop of the leader that they write to,
-// with no network or thread in between. This file also has the nodes for such a cluster.
+// Embedded load: closed-loop clients that run on the leader's own event loop, so that no network or
+// thread switch lies between client and leader. This file also has the classes that start the nodes
+// for such a bench.
 #pragma once
 
 #include <functional>
@@ -22,24 +23,27 @@
 
 namespace quorate::bench {
 
-// A Host is one real node with its own event loop, log files and sockets. A bench's cluster has one
-// node in the bench's process, where the load runs. The others are separate processes of this
-// executable ("bench node ..."). They communicate over loopback TCP.
+// The options of a Host, which is one real node with its own event loop, log files and sockets. One
+// node runs in the bench's process, together with the load. The others are child processes
+// ("quorate-bench node ..."). The nodes communicate over loopback TCP.
 struct HostOptions {
   uint32_t id = 1;
-  uint32_t members = 3;  // the cluster has nodes 1..members; 0: a gateway without data
-  uint32_t known = 3;    // nodes that the gateway knows
+  // The cluster consists of nodes 1 to `members`. With 0, this node starts without replicas and
+  // acts as a gateway, which forwards requests to the cluster.
+  uint32_t members = 3;
+  uint32_t known = 3;  // a gateway is given the addresses of nodes 1 to `known`
   uint32_t groups = 12;
   uint16_t port = 0;      // node n listens on port + n
   std::string directory;  // node n uses directory/n
   int priority = 0;
   int64_t spin_us = 200;
   int64_t snapshot_mb = 64;
-  bool is_smallest = false;  // use little CPU time and long election timeouts
-  uint32_t prefer = 0;       // a Child transfers leadership to this node; 0: never
-  // A Cluster waits until its nodes have preallocated their spare log segments.
+  bool is_smallest = false;  // for --smallest: no busy polling, long election timeouts
+  uint32_t prefer = 0;       // a Child hands its leaderships to this node; 0: it keeps them
+  // If true, Cluster's constructor waits until the nodes have preallocated their spare WAL
+  // segments, so that this disk traffic does not disturb the measurement.
   bool waits_for_spares = true;
-  bool places = false;  // run replica placement, as a server does
+  bool places = false;  // run automatic replica placement, as a real server does
 };
 
 [[nodiscard]] std::string address_of(const HostOptions& options, uint32_t node);
@@ -53,7 +57,8 @@ class Host {
   Host& operator=(const Host&) = delete;
 
   void run_for(Duration duration);
-  // Checks the condition every millisecond. Returns false if it is not true within `limit`.
+  // Runs the event loop and checks `condition` every millisecond. Returns false if it has not
+  // become true within `limit`.
   [[nodiscard]] bool run_until(const std::function<bool()>& condition, Duration limit);
   // Like run_until(), but fails the run after kTimeoutSeconds.
   void await(std::string_view what, const std::function<bool()>& condition);
@@ -88,11 +93,11 @@ class Child {
 };
 
 struct LoadOptions {
-  uint32_t clients = 1;  // each has one request in flight
+  uint32_t clients = 1;  // number of clients; each has one request in flight
   size_t value_bytes = 256;
-  uint32_t batch = 1;       // items of one put_many; 1: put
-  uint32_t keys = 100'000;  // size of the key space; uniform distribution
-  bool by_slot = true;      // route by slot; otherwise client i uses group i mod groups
+  uint32_t batch = 1;       // keys per request; 1 sends a Put, more send a PutMany
+  uint32_t keys = 100'000;  // number of distinct keys, which are chosen uniformly
+  bool by_slot = true;      // route by the key's hash slot; false: one fixed group per client
 };
 
 struct LoadResult {
@@ -102,10 +107,11 @@ struct LoadResult {
   double cpu_seconds = 0;      // all processes of the cluster, including the load
   uint64_t syncs = 0;          // log syncs on the node with the load
   Histogram latency;           // ns per request
-  std::optional<Proof> proof;  // run_load() sets it
+  std::optional<Proof> proof;  // the result of reading keys back; set by run_load()
 
   [[nodiscard]] double per_second() const { return static_cast<double>(items) / seconds; }
-  // p50, p99 and p99.9 in microseconds, CPU seconds per million items, syncs per item.
+  // Returns a text with the latency (p50, p99 and p99.9 in microseconds), the CPU seconds per
+  // million items, and the syncs per item.
   [[nodiscard]] std::string note() const;
 };
 
@@ -118,7 +124,7 @@ struct StoredKey {
   GroupId group;
   std::string key;
 };
-// Reads the keys, each of which must have this value.
+// Reads the keys back, and fails the run unless each has `value`.
 [[nodiscard]] Proof find_keys(Host& host, const std::vector<StoredKey>& keys,
                               std::string_view value, state::ReadMode mode = {});
 
@@ -126,7 +132,8 @@ struct StoredKey {
 // flight. Finally reads back the last key that each client wrote.
 [[nodiscard]] LoadResult run_load(Cluster& cluster, const LoadOptions& options, Duration duration);
 
-// Node 1 runs in this process and leads every group. Nodes 2..n are child processes.
+// A cluster for an embedded load. Node 1 runs in this process and leads every group. The other
+// nodes are child processes.
 class Cluster {
  public:
   Cluster(const HostOptions& options, uint32_t members);
@@ -134,7 +141,7 @@ class Cluster {
   [[nodiscard]] double cpu_seconds() const;
 
  private:
-  // True once every node has its spare segments.
+  // Returns true once every node has preallocated its spare WAL segments.
   [[nodiscard]] static bool settled(const std::string& directory, uint32_t members);
 
   std::vector<std::unique_ptr<Child>> children_;

@@ -41,7 +41,7 @@ struct Worker {
   int descriptor = -1;
   size_t port = 0;  // index into the ports
   uint32_t number = 0;
-  uint64_t life = 0;  // incremented to continue as a new owner
+  uint64_t life = 0;  // part of the owner's name; incremented to continue as a new owner
   bool releasing = false;
   bool shared = false;
   bool inside = false;
@@ -51,7 +51,8 @@ struct Worker {
   std::string heard = {};
 };
 
-// A worker that holds a lock. `life` distinguishes it from later incarnations of that worker.
+// A scheduled release: worker `number` holds its lock until `until`. The entry is ignored if the
+// worker has since become a new owner, which changes its `life`.
 struct Stay {
   uint32_t number;
   uint64_t life;
@@ -99,10 +100,11 @@ class LockLoad {
     }
   }
 
-  // Fails the run unless a failure has been injected.
+  // Errors are expected only after the injected server failure. An earlier error fails the run.
   void note_error(std::string_view what) const { require(fault_at_ != Time::time_point(), what); }
 
-  // The load shares the CPUs with the servers, so idle workers must cost nothing.
+  // Runs one iteration of the load's event loop. It visits only workers that have something to do,
+  // because the load shares the CPUs with the servers that it measures.
   void turn() {
     connect_lost();
     std::array<epoll_event, kEventsMax> events;
@@ -162,8 +164,9 @@ class LockLoad {
     worker.reconnect_at = Time::now() + kReconnectPause;
     lost_.push_back(worker.number);
   }
-  // Closes the connection. The lock stays held until its lease expires, but the worker no longer
-  // counts as a holder, because it cannot know whether it still is one.
+  // Closes the worker's connection. The server keeps its lock until the lease expires. The check
+  // for mutual exclusion stops counting the worker as a holder, because it cannot know when that
+  // is.
   void drop(Worker& worker) {
     if (worker.descriptor >= 0) {
       close(worker.descriptor);
@@ -200,8 +203,8 @@ class LockLoad {
                                    R"(","wait":"30s","lease":"60s"})"));
     }
   }
-  // The worker leaves the resource before it sends the release. Otherwise the next holder could
-  // appear to violate mutual exclusion.
+  // The worker must stop counting as a holder before it sends the release. Otherwise the grant to
+  // the next holder could arrive first, and would look like a violation of mutual exclusion.
   void release(Worker& worker) {
     leave(worker);
     resources_[worker.resource].released = Time::now();
@@ -257,7 +260,8 @@ class LockLoad {
     enter(worker, now);
     inside_.push_back({worker.number, worker.life, now + hold_});
   }
-  // The state of the owner is uncertain, so the worker continues as another owner.
+  // Handles an error response. The old owner may or may not hold the lock now, so the worker
+  // continues under a new owner name.
   void start_over(Worker& worker, const std::string& answer) {
     note_error("a client got the response " + answer);
     ++worker.life;
@@ -276,7 +280,7 @@ class LockLoad {
     result_.longest_gap_ms =
         std::max(result_.longest_gap_ms, seconds_between(last_grant_, now) * 1e3);
     last_grant_ = now;
-    if (resource.released > worker.sent) {  // it was waiting at the time of the release
+    if (resource.released > worker.sent) {  // the worker was already waiting at the last release
       result_.hand_over.record(nanos_between(resource.released, now));
     }
   }
@@ -293,7 +297,7 @@ class LockLoad {
   Prng prng_;
   std::vector<Resource> resources_;
   std::vector<Worker> workers_;
-  std::deque<Stay> inside_;     // in order of release time
+  std::deque<Stay> inside_;     // the scheduled releases, earliest first
   std::vector<uint32_t> lost_;  // workers without a connection
   const int ready_ = epoll_create1(EPOLL_CLOEXEC);
   LockLoadResult result_;

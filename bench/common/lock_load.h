@@ -17,17 +17,18 @@ enum class LockProtocol { kHttp, kResp };
 
 struct LockLoadOptions {
   LockProtocol protocol = LockProtocol::kResp;
-  std::vector<uint16_t> ports;  // clients are spread over them, and fail over
+  std::vector<uint16_t> ports;  // clients are spread over these, and try the next on a failure
   uint32_t clients = 100;
   uint32_t resources = 50;
-  uint32_t domains = 1;  // lock domains for the resources; RESP only
+  uint32_t domains = 1;  // number of lock namespaces to spread the resources over; RESP only
   uint32_t shared_percent = 60;
   bool own_resource = false;  // client i takes resource i and no other
   uint32_t hold_ms = 0;       // how long a client holds a lock
   double seconds = 3;
   std::string name = "bench";  // prefix for resource and owner names
-  // Injects a server failure after a quarter of the time. Requests may fail only after that. The
-  // load continues until a later request is granted.
+  // If set, this is called after a quarter of `seconds` to inject a server failure. Before that, a
+  // failed request fails the run. The load then continues at least until a request that was sent
+  // after the failure is granted.
   std::function<void()> fault = {};
 };
 
@@ -35,19 +36,20 @@ struct LockLoadResult {
   uint64_t operations = 0;  // completed acquires and releases
   uint64_t grants = 0;
   double seconds = 0;
-  double longest_gap_ms = 0;  // between two grants
-  Histogram operation;        // ns from request to response
+  double longest_gap_ms = 0;  // the longest time between two consecutive grants
+  Histogram operation;        // latency of acquires and releases together, in nanoseconds
   Histogram acquire;
   Histogram release;
-  Histogram hand_over;  // from sending a release to the waiter's grant
+  Histogram hand_over;  // nanoseconds from sending a release until a waiting client has the lock
   [[nodiscard]] double per_second() const { return static_cast<double>(operations) / seconds; }
 };
 
 [[nodiscard]] LockLoadResult run_lock_load(const LockLoadOptions& options);
 
-// Creates a deadlock: two owners on different nodes each hold one lock and request the other's. The
-// second lock is in `domain`. Returns the milliseconds until one owner was rejected, or nullopt
-// unless the other then got its lock.
+// Creates a deadlock: two owners on different nodes each hold one lock and request the other's. One
+// lock is in the default lock domain, the other in `domain`. Returns the milliseconds until one
+// owner gets a DEADLOCK error. Returns nullopt if there is no such error, or if the other owner
+// does not get its lock afterwards.
 [[nodiscard]] std::optional<double> time_deadlock(const std::vector<uint16_t>& ports, uint64_t run,
                                                   const std::string& domain);
 

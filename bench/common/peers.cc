@@ -141,8 +141,9 @@ bool Relay::deliver(Direction& direction) {
 
 namespace {
 
-// A leader moves to its preferred node after leading for three seconds, at three transfers per
-// second and node. A client that looked up the leader earlier would end up at a forwarding node.
+// Leader balancing starts only after a leader has led for three seconds, and then moves about three
+// groups per second and node. A bench must wait for it: otherwise it could look up a leader that
+// then moves, and would measure a node that only forwards requests.
 constexpr auto kBalanceBegins = std::chrono::milliseconds(3'500);
 constexpr auto kLeaderPollInterval = std::chrono::milliseconds(250);
 constexpr int kStablePolls = 5;
@@ -311,7 +312,7 @@ QuorateStore::QuorateStore(const Arguments& arguments, const std::string& direct
       relay_(relay),
       flags_(std::move(flags)) {
   if (is_smallest_) {
-    // These save processor time, and keep a busy machine from causing an election.
+    // These flags save CPU time, and keep a busy machine from causing an unwanted election.
     flags_.insert(flags_.end(), {"--storage-segment-bytes", "1MiB", "--loop-spin", "0s",
                                  "--consensus-election-timeout-min", "1500ms",
                                  "--consensus-election-timeout-max", "2s"});
@@ -359,7 +360,8 @@ void QuorateStore::lose_node(uint16_t port) {
   std::filesystem::remove_all(directory_ + "/" + std::to_string(place_of(port) + 1));
 }
 
-// With --smallest, all requests after a restart are retried, so balance does not matter.
+// With --smallest, benches retry all requests after a restart, so they need not wait until the
+// leaders have stopped moving.
 void QuorateStore::wait_until_stable() const {
   wait_until_ready();
   if (!is_smallest_) {
@@ -373,7 +375,8 @@ void QuorateStore::wait_until_ready() const {
   }
 }
 
-// A request may fail while its leader moves.
+// Waits until every node leads a group and no leader has moved for kStablePolls polls, but at most
+// for kPollsMax polls. A request may fail while its leader moves, which would fail the run.
 void QuorateStore::wait_for_balance() const {
   if (ports_.size() == 1) {
     std::this_thread::sleep_for(std::chrono::seconds(is_smallest_ ? 0 : 1));
@@ -401,7 +404,7 @@ std::vector<uint16_t> QuorateStore::http_ports() const {
   return ports;
 }
 
-// The default keyspace has one partition, which is the first group.
+// The default keyspace is stored entirely in the first data group, which also owns hash slot 0.
 uint16_t QuorateStore::leader() const {
   settled_.wait();
   return leaders_by_slot().front();
@@ -463,7 +466,8 @@ std::string RabbitCluster::installed() {
   return std::filesystem::exists(server) ? server : std::string();
 }
 
-// All its files and its epmd (the Erlang name server) are private to this run.
+// The cluster uses its own files and its own epmd (the Erlang name server), so that it does not
+// interfere with another RabbitMQ on this machine.
 RabbitCluster::RabbitCluster(const std::string& directory)
     : epmd_port_(std::to_string(ports_.front() + 200)) {
   const int port = ports_.front() - 1;
@@ -484,7 +488,7 @@ RabbitCluster::RabbitCluster(const std::string& directory)
         std::vector<std::string>{
             "/usr/bin/env", "HOME=" + home, "ERL_EPMD_PORT=" + epmd_port_,
             "ERL_EPMD_ADDRESS=127.0.0.1",
-            "RUNNING_UNDER_SYSTEMD=1",  // keeps it a single process that can be killed
+            "RUNNING_UNDER_SYSTEMD=1",  // makes the script run as one process that can be killed
             "RABBITMQ_NODENAME=" + rabbit_node(node), "RABBITMQ_NODE_IP_ADDRESS=127.0.0.1",
             "RABBITMQ_NODE_PORT=" + std::to_string(port + node),
             "RABBITMQ_DIST_PORT=" + std::to_string(port + 100 + node),
@@ -493,7 +497,7 @@ RabbitCluster::RabbitCluster(const std::string& directory)
             "RABBITMQ_ENABLED_PLUGINS_FILE=" + home + "/plugins", installed()},
         own + ".log"));
     if (node == 1) {
-      std::this_thread::sleep_for(std::chrono::seconds(2));  // node 1 writes the shared cookie
+      std::this_thread::sleep_for(std::chrono::seconds(2));  // let node 1 write the Erlang cookie
     }
   }
 }

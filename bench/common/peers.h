@@ -36,15 +36,17 @@ class Relay {
 
   // Returns the relay port that forwards to `target`.
   [[nodiscard]] uint16_t port_to(uint16_t target);
-  // Delays `ppm` packets per million by two extra round trips, as after a packet loss.
+  // Delays `ppm` out of a million packets by two extra round trips, to simulate packet loss and
+  // retransmission.
   void set_late(uint32_t ppm) { late_ppm_ = ppm; }
 
  private:
   struct Direction {
     int source = -1;
     int target = -1;
-    std::deque<std::pair<Time::time_point, std::string>> flying = {};  // an empty string marks EOF
-    bool has_ended = false;                                            // the source is at EOF
+    // The delayed data, each piece with its delivery time. An empty string marks EOF.
+    std::deque<std::pair<Time::time_point, std::string>> flying = {};
+    bool has_ended = false;   // the source is at EOF
     bool is_blocked = false;  // the target's buffer is full
   };
   struct Connection {
@@ -56,7 +58,7 @@ class Relay {
   void wait();
   void accept_all();
   void read_from(Direction& direction);
-  // Returns false if the connection has ended.
+  // Forwards the data whose delay has passed. Returns false if the connection has ended.
   [[nodiscard]] static bool deliver(Direction& direction);
 
   const std::chrono::microseconds round_trip_;
@@ -70,10 +72,10 @@ class Relay {
   std::thread thread_;
 };
 
-// A program that runs until the object is destroyed; it also dies with this process.
+// A child process. It is killed when this object is destroyed, or when this process dies.
 class Program {
  public:
-  // Its output goes to `log`; if that is empty, to the output of this process.
+  // `words` is the argv. Output is appended to the file `log`, or is not redirected if `log` is "".
   Program(std::vector<std::string> words, const std::string& log);
   ~Program();
   Program(const Program&) = delete;
@@ -96,7 +98,7 @@ class Program {
 // Returns the first word of the form 1.2.3, or "none".
 [[nodiscard]] std::string version_in(const std::string& text);
 
-// A server, or several that form one cluster.
+// The processes of one system under test: a single server, or the nodes of a cluster.
 class Store {
  public:
   explicit Store(uint32_t nodes);
@@ -105,12 +107,13 @@ class Store {
   [[nodiscard]] const std::vector<uint16_t>& ports() const { return ports_; }
   // The port of the node that handles writes without forwarding.
   [[nodiscard]] virtual uint16_t leader() const { return ports_.front(); }
-  // The total over all processes.
+  // Returns the CPU time that all processes have used together.
   [[nodiscard]] double cpu_seconds() const;
   [[nodiscard]] std::vector<double> cpu_seconds_of_each() const;
-  // The memory of the largest process.
+  // Returns the resident memory of the largest process, in MiB.
   [[nodiscard]] double resident_mb() const;
-  // Waits, for a few seconds at most, until background work is done.
+  // Waits until the processes use less than a fifth of a core, which means that background work
+  // such as a snapshot has finished. Gives up after about nine seconds.
   void wait_until_idle() const;
 
  protected:
@@ -118,7 +121,7 @@ class Store {
   std::vector<std::unique_ptr<Program>> programs_;
 };
 
-// redis-server with appendfsync always.
+// A single redis-server that syncs every write (appendfsync always).
 class RedisStore final : public Store {
  public:
   explicit RedisStore(const std::string& directory);
@@ -127,9 +130,9 @@ class RedisStore final : public Store {
   [[nodiscard]] static std::string version();
 };
 
-// A Quorate cluster with default settings except for the given flags. A node is identified by its
-// RESP port. The cluster balances its leaders in the background, so other measurements can run
-// meanwhile; leader() and leader_of_name() wait for that.
+// A Quorate cluster with default settings except for `flags`. Methods identify a node by its RESP
+// port. The constructor returns while the cluster is still starting and balancing its leaders, so
+// other measurements can run meanwhile. leader() and leader_of_name() wait until it has finished.
 class QuorateStore final : public Store {
  public:
   QuorateStore(const Arguments& arguments, const std::string& directory, uint32_t nodes,
@@ -139,7 +142,7 @@ class QuorateStore final : public Store {
   void kill_node(uint16_t port) { programs_[place_of(port)].reset(); }
   // Kills the node and deletes its data.
   void lose_node(uint16_t port);
-  // Restarts the node and waits until the cluster has settled with it.
+  // Restarts a killed node, and waits as wait_until_stable() does.
   void start_node(uint16_t port) {
     launch_node(port);
     wait_until_stable();
@@ -152,9 +155,10 @@ class QuorateStore final : public Store {
 
   [[nodiscard]] static uint16_t http_of(uint16_t port) { return static_cast<uint16_t>(port + 100); }
   [[nodiscard]] std::vector<uint16_t> http_ports() const;
-  // The leader of the default keyspace.
+  // Returns the RESP port of the node that leads the default keyspace.
   [[nodiscard]] uint16_t leader() const override;
-  // The leader for a name of another service, such as that of a queue.
+  // Returns the RESP port of the node that leads the group for `name`, which is the name of a
+  // queue, a lock domain or a task pool, for example.
   [[nodiscard]] uint16_t leader_of_name(const std::string& name) const;
   [[nodiscard]] uint16_t other_than(uint16_t port) const {
     return ports_[(place_of(port) + 1) % ports_.size()];
@@ -171,7 +175,7 @@ class QuorateStore final : public Store {
 
   const std::string directory_;
   const bool is_smallest_;
-  Relay* const relay_;  // between the nodes; null: none
+  Relay* const relay_;  // delays the traffic between the nodes; may be null
   std::vector<std::string> flags_;
   std::shared_future<void> settled_;
 };

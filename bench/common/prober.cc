@@ -17,12 +17,15 @@
 namespace quorate::bench {
 namespace {
 
-// A higher priority than the prober's.
+// The real-time priority of the threads that detect suspensions. It is above the prober's, so that
+// the prober cannot delay them.
 constexpr int kRank = 2;
-// A hypervisor that polls for a core's next wakeup counts that as work. With wakeups every 200 us,
-// the core would look permanently busy and be throttled.
+// The sleep time of those threads. It must not be much shorter: a hypervisor that polls for a
+// core's next wakeup counts the polling as work. With wakeups every 200 us, the core would look
+// permanently busy and be throttled.
 constexpr Duration kSleep = Duration::millis(1);
-// A wakeup on an idle core takes a tenth of this.
+// A wakeup that is late by more than this counts as a suspension. A normal wakeup on an idle core
+// is late by about a tenth of this.
 constexpr Duration kLate = Duration::micros(300);
 
 bool stay_on(unsigned core) {
@@ -132,7 +135,8 @@ void Prober::stop() {
 }
 
 void Prober::run() {
-  // A client on another machine would not compete for the CPU with the load that it measures.
+  // Use a real-time priority, so that the prober does not wait for a core behind the server and the
+  // load. A real client on another machine would not have to either.
   (void)take_rank(1);
   const std::string value(kProbeValueBytes, 'p');
   const Instant begin = clock_.now();
@@ -183,7 +187,8 @@ void Prober::ask_due(Link& link, Instant now) {
   require(send_all(link.descriptor, requests), "a probe has lost its connection");
 }
 
-// A write is answered with "+OK", and a read with "$100" and the value.
+// Reads responses and records their latencies. A write must return "+OK", and a read a bulk string
+// of 100 bytes.
 void Prober::hear(Link& link) {
   require(read_more(link.descriptor, link.answer), "a probe has lost its connection");
   const Instant now = clock_.now();

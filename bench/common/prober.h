@@ -15,13 +15,14 @@
 
 namespace quorate::bench {
 
-// Gives this thread the real-time priority `rank`. Returns false if that is not permitted.
+// Gives this thread the real-time (SCHED_FIFO) priority `rank`. Returns false if the process is not
+// permitted to do that.
 [[nodiscard]] bool take_rank(int rank);
 
-// Measures when the machine itself was suspended: a hypervisor can take a core away for
-// milliseconds. One real-time thread per core sleeps and wakes continuously. If it wakes late, all
-// other threads on that core were delayed too. Without the right to use real-time priorities,
-// nothing is measured.
+// Detects the periods in which the machine itself was suspended: a hypervisor can take a core away
+// for milliseconds. One real-time thread per core sleeps for a millisecond at a time. If it wakes
+// late, all other threads on that core were delayed too. If the process may not use real-time
+// priorities, nothing is detected and watched() returns false.
 class Standstills {
  public:
   Standstills();
@@ -32,7 +33,7 @@ class Standstills {
   // Stops measuring. Must be called before within().
   void stop();
   [[nodiscard]] bool watched() const { return watched_; }
-  // Returns for how long any core was suspended between the two times.
+  // Returns the total time between `begin` and `end` during which at least one core was suspended.
   [[nodiscard]] Duration within(Instant begin, Instant end) const;
 
  private:
@@ -53,7 +54,7 @@ class Standstills {
 
 struct Probe {
   Instant due;
-  Duration took;  // from when it was due, not from when it could be sent
+  Duration took;  // latency, measured from `due` even if the request was sent later
   bool writes = false;
 };
 
@@ -79,7 +80,8 @@ class Prober {
 
   // Stops probing. Must be called before seen().
   void stop();
-  // If `standstills` is given, the time during which the machine was suspended is subtracted.
+  // Summarizes the probes that were in flight between `begin` and `end`. If `standstills` is given,
+  // the time during which the machine was suspended is subtracted from each latency.
   [[nodiscard]] Seen seen(Instant begin, Instant end,
                           const Standstills* standstills = nullptr) const;
 

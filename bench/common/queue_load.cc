@@ -24,8 +24,8 @@ constexpr auto kTurnLongest = std::chrono::milliseconds(5);
 constexpr auto kComeBackPause = std::chrono::milliseconds(20);
 // After this long without progress, undelivered messages count as lost.
 constexpr auto kQueueTimeout = std::chrono::seconds(kTimeoutSeconds / 2);
-// An acknowledgement without a response counts as accepted if its message is not redelivered within
-// this many lease periods.
+// If the response to an acknowledgement was lost, the acknowledgement counts as successful when the
+// message is not redelivered within this many lease periods.
 constexpr uint32_t kLeasesOfDoubt = 2;
 constexpr int kAnswersMax = 256;
 
@@ -101,7 +101,7 @@ class QueueLoad {
 
   enum class Phase : uint8_t { kStock, kMeasure, kDrain };
 
-  // Enqueues the stock as fast as possible, without consumers.
+  // Enqueues the initial backlog (`stock` messages) as fast as possible, while consumers are idle.
   void stock_up() {
     phase_ = Phase::kStock;
     progress_ = Time::now();
@@ -118,7 +118,8 @@ class QueueLoad {
     });
   }
   [[nodiscard]] bool has_fault() const { return first_after_fault_ != 0; }
-  // Time alone does not end a measurement, because a slow machine may not have done anything yet.
+  // Returns true once there is something to report: an acknowledged message or, with an injected
+  // failure, a recovery of every queue. On a slow machine this can take longer than `seconds`.
   [[nodiscard]] bool has_measured() const {
     return options_.fault ? recovered_.size() == options_.queues : result_.settled > 0;
   }
@@ -127,7 +128,7 @@ class QueueLoad {
     if (phase_ == Phase::kMeasure && seconds_between(begun_, now) >= options_.seconds &&
         has_measured()) {
       phase_ = Phase::kDrain;
-      for (const Time::time_point last : last_delivery_) {  // an outage may last until now
+      for (const Time::time_point last : last_delivery_) {  // count a pause that has not ended
         result_.longest_gap_ms = std::max(result_.longest_gap_ms, seconds_between(last, now) * 1e3);
       }
     }
@@ -157,7 +158,7 @@ class QueueLoad {
       return;
     }
     if (worker.produces && worker.batch.first != 0) {
-      ask(worker, Asked::kSend);  // retry: the outcome is unknown
+      ask(worker, Asked::kSend);  // resend the batch, whose response was lost
     } else if (keeps_rate(worker)) {
       idle_[worker.produces ? 0 : 1].push_back(worker.number);
     } else {
@@ -175,13 +176,14 @@ class QueueLoad {
     const bool may_send =
         phase_ == Phase::kStock ? messages_.size() < options_.stock : phase_ == Phase::kMeasure;
     if (may_send) {
-      worker.batch = {messages_.size() + 1, options_.batch};  // numbers begin with one
+      worker.batch = {messages_.size() + 1, options_.batch};  // message numbers start at 1
       messages_.resize(messages_.size() + options_.batch, Message{.due = due});
       ask(worker, Asked::kSend);
     }
   }
 
-  // Assigns due requests to idle clients. If none is idle, the delay counts as latency.
+  // Hands the requests of an open-loop load to idle clients as they become due. If no client is
+  // idle, the request is sent late, and the delay counts towards its latency.
   void keep_rate(Time::time_point now) {
     const auto distance = std::chrono::nanoseconds(
         options_.per_second > 0 ? static_cast<int64_t>(1e9 / options_.per_second) : 0);
@@ -275,7 +277,7 @@ class QueueLoad {
     }
     worker.asked.clear();
     worker.heard.clear();
-    worker.taken.clear();  // their leases expire, and they are redelivered
+    worker.taken.clear();  // the server redelivers these messages when their leases expire
     move_on(worker);
   }
 
@@ -385,7 +387,8 @@ class QueueLoad {
     last = now;
     ask(worker, Asked::kSettle);
   }
-  // The consumer may get a message before the producer gets its confirmation.
+  // Marks the worker's messages as acknowledged. This can happen before the producer has received
+  // the confirmation of the enqueue; such a message is never counted in open_.
   void confirm_settled(QueueClient& worker, Time::time_point now) {
     for (const Taken& taken : worker.taken) {
       Message& message = messages_[taken.number - 1];
@@ -402,13 +405,13 @@ class QueueLoad {
   Phase phase_ = Phase::kMeasure;
   std::vector<QueueClient> workers_;
   std::vector<uint32_t> lost_;                // clients without a connection
-  std::array<std::deque<uint32_t>, 2> idle_;  // producers and consumers that wait for their turn
+  std::array<std::deque<uint32_t>, 2> idle_;  // producers [0] and consumers [1] without a request
   std::array<Time::time_point, 2> next_due_ = {};
   std::vector<Message> messages_;                // indexed by message number - 1
-  int64_t open_ = 0;                             // sent and not settled
+  int64_t open_ = 0;                             // messages enqueued but not yet acknowledged
   std::vector<Time::time_point> last_delivery_;  // per queue
   uint64_t first_after_fault_ = 0;               // first message number after the failure
-  std::set<uint32_t> recovered_;                 // queues that have delivered such a message
+  std::set<uint32_t> recovered_;                 // queues that delivered a message sent after it
   const int ready_ = epoll_create1(EPOLL_CLOEXEC);
   std::string request_;
   std::array<char, 262'144> bytes_ = {};

@@ -15,7 +15,7 @@
 namespace quorate::bench {
 
 struct QueueLoadOptions {
-  MakeWire wire;               // called once for each client
+  MakeWire wire;               // creates the protocol encoder; called once for each client
   std::string name = "bench";  // prefix of the queue names
   // Clients of queue n connect to ports[n % ports.size()], and fail over to the next port.
   std::vector<uint16_t> ports;
@@ -24,17 +24,19 @@ struct QueueLoadOptions {
   uint32_t queues = 10;
   uint32_t batch = 1;  // maximum number of messages per request
   uint32_t lease_seconds = 30;
-  // If not zero, an open-loop load of this many requests per second. Zero: a closed loop.
+  // The request rate of an open-loop load. With 0, the load is a closed loop: each client sends its
+  // next request as soon as it has a response.
   double per_second = 0;
-  // Number of messages enqueued before the measurement. Consumers then follow the producers' rate
-  // and always find a message. Without a stock, they wait for messages.
+  // The number of messages to enqueue before the measurement starts. With such a backlog, consumers
+  // always find a message, and in an open-loop load they send requests at the producers' rate.
+  // Without it, they block until a message arrives.
   uint32_t stock = 0;
-  bool keep = false;   // stop after enqueuing the stock; consume nothing
-  bool names = false;  // give messages IDs, so that producers can retry safely
-  double seconds = 3;  // producers stop then; the run ends when all messages are acknowledged
-  // Injects a server failure after a quarter of that time. Without it, an error, a lost connection
-  // or a duplicate fails the run. Producers continue until each queue has delivered a later
-  // message.
+  bool keep = false;   // only enqueue the `stock` messages, and consume nothing
+  bool names = false;  // give messages deduplication IDs, so that producers can retry safely
+  double seconds = 3;  // how long producers send; consumers then drain the queues
+  // If set, this is called after a quarter of `seconds` to inject a server failure. Producers then
+  // continue at least until each queue has delivered a message that was sent after the failure. If
+  // it is not set, any error, lost connection or duplicate delivery fails the run.
   std::function<void()> fault = {};
 };
 
@@ -45,9 +47,9 @@ struct QueueLoadResult {
   uint64_t doubles = 0;       // duplicate deliveries
   uint64_t cut = 0;           // connections that were lost
   double seconds = 0;         // from the first request to the last acknowledgement
-  double longest_gap_ms = 0;  // between two deliveries of one queue, while producers send
-  Histogram enqueue;          // ns from an enqueue's due time to its response
-  Histogram dequeue;          // the same for consume requests, if there is a stock
+  double longest_gap_ms = 0;  // longest pause between deliveries of a queue while producers send
+  Histogram enqueue;          // ns from when an enqueue was due until its response
+  Histogram dequeue;          // ns from when a consume was due until its response; needs a `stock`
   Histogram delivery;         // ns from when a message was due to be sent until a consumer has it
   [[nodiscard]] Proof proof() const { return {"messages delivered", delivered, sent}; }
   [[nodiscard]] double per_second() const {

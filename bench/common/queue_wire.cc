@@ -163,7 +163,8 @@ constexpr char kHeaderFrame = 2;
 constexpr char kBodyFrame = 3;
 constexpr char kFrameEnd = '\xCE';
 
-// Class and method as one number.
+// Each AMQP method is identified by its class id in the upper 16 bits and its method id in the
+// lower.
 constexpr uint64_t kStart = 10 << 16 | 10;
 constexpr uint64_t kStartOk = 10 << 16 | 11;
 constexpr uint64_t kTune = 10 << 16 | 30;
@@ -282,7 +283,7 @@ class AmqpWire final : public QueueWire {
     first_ = sent_ + 1;
     sent_ += batch.count;
   }
-  // The broker pushes deliveries without a request.
+  // An AMQP broker pushes messages to its consumers, so there is no request to send.
   void consume(std::string_view, const Take&, std::string&) override {}
   void acknowledge(std::string_view, const std::vector<Taken>& taken, std::string& out) override {
     constexpr uint64_t kAllBefore = 1;
@@ -300,7 +301,7 @@ class AmqpWire final : public QueueWire {
     std::vector<Taken> all;
     for (Frame frame = frame_at(answer); frame.size > 0; frame = frame_at(answer)) {
       if (frame.is(kDeliver)) {
-        const size_t tag = 5 + read_number(frame.payload, 4, 1);  // after the consumer tag
+        const size_t tag = 5 + read_number(frame.payload, 4, 1);  // offset of the delivery tag
         all.push_back({std::string(frame.payload.substr(tag, 8)), UINT64_MAX});
       } else if (frame.type == kBodyFrame && !all.empty()) {
         all.back().number = number_in(frame.payload);
@@ -313,7 +314,7 @@ class AmqpWire final : public QueueWire {
   [[nodiscard]] bool answers_settle() const override { return false; }
 
  private:
-  // Reads exactly one frame.
+  // Reads exactly one frame, and returns true if it is the method `what`.
   static bool hear(int descriptor, uint64_t what) {
     std::string frame(kHeadBytes, '\0');
     if (recv(descriptor, frame.data(), kHeadBytes, MSG_WAITALL) != kHeadBytes) {
@@ -329,14 +330,15 @@ class AmqpWire final : public QueueWire {
     return send_all(descriptor, frames) && hear(descriptor, answer);
   }
 
-  // Publisher confirms arrive in any order. Each covers one message, or all messages up to its tag.
+  // Returns the size of the publisher confirms for the last batch, or 0 if some are still missing.
+  // They arrive in any order, and each confirms one message or all messages up to its tag.
   [[nodiscard]] size_t confirmed(std::string_view heard) const {
     std::vector<bool> is_there(sent_ - first_ + 1);
     size_t size = 0;
     for (Frame frame = frame_at(heard); frame.size > 0; frame = frame_at(heard.substr(size))) {
       size += frame.size;
       if (!frame.is(kAck)) {
-        return size;  // is_good() will reject it
+        return size;  // an unexpected frame, which is_good() will reject
       }
       const uint64_t tag = read_number(frame.payload, 4, 8);
       const bool all_before = read_number(frame.payload, 12, 1) != 0;
@@ -349,7 +351,7 @@ class AmqpWire final : public QueueWire {
     }
     return 0;
   }
-  // Returns the size of all complete messages.
+  // Returns the size of the complete deliveries at the front of `heard`, or 0 if there is none.
   [[nodiscard]] size_t delivered(std::string_view heard) const {
     size_t size = 0;
     size_t whole = 0;
@@ -452,8 +454,8 @@ class NatsWire final : public QueueWire {
     }
     sent_ = batch.count;
   }
-  // A pull request stays open until all its messages have arrived, so send a new one only after
-  // that.
+  // A JetStream pull request stays open until it has delivered all the messages that it asked for,
+  // or expires. A new request is sent only when the previous one has ended.
   void consume(std::string_view queue, const Take& consume, std::string& out) override {
     if (asked_ == 0) {
       asked_ = consume.limit;
@@ -491,7 +493,7 @@ class NatsWire final : public QueueWire {
   [[nodiscard]] std::vector<Taken> taken(std::string_view answer) const override {
     std::vector<Taken> all;
     for (Event event = event_at(answer); event.size > 0; event = event_at(answer)) {
-      if (event.is_message()) {  // subject, number of the subscription, reply, size
+      if (event.is_message()) {  // the head is "MSG subject sid reply size"; acks go to `reply`
         const size_t end = event.head.rfind(' ');
         const size_t begin = event.head.rfind(' ', end - 1) + 1;
         all.push_back({std::string(event.head.substr(begin, end - begin)), number_in(event.body)});
@@ -504,7 +506,8 @@ class NatsWire final : public QueueWire {
   [[nodiscard]] bool answers_settle() const override { return false; }
 
  private:
-  // Reads until `text` has arrived. Only for the setup, when no other data follows.
+  // Reads until `text` has arrived, and discards everything that it has read. It is therefore only
+  // suitable for the handshake.
   static bool hear(int descriptor, std::string_view text) {
     std::string heard;
     while (heard.find(text) == std::string::npos || !heard.ends_with(kNatsLineEnd)) {

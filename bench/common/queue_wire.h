@@ -45,13 +45,15 @@ class QueueWire {
     bool produces = false;
     uint32_t limit = 1;  // maximum number of messages per consume
   };
-  // Prepares a new connection; blocks. Returns false if the server does not respond as expected.
+  // Performs the protocol's handshake on a new connection, and blocks until it is done. Returns
+  // false if the server does not respond as expected.
   [[nodiscard]] virtual bool open(int descriptor, const Opening& opening) {
     (void)descriptor, (void)opening;
     return true;
   }
 
-  // These append a request to `out`. With `names`, messages carry IDs for deduplication.
+  // The next three functions append a request to `out`. If `names` is true, send() gives the
+  // messages deduplication IDs, in the protocols that implement this (HTTP and RESP).
   virtual void send(std::string_view queue, const Batch& batch, bool names, std::string& out) = 0;
   virtual void consume(std::string_view queue, const Take& consume, std::string& out) = 0;
   virtual void acknowledge(std::string_view queue, const std::vector<Taken>& taken,
@@ -64,12 +66,14 @@ class QueueWire {
   [[nodiscard]] virtual std::vector<Taken> taken(std::string_view answer) const = 0;
   // True if a client may send the next request before the previous response has arrived.
   [[nodiscard]] virtual bool pipelines() const = 0;
-  // False if the protocol has no response to an acknowledgement; it then counts once it is sent.
+  // Returns false if the server sends no response to an acknowledgement. The workload then counts a
+  // message as acknowledged as soon as it sends the request.
   [[nodiscard]] virtual bool answers_settle() const { return true; }
 
  protected:
   void add_body(uint64_t number, std::string& out) const;
-  // Parses the message number that follows the marker.
+  // Returns the number in the first message body in `text`, which follows the marker "m=". Returns
+  // UINT64_MAX if there is no marker.
   [[nodiscard]] static uint64_t number_in(std::string_view text);
 
   const size_t bytes_;

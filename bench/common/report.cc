@@ -71,7 +71,7 @@ std::string processor_model() {
   return "unknown";
 }
 
-// Some benches open 10,000 connections.
+// Raises the limit on open files to its maximum, because some benches open 10,000 connections.
 void allow_many_files() {
   rlimit files = {};
   if (getrlimit(RLIMIT_NOFILE, &files) == 0) {
@@ -240,7 +240,7 @@ namespace {
 constexpr double kPlotWidth = 1'000;
 constexpr double kPlotHeight = 260;
 constexpr double kTextHeight = 40;
-constexpr double kGap = 0.25;  // fraction of the width of a group of bars
+constexpr double kGap = 0.25;  // the share of each group's width that is left empty
 
 constexpr const char* kStyle = R"(
 :root { color-scheme: light dark; --line: #8884; --theirs: #9a9a9a; --ours: #2f6fde; }

@@ -4,10 +4,10 @@
 //   {"machine": {...}, "rows": [{"id", "what", "value", "unit", "bar", "better", "ok",
 //                                "note", "proof", "figures"}]}
 //
-// A row is one measurement, and its "bar" is its target; "ok" says whether this run reached it. A
-// skipped row has neither value nor verdict, and its note gives the reason. Absolute numbers from a
-// noisy machine say little, so wherever possible a row is a ratio to another system, or to the
-// hardware baseline, measured in the same run.
+// A row is one measurement. Its "bar" is the target value, and "ok" says whether this run reached
+// it. A skipped row has null for "value" and "ok", and its note gives the reason. Absolute numbers
+// from a noisy machine say little, so wherever possible a row is a ratio to another system, or to
+// the hardware baseline, measured in the same run.
 #pragma once
 
 #include <chrono>
@@ -26,19 +26,21 @@ namespace quorate::bench {
 
 // Two rules keep a bench from reporting a result for requests that failed or stored nothing:
 //
-// 1. Bench clients never return errors that a row could overlook. They call fail(). Only a load
-//    that kills a node, and a wait for a server, may retry.
-// 2. Report::add() requires a Proof, which can be constructed only if the row's data was found
-//    after its load. A row without that check does not compile.
+// 1. Bench clients call fail() on an error instead of returning it, so it cannot be overlooked.
+//    They may retry only in a bench that kills a node, or while waiting for a server to start.
+// 2. Report::add() takes a Proof, which can be constructed only if the expected data was found on
+//    the server after the load. A measurement without that check does not compile.
 
 // A server that does not respond for this long has failed. No result depends on this limit, and
 // even a busy machine must not reach it.
 inline constexpr int kTimeoutSeconds = 120;
 
-// Exits with code 1; callable from any thread. The servers die with it, and their logs are kept.
+// Prints `why` and exits with code 1. It may be called from any thread. The server processes die
+// with this one, and their logs are kept.
 [[noreturn]] void fail(std::string_view why);
 void require(bool holds, std::string_view otherwise);
 
+// Evidence that a workload had its effect, such as the number of written keys that were read back.
 class Proof {
  public:
   // Fails the run unless `found` equals `expected`, which must not be zero. `found` must come from
@@ -61,19 +63,19 @@ struct Row {
   Better better = Better::kHigher;
   std::string note;  // percentiles, CPU time and other details; not judged
   std::vector<std::pair<std::string, double>> metrics = {};  // numbers from the note, for tools
-  std::string proof = {};  // set by the report; empty: the row was skipped
+  std::string proof = {};  // the text of the Proof; empty if the row was skipped
 
   [[nodiscard]] bool ok() const { return better == Better::kHigher ? value >= bar : value <= bar; }
 };
 
 struct Arguments {
   std::string name;
-  bool quick = false;     // ends within 40 seconds; also set if `smallest` is
-  bool smallest = false;  // only checks that each row works, even on a slow machine
+  bool quick = false;     // --quick: finish within 40 seconds; implied by `smallest`
+  bool smallest = false;  // --smallest: only check that each measurement runs
   std::string json;       // file to write; empty: none
   std::string only;       // comma-separated ID prefixes of the rows to run
   std::string directory;  // where data goes; empty: under the current directory
-                          // Used only by the comparisons with published results:
+  // The following options are used only by the comparisons with published results.
   std::vector<uint32_t> cluster_sizes = {1, 3, 5};
   uint64_t operations = 1'000;
   uint32_t runs = 3;
@@ -84,19 +86,21 @@ struct Arguments {
                         std::type_identity_t<T> if_smallest) const {
     return smallest ? if_smallest : quick ? if_quick : if_full;
   }
-  // `id` is the ID of a row, or the common prefix of rows that are measured together.
+  // Returns true if --only is absent or selects `id`, which is the ID of a row or the common prefix
+  // of rows that are measured together.
   [[nodiscard]] bool wants(std::string_view id) const;
 };
 
 using Time = std::chrono::steady_clock;
 
-// Zero if there are no values.
+// Returns the median, or 0 if `values` is empty.
 [[nodiscard]] double median(std::vector<double> values);
 [[nodiscard]] double micros_since(Time::time_point begin);
-// Zero if `end` is before `begin`.
+// Returns the nanoseconds from `begin` to `end`, or 0 if `end` is earlier.
 [[nodiscard]] uint64_t nanos_between(Time::time_point begin, Time::time_point end);
 [[nodiscard]] double seconds_between(Time::time_point begin, Time::time_point end);
-// Returns a quantile (parts per million) of a histogram of nanoseconds, in milliseconds.
+// Returns a quantile of a histogram of nanoseconds, converted to milliseconds. `ppm` is in parts
+// per million: 990'000 is p99.
 [[nodiscard]] double millis_at(const Histogram& took, uint32_t ppm);
 
 class Report {
@@ -131,9 +135,9 @@ class Report {
 // Adds the facts needed to interpret the results: processor, cores, memory and kernel.
 void describe_machine(Report& report);
 
-// The frame of every bench. Prints `about` and the machine, calls `run` with a temporary directory,
-// and writes the JSON. `run` must call header() after its own facts and before its first row.
-// Returns the exit code.
+// Runs a bench: prints `about` and a description of the machine, calls `run` with a temporary
+// directory, and writes the JSON file. `run` must call Report::header() after its last fact() and
+// before its first row. Returns the exit code.
 int run_bench(const Arguments& arguments, const char* about,
               const std::function<void(Report& report, const std::string& directory)>& run);
 
@@ -148,7 +152,7 @@ struct Cell {
 struct Comparison {
   struct Line {
     std::string what;
-    std::map<uint32_t, Cell> cells = {};  // by column
+    std::map<uint32_t, Cell> cells = {};  // by node count or other column value
   };
   std::string id;
   std::string title;

@@ -10,13 +10,15 @@ namespace {
 
 constexpr uint64_t kReadBackMax = 20'000;
 
-// The step is coprime to ten, so the sequence visits every number before it repeats.
+// Returns the next number of a scrambled sequence below `numbers`, which is a power of ten. The
+// step is coprime to ten, so the sequence visits every number before it repeats.
 uint64_t number_after(uint64_t number, uint64_t numbers) {
   constexpr uint64_t kStep = 618'033'988'749;
   return (number + kStep) % numbers;
 }
 
-// Requests are patched in place, because the load shares the CPUs with the servers.
+// Overwrites a kNumber placeholder with `number`. Patching a request is cheaper than building a new
+// one, which matters because the load shares the CPUs with the servers.
 void write_digits(uint64_t number, char* digits) {
   for (size_t at = kNumber.size(); at > 0; number /= 10) {
     digits[--at] = static_cast<char>('0' + number % 10);
@@ -98,7 +100,8 @@ std::vector<Measured> by_turns(const Arguments& arguments, std::vector<Side> sid
   std::vector<std::vector<Turn>> turns(sides.size());
   for (uint64_t round = 0; round < rounds; ++round) {
     for (size_t at = 0; at < sides.size(); ++at) {
-      // A snapshot or a deletion in the background must not slow down the other server.
+      // Wait until all servers are idle, so that the background work of one (a snapshot, or freeing
+      // memory) does not slow down the one that is measured next.
       for (size_t other = 0; other < sides.size() && !arguments.quick; ++other) {
         sides[other].store->wait_until_idle();
       }

@@ -16,16 +16,16 @@
 
 namespace quorate::bench {
 
-// Verifies that the data of `requests` requests is stored.
+// Verifies that the server has stored the data of this many requests, and fails the run otherwise.
 using Check = std::function<Proof(uint64_t requests)>;
 
-// One server of a comparison, with its clients.
+// One side of a comparison: a server, the workload for it, and the check of its data.
 struct Side {
   const Store* store = nullptr;
   std::unique_ptr<Conversation> conversation;
   Check check;
   uint32_t clients = 50;
-  uint32_t pipeline = 1;  // requests per operation of the conversation
+  uint32_t pipeline = 1;  // number of pipelined requests that one Conversation::next() returns
   uint64_t requests_max = UINT64_MAX;
 };
 
@@ -37,15 +37,17 @@ struct Measured {
   Proof proof;
 };
 
-// Returns a result for each side.
+// Runs the workloads of all sides in alternation, and returns one result for each side.
 [[nodiscard]] std::vector<Measured> by_turns(const Arguments& arguments, std::vector<Side> sides);
-// Adds a row whose value is the first rate divided by the second. If there is no second result, the
-// other server is not installed and the row is skipped.
+// Adds a row whose value is our throughput (measured[0]) divided by the other server's
+// (measured[1]). If there is only one result, the other server is not installed and the row is
+// skipped.
 void add_ratio(Report& report, Row row, const std::vector<Measured>& measured);
 
 // ---- workloads of a single Redis command --------------------------------------------------------
 
-// A placeholder in arguments. Each request replaces it with its own 12-digit number.
+// A placeholder in the arguments of a command, as in "key:" + kNumber. In each request, every
+// placeholder is replaced with the next 12-digit number of the workload.
 inline const std::string kNumber = "############";
 inline constexpr uint64_t kAllNumbers = 1'000'000'000'000;
 
@@ -54,23 +56,27 @@ inline constexpr uint64_t kAllNumbers = 1'000'000'000'000;
 struct Workload {
   Words words;
   std::string response;  // every response must begin with this
-  // Stores the data that the workload needs through this port, and returns the check.
+  // Stores the workload's initial data in the server at `port`, and returns the function that
+  // verifies the data after the load.
   std::function<Check(uint16_t port)> prepare;
-  // A power of ten. Requests use each number below it once, in scrambled order, before any repeats.
+  // How many distinct numbers replace kNumber; this must be a power of ten. Each number is used
+  // once, in scrambled order, before any is repeated.
   uint64_t numbers = kAllNumbers;
   uint64_t requests_max = UINT64_MAX;
   uint32_t clients = 50;
   uint32_t pipeline = 1;
 };
 
-// Flushes the store and prepares it for the workload.
+// Empties the server with FLUSHALL, stores the workload's initial data, and returns its Side.
 [[nodiscard]] Side side_of(const Store& store, const Workload& workload);
-// Measures our store, and Redis unless it is null.
+// Runs the workload against `ours` and, unless it is null, against `redis`. Returns the results in
+// that order.
 [[nodiscard]] std::vector<Measured> beside_redis(const Arguments& arguments, const Store& ours,
                                                  const Store* redis, const Workload& workload);
-// Returns a check that sends `words` with the workload's first numbers and expects `response`.
+// Returns a check that reads back what a workload wrote. It sends the command `words`, with kNumber
+// replaced by the numbers that the workload used first, and expects `response` each time.
 [[nodiscard]] Check read_back(uint16_t port, Words words, std::string response, uint64_t numbers);
-// SET with 100-byte values over 100,000 keys.
+// Returns a workload of SETs with 100-byte values over 100,000 keys.
 [[nodiscard]] Workload set_workload();
 
 }  // namespace quorate::bench

@@ -29,8 +29,8 @@
 
 namespace quorate::bench {
 
-// One function per row. Every row starts its own cluster in its own directory, so that rows do not
-// disturb each other and can be run alone.
+// The measurements of this bench. Each starts its own cluster in its own directory, so that they do
+// not disturb each other and can be run alone.
 class CoreBench {
  public:
   CoreBench(Report& report, const Arguments& arguments, std::string directory)
@@ -58,8 +58,8 @@ class CoreBench {
   // Three nodes as child processes, and a gateway in this process that forwards all requests.
   struct Outside;
   struct Spread {
-    LoadResult few;   // 4,096 clients
-    LoadResult many;  // four times as many
+    LoadResult few;   // the result with 4,096 clients
+    LoadResult many;  // the result with 16,384 clients
   };
   [[nodiscard]] Spread spread_over(uint32_t groups);
   void add(Row row, const Proof& proof) { report_.add(std::move(row), proof); }
@@ -73,9 +73,9 @@ class CoreBench {
   double put64_ = 0;  // result of put64(), if it has run
 };
 
-// In the following rows all nodes are child processes, mostly so that they can be killed. The
-// client uses a gateway node without replicas, which forwards requests like any node of a larger
-// cluster.
+// In the following measurements all cluster members are child processes, mostly so that they can be
+// killed. The client sends its requests through a gateway: a node in this process that has no
+// replicas and forwards each request to the leader.
 
 namespace {
 
@@ -105,7 +105,7 @@ struct CoreBench::Outside {
     host = std::make_unique<Host>(options);
   }
 
-  // Makes one durable put. Returns the node that responded, or no node on failure.
+  // Makes one durable put. Returns the id of the node that responded, or an empty id on failure.
   NodeId write(Duration limit) {
     bool done = false;
     NodeId answered;
@@ -124,7 +124,8 @@ struct CoreBench::Outside {
     }
     return answered;
   }
-  // Retries while there is no leader. Returns the node that responded.
+  // Repeats write() until it succeeds, for example after an election. Returns the node that
+  // responded.
   NodeId write_until_done() {
     NodeId answered;
     wait_for("a write", [&] { return !(answered = write(Duration::seconds(5))).none(); });
@@ -162,7 +163,7 @@ struct CoreBench::Outside {
   std::vector<std::unique_ptr<Child>> nodes;
   std::unique_ptr<Host> host;
   std::string value = std::string(100, 'v');
-  std::vector<StoredKey> stored;  // every single key, and one key of each batch
+  std::vector<StoredKey> stored;  // keys to read back: all from write(), and one of each batch
 };
 
 namespace {
@@ -203,7 +204,8 @@ class SteadyWriter {
   Histogram latency_;
 };
 
-// An idle cluster has no data to verify, so this checks that it serves requests.
+// Writes a key and reads it at another node. Every result needs a Proof, and an idle cluster has no
+// data to verify, so this proves that it serves requests instead.
 Proof write_and_read(const QuorateStore& store) {
   RedisClient(store.leader()).ask({"SET", "idle", "1"});
   return {"keys read back",
@@ -217,8 +219,8 @@ void announce(Host& joining, const HostOptions& options) {
   joining.placement->propose(knock, [](const meta::Answer&) {});
 }
 
-// Returns true if the node is a voter of every group and has applied all entries it knows
-// committed.
+// Returns true if the node is a voter in every data group, knows its leader, and has applied all
+// entries that it knows to be committed.
 bool holds_everything(Host& host) {
   for (uint32_t g = 1; g <= host.node->groups(); ++g) {
     const node::Group* const group = host.node->group(GroupId(g));
@@ -276,7 +278,7 @@ void CoreBench::idle() {
          Better::kLower, ""},
         proof);
   }
-  (void)large.leader();  // waits until it has settled
+  (void)large.leader();  // waits until the cluster has started and balanced its leaders
   std::this_thread::sleep_for(std::chrono::milliseconds(arguments_.sized(10'000, 800, 0)));
   const double before = large.cpu_seconds();
   const auto begun = std::chrono::steady_clock::now();
@@ -312,9 +314,9 @@ void CoreBench::restart() {
       proof);
 }
 
-// A node joins a cluster of two as a server does: it is announced, receives the meta group, and
-// then gets a replica of every group through placement. Meanwhile a client writes one put at a
-// time.
+// Measures how long a new node needs to catch up. It joins a cluster of two as a real server does:
+// it announces itself, receives the meta group (the cluster's metadata), and is then assigned a
+// replica of every group. Meanwhile a client writes one put at a time.
 void CoreBench::catch_up() {
   const uint32_t megabytes = arguments_.sized(1024, 96, 1);
   HostOptions options = fresh(arguments_.sized(12, 12, 2));
@@ -329,7 +331,8 @@ void CoreBench::catch_up() {
   Host joining(options);
   const Instant begun = joining.clock.now();
   announce(joining, options);
-  cluster.host->node->set_peer(NodeId(3), address_of(options, 3));  // it will lead groups too
+  // The new node will become the leader of some groups, so the gateway needs its address.
+  cluster.host->node->set_peer(NodeId(3), address_of(options, 3));
   SteadyWriter writer(*cluster.host);
   std::atomic<bool> over = false;
   std::atomic<bool> has_stopped = false;
@@ -343,7 +346,8 @@ void CoreBench::catch_up() {
   joining.await("the new node to hold everything", [&] { return holds_everything(joining); });
   const double seconds = static_cast<double>((joining.clock.now() - begun).micros()) / 1e6;
   over = true;
-  joining.await("the last write", [&] { return has_stopped.load(); });  // it may lead that group
+  // Keep running the new node's event loop, because the client's last write may need this node.
+  joining.await("the last write", [&] { return has_stopped.load(); });
   client.join();
   uint64_t held = 0;
   for (const GroupId id : joining.node->group_ids()) {
@@ -364,7 +368,7 @@ HostOptions CoreBench::fresh(uint32_t groups) {
   HostOptions options;
   options.groups = groups;
   options.directory = directory_ + "/cluster" + std::to_string(++clusters_);
-  // The ports of the previous cluster may not be free yet.
+  // Rotate through three port ranges, because the previous cluster's ports may not be free yet.
   options.port = static_cast<uint16_t>(ports_ + clusters_ % 3 * 100);
   options.is_smallest = arguments_.smallest;
   return options;
@@ -438,7 +442,7 @@ void CoreBench::bulk(uint32_t members) {
 
 void CoreBench::lease_reads() {
   HostOptions host_options = fresh(12);
-  host_options.waits_for_spares = false;  // the measured part does not write
+  host_options.waits_for_spares = false;  // only reads are measured, so the disk does not matter
   Cluster cluster(host_options, 3);
   Host& host = cluster.host();
   std::vector<std::string> keys;
@@ -530,7 +534,7 @@ void CoreBench::many_groups() {
 
 namespace {
 
-// One function, and the ids of the rows that it measures.
+// One measurement function, and the ids of the report rows that it produces.
 struct Part {
   std::vector<std::string_view> ids;
   void (CoreBench::*run)();

@@ -33,7 +33,7 @@ Duration cpu_used() {
 
 double micros(Duration duration) { return static_cast<double>(duration.nanos()) / 1000; }
 
-// A loop, a disk, and the means to wait for one completion.
+// Owns an event loop and a disk, and times asynchronous operations on them one at a time.
 class Bench {
  public:
   explicit Bench(const std::string& root) : root_(root) {
@@ -59,7 +59,7 @@ class Bench {
     const double cpu = micros(cpu_used() - cpu_before) / times;
     std::sort(took.begin(), took.end());
     const double p50 = micros(took[took.size() / 2]);
-    // On a busy machine, p10 is more informative than the median.
+    // Also print p10: on a busy machine, other processes disturb it less than the median.
     std::printf("%-46s p10 %7.1f  p50 %7.1f  p99 %8.1f us  cpu %7.1f us", what.c_str(),
                 micros(took[took.size() / 10]), p50, micros(took[took.size() * 99 / 100]), cpu);
     if (bytes_each > 0) {

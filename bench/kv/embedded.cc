@@ -57,7 +57,7 @@ class Caller {
   Caller(Host& host, size_t requests) : host_(host), api_(*host.node), requests_(requests) {}
 
   struct Asked {
-    std::vector<double> took;  // latencies, sorted
+    std::vector<double> took;  // latencies in microseconds, sorted
     uint64_t keys = 0;         // keys found, according to the responses
   };
 
@@ -72,7 +72,8 @@ class Caller {
   }
 
  private:
-  // Deferred, because the callback may run inside the call, which would recurse.
+  // Schedules the next request on the event loop. Sending it directly could recurse without limit,
+  // because a request may call its callback before it returns.
   void next() {
     host_.loop.defer([this] {
       char key[32];
@@ -105,7 +106,7 @@ auto answer_to(const Caller::Answered& answered) {
     if constexpr (requires { answer->count; }) {
       answered(answer.status(), answer.ok() ? answer->count : 0);
     } else {
-      answered(answer.status(), 1);  // a missing key is an error
+      answered(answer.status(), 1);  // this operation fails on a missing key, so it found one
     }
   };
 }
@@ -179,15 +180,18 @@ class EmbeddedBench {
 
 // ---- reads on a follower ------------------------------------------------------------------------
 //
-// These rows measure reads by an application that embeds a follower, on that node's thread. The
-// other two nodes are separate processes, and one of them leads every group. Eventual reads use the
-// local copy as it is. Bounded reads use it while it is provably no older than the bound; otherwise
-// one read asks the leader and renews that proof. Reads at the level `follower` always wait for the
-// leader, and have no row.
+// These measurements time reads by an application that embeds a follower, on that node's thread.
+// The other two nodes are separate processes, and one of them leads every group.
+//
+// An eventual read uses the local replica as it is. A bounded read uses the local replica while it
+// is provably no more than kBound behind the leader; otherwise the read asks the leader, which
+// renews that guarantee. Reads at the consistency level `follower` always wait for the leader, and
+// are not measured.
 
 constexpr uint32_t kLeader = 2;
 constexpr size_t kKeysAtOnce = 500;
-// Reads are timed in runs, because one read is faster than reading the clock.
+// Reads are timed in batches ("runs") of this size, because one read is faster than reading the
+// clock.
 constexpr size_t kReadsOfRun = 100;
 constexpr Duration kBound = Duration::millis(100);
 
@@ -212,15 +216,16 @@ class FollowerReads {
     }
   }
 
-  // Afterwards this node is a follower in every group and has every key.
+  // Stores the keys, and waits until this node is a follower in every group and has all of them.
   void prepare() {
     host_.await("the node to follow", [this] { return follows(); });
     store();
     host_.await("the node to have all keys", [this] { return has_all(); });
   }
 
-  // Returns the median over many runs. Each run is one loop iteration, so that the node can work in
-  // between. Runs that needed a response from another node are included.
+  // Returns the median time per read over many batches of reads. Each batch takes one iteration of
+  // the event loop, so that the node can handle Raft messages in between. Batches in which a read
+  // had to ask the leader are included.
   [[nodiscard]] double median_micros(state::ReadMode mode) {
     took_.clear();
     here_ = answered_ = 0;

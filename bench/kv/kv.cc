@@ -35,16 +35,16 @@ struct SessionLoad {
   uint32_t sessions = 10'000;
   uint32_t reads_percent = 70;  // the other requests rewrite the session
   uint32_t lifetime_s = 1'800;
-  Duration lasts = Duration::seconds(5);       // duration of each rate
+  Duration lasts = Duration::seconds(5);       // how long each rate is kept up
   std::vector<uint32_t> rates = {3'000};       // requests per second, tried in order
-  Duration p999_max = Duration::seconds(100);  // stop after a rate that exceeds this p99.9
+  Duration p999_max = Duration::seconds(100);  // try no higher rate once p99.9 exceeds this
 };
 
 struct SessionResult {
   uint32_t per_second = 0;
-  Histogram seconds;  // latency from the due time, not from the send time
-  Histogram reads;    // the same for reads only
-  Histogram moving;   // without the time that the machine was suspended
+  Histogram seconds;  // latency in nanoseconds, from when the request was due
+  Histogram reads;    // like `seconds`, but only of reads
+  Histogram moving;   // like `seconds`, minus the time for which the machine was suspended
 };
 
 // An open-loop load: requests are due at fixed intervals. Returns one result for each rate tried.
@@ -160,7 +160,8 @@ class Sessions {
     wait_until_at_most(0);
   }
 
-  // If most sessions are busy, the next request is delayed, and the delay counts as its latency.
+  // Returns a random session that has no request in flight. If more than half are busy, this first
+  // waits for responses, and the delay counts towards the latency of the next request.
   Session& idle_one() {
     wait_until_at_most(all_.size() / 2);
     while (true) {
@@ -218,9 +219,11 @@ class Sessions {
 
 std::vector<SessionResult> run_sessions(uint16_t port, const SessionLoad& load) {
   std::vector<SessionResult> results;
-  // Uses a separate thread, because child processes would inherit the real-time priority.
+  // Run the clients on a separate thread. If the main thread took the real-time priority, the
+  // servers that it starts later would inherit it.
   std::thread client([&] {
-    // Clients on other machines would not compete with the servers for a core.
+    // Use a real-time priority, because real clients on other machines would not have to wait for a
+    // core behind the servers.
     (void)take_rank(1);
     results = Sessions(port, load).run();
   });
@@ -317,7 +320,8 @@ class KvBench {
                 batch.proof);
   }
 
-  // Each is accessed at its leader with its own protocol: etcd with gRPC, Quorate with RESP.
+  // Compares write throughput with etcd. Clients connect to the leader of each system and use its
+  // native protocol: gRPC for etcd, RESP for Quorate.
   void against_etcd() {
     if (!arguments_.wants("etcd_put64_x")) {
       return;
@@ -337,10 +341,10 @@ class KvBench {
               by_turns(arguments_, std::move(sides)));
   }
 
-  // A saturated closed loop says nothing about latency, so this load has a fixed rate: first the
-  // stated one and then, if there is time, higher ones until p99.9 exceeds the target. 30 % of the
-  // requests are writes, so the tail latency of the disk dominates at any rate. It counts towards
-  // the result; the note shows it separately, as measured by measure_bare_round().
+  // Measures tail latency at fixed request rates, because latency under saturation says little. The
+  // load runs at 3,000 requests per second and, in a full run, at higher rates until p99.9 exceeds
+  // the target. 30 % of the requests are writes, so the disk's tail latency dominates at any rate.
+  // The result includes that latency; the note also shows it alone, from measure_bare_round().
   void sessions() {
     constexpr double kBarMs = 5;
     const bool wants_rates =
@@ -407,7 +411,8 @@ int run_kv(const Arguments& arguments) {
                      report.fact("redis", RedisStore::version());
                      report.fact("etcd", EtcdStore::version());
                      report.header();
-                     // The servers settle while the rows that do not need them are measured.
+                     // Start the servers first, so that they can elect and balance their leaders
+                     // during the measurements that do not need them.
                      KvBench servers(report, arguments, directory);
                      const std::function<void()> pauses =
                          begin_kv_pauses(report, arguments, directory);

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-// Measures the pauses that a client sees on one node, using a Prober. A pause is the longest probe
-// latency minus the longest one in a baseline interval of equal length, because disks and
-// schedulers cause pauses too. Reads and writes are reported separately, and the worse of the two
-// is judged.
+// Measures how long mass expiry and snapshots stall the clients of one node, using a Prober. The
+// pause is the longest probe latency during the event, minus the longest one in a baseline interval
+// before it, because disks and schedulers cause delays too. This is computed for reads and for
+// writes, and the worse of the two is the result.
 //
 // The maximum of a few thousand latencies is mostly noise: on a virtual machine, two consecutive
 // intervals without a snapshot differ by several milliseconds. Several snapshots are therefore
@@ -38,23 +38,26 @@ struct ExpiryPlan {
   Duration ends_within;    // all keys expire within this time
   Duration stored_within;  // time to store the keys and measure the baseline
 };
-// Nine seconds leave one of the ten for keys that expire late.
+// The target is that all keys are gone within ten seconds. Their expiry times span only nine, which
+// leaves one second for the node to remove the last of them.
 constexpr ExpiryPlan kExpiry = {kKeysOfPauses, Duration::seconds(9), Duration::seconds(30)};
 constexpr ExpiryPlan kSmallestExpiry = {1'000, Duration::millis(100), Duration::millis(500)};
 // The keys are counted this long before the first one expires.
 constexpr Duration kCountedBefore = Duration::millis(200);
-// The background writes that grow the log and so trigger snapshots.
+// A background writer sends kWritesAtOnce SETs every kWritesPause. This grows the log, which
+// triggers snapshots.
 constexpr size_t kWritesAtOnce = 100;
 constexpr Duration kWritesPause = Duration::millis(2);
 constexpr Duration kSnapshotsWithin = Duration::seconds(kTimeoutSeconds);
 
-// The snapshots must be far enough apart that each has a baseline interval of its own length.
+// The parameters of the snapshot measurement. Snapshots must be far enough apart that each is
+// preceded by an equally long interval without one, which serves as its baseline.
 struct SnapshotPlan {
   size_t keys;
   size_t snapshots;
   const char* log_bytes;     // log growth that triggers a snapshot
-  Duration settles;          // wait for background work after storing the keys
-  Duration released_within;  // time to delete the old snapshot and log afterwards
+  Duration settles;          // snapshots within this time after loading are not measured
+  Duration released_within;  // added to each snapshot, to cover deleting the old one and the log
 };
 constexpr SnapshotPlan kSnapshots = {kKeysOfPauses, 7, "36MiB", Duration::seconds(4),
                                      Duration::seconds(1)};
@@ -64,7 +67,7 @@ constexpr SnapshotPlan kSmallestSnapshots = {20'000, 1, "1MiB", {}, Duration::mi
 
 std::string pause_key(size_t number) { return "key:" + digits_of(number); }
 
-// Returns the number of keys, excluding the prober's.
+// Returns the number of keys, not counting the one that the Prober writes.
 uint64_t count_keys(uint16_t port) { return RedisClient(port).ask_number({"DBSIZE"}) - 1; }
 
 void sleep_for(Duration time) {
@@ -82,7 +85,8 @@ std::string told(const char* when, const Seen& seen) {
   return text;
 }
 
-// Returns how much longer the longest latency of `with` is, for the worse of reads and writes.
+// Returns the pause in milliseconds: by how much the longest latency in `with` exceeds that in the
+// baseline `without`. The larger of the values for reads and for writes counts.
 double pause_ms(const Seen& with, const Seen& without) {
   return std::max({millis_of_pause(with.longest_read - without.longest_read),
                    millis_of_pause(with.longest_write - without.longest_write), 0.0});
@@ -205,7 +209,8 @@ class SnapshotPause {
     RedisClient client(node_.leader());
     Instant next = clock_.now();
     for (size_t number = 0; !ends; number += kWritesAtOnce) {
-      // Spread over the table, so that many old values must be preserved for the snapshot.
+      // Scatter the writes over all keys, so that a snapshot in progress has to preserve many old
+      // values.
       client.ask_many(kWritesAtOnce, [&](uint64_t at) { return put_of((number + at) * 7'919); });
       written += kWritesAtOnce;
       next = next + kWritesPause;
@@ -246,7 +251,7 @@ class SnapshotPause {
     return made;
   }
 
-  // Returns the median of each latency over `seen`.
+  // Combines several intervals into one result, by taking the median of each latency field.
   static Seen middle_of(const std::vector<Seen>& seen) {
     const auto middle = [&seen](Duration Seen::*part) {
       std::vector<Duration> parts;

@@ -85,7 +85,8 @@ class StateBench {
                       {kBegin, Index(++index_)});
   }
 
-  // No key has expired at kBegin, so a key that is not found was removed.
+  // Counts the keys that are still stored. It reads at the time kBegin, when no key has expired
+  // yet, so a key is missing only if it was really removed.
   [[nodiscard]] uint64_t count_found(const kv::State& state, size_t keys) const {
     uint64_t found = 0;
     for (size_t number = 0; number < keys; ++number) {
@@ -115,8 +116,8 @@ class StateBench {
     }
   }
 
-  // Between two chunks, writes four keys spread over the table, so that many old values must be
-  // preserved for the snapshot.
+  // Produces a snapshot chunk by chunk, and reports the longest step. Between two chunks it writes
+  // four scattered keys, so that the snapshot has to preserve many old values.
   void snapshot(kv::State& state) {
     const size_t chunk_bytes = node::Options().snapshot_step_bytes;
     Steps steps;
@@ -144,8 +145,8 @@ class StateBench {
         {"keys read back", count_found(state, keys_), keys_});
   }
 
-  // All keys expire within ten seconds. The leader's expiry commands are applied as they become
-  // due.
+  // Measures the removal of keys that all expire within ten seconds. It applies the expiry commands
+  // that a leader would propose, one after the other, until no key is left.
   void expiry() {
     if (!arguments_.wants("kv_expiry") && !arguments_.wants("kv_expiry_step")) {
       return;

@@ -37,7 +37,7 @@ for i = 1, tonumber(ARGV[1]) do
 end
 return 1)";
 
-// An element has 16 bytes.
+// Returns the collection element with this number, which is 16 bytes long.
 std::string element_of(uint64_t number) { return "elem" + digits_of(number); }
 
 struct Collection {
@@ -57,7 +57,8 @@ Proof count_elements(uint16_t port, const Collection& type, uint64_t expected) {
           RedisClient(port).ask_number({type.count, type.name}), expected};
 }
 
-// Hash fields, hash values and the value of a stream's single field have 16 bytes each.
+// Fills the collection with `elements` elements and verifies their count. Each element has 16
+// bytes; in a hash, the field and the value have 16 bytes each.
 Proof fill(uint16_t port, const Collection& type, uint64_t elements) {
   const uint64_t each = &type == &kStream ? 1 : 100;
   RedisClient(port).ask_many(elements / each, [&type, each](uint64_t command) {
@@ -126,7 +127,8 @@ Workload ranging(uint64_t members) {
           prepare};
 }
 
-// No user reaches the limit, so every call leaves one list element.
+// Returns a workload that calls the rate limiter script. No user reaches the limit, so every call
+// adds one list element, and the check can count the calls by the lengths of the lists.
 Workload limiting(uint16_t ours) {
   constexpr uint64_t kUsers = 1'000;
   constexpr uint64_t kLimit = 1'000;
@@ -202,7 +204,8 @@ double longest_wait(uint16_t port, const std::function<void(RedisClient&)>& comm
   return longest_us / 1e3;
 }
 
-// PING waits only for the event loop, so its longest latency approximates the longest iteration.
+// Estimates the longest iteration of the server's event loop while `action` runs, in milliseconds.
+// It uses the longest latency of PING, which waits for nothing but the event loop.
 double longest_turn(uint16_t port, const std::function<void()>& action) {
   return longest_wait(
       port, [](RedisClient& client) { client.ask({"PING"}); }, action);
@@ -288,7 +291,8 @@ class RedisBench {
     return measured;
   }
 
-  // Half of the clients block on empty lists and half subscribe, spread over all nodes.
+  // Checks that waiting clients cause no Raft log entries. Half of the clients block in BLPOP and
+  // half subscribe to a channel, spread over all nodes.
   void waiting_clients() {
     if (!arguments_.wants("waiting_entries")) {
       return;
@@ -306,7 +310,8 @@ class RedisBench {
         client.send(command_of({"BLPOP", digits_of(at), "0"}));
       }
     }
-    // A pop is attempted once before it blocks, which costs one log entry.
+    // Each BLPOP is tried once before it blocks, which costs one log entry. Start counting only
+    // after those entries.
     const std::chrono::milliseconds time(arguments_.sized(2'000, 1'000, 20));
     std::this_thread::sleep_for(time / 2);
     const double before = three_->metric(leader, kApplied);
@@ -327,8 +332,8 @@ class RedisBench {
                 {"clients woken afterwards", woken, count});
   }
 
-  // A client of a follower must see no error, and each of its commands must be applied exactly
-  // once.
+  // Kills the leader, and measures the longest pause for a client of a follower. That client must
+  // see no error, and each of its commands must be applied exactly once.
   void failover() {
     if (!arguments_.wants("failover_pause")) {
       return;
@@ -353,7 +358,8 @@ class RedisBench {
         {"increments", RedisClient(three_->leader()).ask_number({"INCRBY", "counter", "0"}), sent});
   }
 
-  // The rows below use one node, so that no other node competes for its CPU.
+  // Returns a single-node cluster, and starts it if necessary. The measurements below use it so
+  // that no other node competes for the CPU.
   QuorateStore& one() {
     if (one_ == nullptr) {
       one_ = std::make_unique<QuorateStore>(arguments_, directory_ + "/one", 1);
@@ -361,8 +367,8 @@ class RedisBench {
     return *one_;
   }
 
-  // A node aborts an endless script after 5 s and rolls it back. In smaller runs the script
-  // finishes.
+  // Measures how long a slow script blocks other clients. In a full run the script is endless, and
+  // the node must abort it after 5 s and roll it back. With --quick it is short enough to finish.
   void long_script() {
     if (!arguments_.wants("turn_script")) {
       return;
@@ -385,8 +391,10 @@ class RedisBench {
                 {"keys as the script must leave them", is_right ? 1U : 0U, 1});
   }
 
-  // Each type gets a new node, which is measured when no snapshot retains old rows. The resident
-  // size also includes log buffers, so it appears only in the note.
+  // Measures the memory per element of each collection type, on a new node each time. It waits
+  // until the node is idle, because a snapshot in progress keeps old data alive. The result is the
+  // size of the state machine. The resident size also includes log buffers, so it appears only in
+  // the note.
   void memory() {
     const uint64_t elements = arguments_.sized(1'000'000, 50'000, 1'000);
     for (const Collection* const type : {&kList, &kSet, &kHash, &kSorted, &kStream}) {
@@ -418,13 +426,15 @@ class RedisBench {
     }
   }
 
-  // The node updates this metric every few milliseconds.
+  // Returns the memory of the node's state machines. It sleeps first, because the node updates this
+  // metric only every few milliseconds.
   double state_bytes() {
     std::this_thread::sleep_for(std::chrono::milliseconds(30));
     return one().metric(one().leader(), "quorate_state_bytes");
   }
 
-  // DEL returns immediately, and the node frees the members afterwards. That phase is measured too.
+  // Measures how long deleting a huge set blocks other clients. DEL returns immediately and the
+  // node frees the members afterwards, so the measurement lasts until the memory is freed.
   void long_delete() {
     if (!arguments_.wants("turn_del")) {
       return;
@@ -461,8 +471,8 @@ class RedisBench {
   const std::string directory_;
   std::unique_ptr<QuorateStore> three_;
   std::unique_ptr<QuorateStore> one_;
-  const std::unique_ptr<RedisStore> redis_;  // null: it is not installed
-  double set_ratio_ = 0;                     // zero: not yet measured
+  const std::unique_ptr<RedisStore> redis_;  // null if Redis is not installed
+  double set_ratio_ = 0;                     // our SET rate over that of Redis; 0 until measured
 };
 
 }  // namespace

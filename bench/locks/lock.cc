@@ -25,7 +25,8 @@ namespace {
 
 constexpr uint32_t kP50 = 500'000;
 constexpr uint32_t kP99 = 990'000;
-// The name of the default lock domain, which determines its group.
+// The name of the default lock domain. A domain is a namespace of locks, and its name determines
+// the Raft group that stores them.
 constexpr const char* kDomain = "0";
 
 class LockBench {
@@ -67,13 +68,14 @@ class LockBench {
     store_.reset();
     store_ =
         std::make_unique<QuorateStore>(arguments_, directory_ + "/" + std::to_string(nodes), nodes);
-    (void)store_->leader();  // waits until it has settled
+    (void)store_->leader();  // waits until the cluster has started and balanced its leaders
   }
   // HTTP clients use all nodes, as behind a load balancer. RESP clients use the leader, as clients
   // that know the slot map do.
   [[nodiscard]] LockLoadOptions load(LockProtocol protocol) {
     LockLoadOptions options;
-    // Locks that are still held when a run ends must not disturb the next one.
+    // Each run uses its own lock names, because an earlier run may have ended with locks still
+    // held.
     options.name = "run" + std::to_string(++runs_);
     options.protocol = protocol;
     options.ports = protocol == LockProtocol::kHttp
@@ -83,11 +85,14 @@ class LockBench {
     return options;
   }
 
-  // The count is part of the replicated state.
+  // Returns how many locks the cluster has granted. This count is replicated, so it survives the
+  // kill of a leader.
   [[nodiscard]] uint64_t grants() const {
     return json_number(store_->get("/v1/locks:stats"), "grants");
   }
-  // The cluster's count may be higher, because the load does not wait for its last responses.
+  // Runs the load, and verifies that the cluster has counted at least as many grants as the
+  // clients. It may have counted more, because the load ends without waiting for its last
+  // responses.
   std::pair<LockLoadResult, Proof> measure(const LockLoadOptions& options) {
     const uint64_t before = grants();
     const LockLoadResult result = run_lock_load(options);
@@ -157,7 +162,8 @@ class LockBench {
                 proof);
   }
 
-  // A few clients, spread over all nodes, that always contend for one lock.
+  // Measures how quickly a released lock reaches the next waiter. Four clients, spread over all
+  // nodes, contend for one lock.
   void hand_over() {
     if (!arguments_.wants("lock_hand_over")) {
       return;
@@ -201,10 +207,10 @@ class LockBench {
     }
   }
 
-  // Checks for false deadlocks. In each round, A waits for a lock of B in one domain. B releases it
-  // and at the same time requests a lock of A in another domain. A detector that reads the domains
-  // one after the other could see a cycle that never existed. A's wait is timed to be about the
-  // delay after which detection starts.
+  // Checks that the deadlock detector reports no false deadlocks. In each round, A waits for a lock
+  // that B holds in one lock domain. B releases it and immediately requests a lock that A holds in
+  // another domain. A detector that reads the domains one after the other could see a cycle that
+  // never existed. The rounds vary A's waiting time around the delay after which detection starts.
   void no_deadlocks() {
     if (!arguments_.wants("lock_deadlocks_false")) {
       return;
@@ -271,8 +277,9 @@ class LockBench {
     return "1";
   }
 
-  // Compares with the usual locking pattern on a single Redis that syncs. Only its acquire is
-  // measured; each of our acquires and releases counts as one operation.
+  // Compares with the usual Redis lock, SET NX PX, on a single Redis that syncs every write. For
+  // Redis only acquires are measured. For Quorate, acquires and releases each count as an
+  // operation.
   void against_redis() {
     if (!arguments_.wants("lock_redis")) {
       return;
@@ -293,7 +300,8 @@ class LockBench {
               measured);
   }
 
-  // Each client has its own lock, because waiting works differently in etcd.
+  // Compares with etcd's lock service. Each client has its own lock, because the two systems handle
+  // waiting too differently for a fair comparison under contention.
   void against_etcd() {
     if (!arguments_.wants("lock_etcd")) {
       return;
@@ -337,8 +345,9 @@ class LockBench {
       LockLoadOptions options = load(LockProtocol::kResp);
       options.ports = store_->ports();
       options.seconds = arguments_.sized(5.0, 2.5, 0.1);
-      // The clients of a dead leader keep their locks until their leases expire. With many locks,
-      // few other clients wait for those, so the gap measures the cluster's failover.
+      // Clients of the killed node keep their locks until their leases expire. With many locks, few
+      // other clients wait for those, so the longest time without a grant measures the failover and
+      // not the lease.
       options.resources = 400;
       options.hold_ms = 2;  // long enough to detect a second holder
       const uint16_t leader = store_->leader_of_name(kDomain);

@@ -28,7 +28,7 @@ constexpr uint32_t kBatch = 32;
 constexpr uint32_t kMedianPart = 500'000;
 constexpr uint32_t kTailPart = 990'000;
 
-// Returns the "Aggregated" line of Locust's CSV file by column name.
+// Parses the line "Aggregated" of Locust's statistics CSV into a map from column name to value.
 std::map<std::string, double> sums_of_locust(const std::string& path) {
   std::ifstream file(path);
   std::string names;
@@ -58,7 +58,7 @@ class QueueBench {
 
   void run() {
     store_ = std::make_unique<QuorateStore>(arguments_, directory_ + "/three", kQueueNodes);
-    (void)store_->leader();  // waits until it has settled
+    (void)store_->leader();  // waits until the cluster has started and balanced its leaders
     through_http();
     in_batches();
     at_a_rate();
@@ -133,8 +133,9 @@ class QueueBench {
     return text;
   }
 
-  // With a stock of messages, this measures the latency of a dequeue. With waiting consumers, it
-  // measures the time from enqueue to delivery.
+  // Measures latencies at a fixed rate, in two runs. In the first, the queues have a backlog, which
+  // gives the latencies of enqueue and dequeue. In the second, consumers wait on empty queues,
+  // which gives the time from enqueue to delivery.
   void at_a_rate() {
     constexpr double kRate = 1'000;
     if (!arguments_.wants("queue_p50")) {
@@ -214,8 +215,9 @@ class QueueBench {
         ours.proof());
   }
 
-  // A mix of lock, queue and cache requests through the compatibility routes. The measurement
-  // starts once all users exist, because starting fifty at once saturates Locust itself.
+  // Runs a Locust test with a mix of lock, queue and cache requests, over the HTTP routes that
+  // exist for compatibility with older clients. Locust starts its 50 users gradually, because
+  // starting them at once saturates Locust itself, and resets its statistics when all are running.
   void older_calls() {
     if (!arguments_.wants("queue_locust")) {
       return;
@@ -247,8 +249,9 @@ class QueueBench {
                  requests - static_cast<uint64_t>(sums.at("Failure Count")), requests});
   }
 
-  // Kills the leader of one queue. Messages that its clients had consumed are redelivered, which is
-  // expected. Producers retry each message whose outcome is unknown.
+  // Kills the leader of one queue under load, and measures the longest pause in deliveries.
+  // Messages that were consumed but not yet acknowledged are redelivered, which is expected.
+  // Producers retry each message whose outcome is unknown.
   void node_killed() {
     if (!arguments_.wants("queue_killed")) {
       return;
@@ -271,9 +274,10 @@ class QueueBench {
                 result.proof());
   }
 
-  // Beyond a limit, message bodies are spilled to files. Memory then grows only by the metadata of
-  // each message, and occasionally by some megabytes for a snapshot. The two samples are therefore
-  // far apart.
+  // Measures the memory per waiting message. Beyond a limit, the node moves message bodies to
+  // files. Memory then grows only by the metadata of each message, plus occasional jumps of a few
+  // megabytes for a snapshot. The two samples are 1.5 million messages apart, so that those jumps
+  // matter little.
   void waiting() {
     if (!arguments_.wants("queue_waiting")) {
       return;
@@ -323,7 +327,7 @@ class QueueBench {
   const std::string directory_;
   std::unique_ptr<QuorateStore> store_;
   uint32_t runs_ = 0;
-  double server_cpu_us_ = 0;  // per message, in the last run
+  double server_cpu_us_ = 0;  // the servers' CPU time per message in the last run_faultless()
 };
 
 }  // namespace

@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-// bench tasks: runs and workers over HTTP, on three nodes. All servers and the load share the
-// machine's cores. The targets are at least the published results of a coordinator for distributed
-// tests that does not sync its log.
+// bench tasks: the task service over HTTP, on three nodes. Clients submit tasks to a "run" (a named
+// set of tasks), and workers lease them and report results. All servers and the load share the
+// machine's cores. The targets are at least the published results of another coordinator for
+// distributed tests, which does not sync its log.
 #include <fcntl.h>
 #include <spawn.h>
 #include <sys/wait.h>
@@ -26,9 +27,11 @@ namespace {
 
 constexpr uint32_t kTaskNodes = 3;
 constexpr uint32_t kConnections = 50;
-// The pool's name determines the group that holds its runs and workers.
+// The worker pool that the bench uses. Its name determines the Raft group that holds its tasks.
 constexpr const char* kPool = "default";
-constexpr uint64_t kBulksOfRun = 500;  // a run can have a million tasks
+// The number of bulk requests, of 1,000 tasks each, that go to one run. This stays below the limit
+// of a million tasks per run.
+constexpr uint64_t kBulksOfRun = 500;
 
 std::string task_json(uint64_t number) {
   return R"({"name":"suite/test_module.py::test_)" + std::to_string(number) +
@@ -64,7 +67,7 @@ int run_quorate(std::vector<std::string> words) {
              : -1;
 }
 
-// The median and the 99th percentile of the duration of an action.
+// Runs `action` `times` times, and returns its median and p99 duration in milliseconds.
 std::pair<double, double> time_millis(size_t times, const std::function<void()>& action) {
   std::vector<double> millis;
   for (size_t time = 0; time < times; ++time) {
@@ -86,7 +89,7 @@ class TaskBench {
         store_(arguments, directory + "/tasks", kTaskNodes) {}
 
   void run() {
-    update();  // first: its workers would lease the other rows' tasks
+    update();  // must be first: its workers would lease the tasks of the other measurements
     exec();
     submit();
     query();
@@ -96,7 +99,8 @@ class TaskBench {
   }
 
  private:
-  // Clients connect to the leader directly, as ours do after their first call.
+  // Returns the HTTP port of the pool's leader. The bench connects to it directly, as Quorate's own
+  // clients do after their first request.
   [[nodiscard]] uint16_t leader() const {
     return QuorateStore::http_of(store_.leader_of_name(kPool));
   }
@@ -127,7 +131,7 @@ class TaskBench {
     const auto exec_true = [&nodes, &passed] {
       passed += run_quorate({"exec", "--node", nodes, "--", "true"}) == 0 ? 1 : 0;
     };
-    exec_true();  // the first one waits for the worker
+    exec_true();  // not timed, because it also waits for the worker to start
     const size_t times = arguments_.sized(500, 100, 2);
     const auto [half, max] = time_millis(times, exec_true);
     const double start = time_millis(times, [] { (void)run_quorate({"version"}); }).first;
@@ -153,7 +157,8 @@ class TaskBench {
                 {"tasks in the run", count("singles"), number});
   }
 
-  // Each worker leases as many tasks as it can. Their results are reported one by one.
+  // Measures the rate at which results are reported, one per request. Beforehand, simulated workers
+  // lease all the tasks.
   void update() {
     if (!arguments_.wants("task_update")) {
       return;

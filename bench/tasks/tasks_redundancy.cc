@@ -17,11 +17,12 @@
 namespace quorate::bench {
 namespace {
 
-using Published = std::map<uint32_t, double>;  // by the number of nodes
+using Published = std::map<uint32_t, double>;  // published results by number of nodes
 
 constexpr uint32_t kClientsAtOnce = 50;
-constexpr const char* kHome = "default";  // the pool, which determines the group
-// The cluster accepts a million tasks in a run.
+constexpr const char* kHome = "default";  // the worker pool; its name determines the Raft group
+// The bench starts a new run (a named set of tasks) after this many tasks, to stay below the limit
+// of a million tasks per run.
 constexpr uint64_t kTasksOfRun = 250'000;
 
 std::string task_of(uint64_t number) {
@@ -69,7 +70,8 @@ class RedundancyBench {
     return QuorateStore::http_of(store_->leader_of_name(kHome));
   }
 
-  // Returns a request that submits `count` tasks. The caller must send it: it is already counted.
+  // Returns a request that submits `count` tasks. The caller must send it, because the tasks are
+  // already added to the counts that find_tasks() verifies.
   std::string submission(uint64_t count) {
     const std::string run = run_of(tasks_);
     submitted_[run] += count;
@@ -80,7 +82,8 @@ class RedundancyBench {
     return http_request("POST", "/v1/runs/" + run + "/tasks", R"({"tasks":[)" + tasks + "]}");
   }
 
-  // A request that was retried after a failure may have added its task twice.
+  // Verifies that each run has all the tasks that were submitted. It may have more, because a
+  // request that was retried after a failure may have added its task twice.
   [[nodiscard]] Proof find_tasks() const {
     uint64_t found = 0;
     uint64_t expected = 0;
@@ -245,7 +248,7 @@ class RedundancyBench {
 
   // ---- failures ---------------------------------------------------------------------------------
 
-  // Returns the seconds until one of the nodes accepts a task.
+  // Submits a task to `nodes` in turn until one accepts it, and returns the seconds that this took.
   [[nodiscard]] double until_accepted(std::vector<uint16_t> nodes) {
     const Time::time_point begin = Time::now();
     std::string request = submission(1);
@@ -255,8 +258,9 @@ class RedundancyBench {
     return micros_since(begin) / 1e6;
   }
 
-  // Kills `count` nodes, the leader first, and restarts them. Returns the median seconds until the
-  // others accept a task, and until the restarted nodes do.
+  // Kills `count` nodes, including the leader, and restarts them. Returns two medians, in seconds:
+  // from the kill until a surviving node accepts a task, and from the restart until all restarted
+  // nodes do.
   [[nodiscard]] std::pair<double, double> kill_and_restart(size_t count) {
     std::vector<double> gaps;
     std::vector<double> returns;
@@ -300,7 +304,8 @@ class RedundancyBench {
     add(kRecovery, "all nodes restarted", kill_and_restart(nodes_).second, {{3, 12.8}, {5, 13.5}});
   }
 
-  // Pauses the leader, as in a network partition, and resumes it once another node leads.
+  // Pauses the leader with SIGSTOP, which the other nodes cannot tell from a network partition, and
+  // resumes it once they have accepted a task.
   void measure_silence(const Comparison& failover, const Comparison& recovery) {
     std::vector<double> gaps;
     std::vector<double> returns;
@@ -324,7 +329,7 @@ class RedundancyBench {
   QuorateStore* store_ = nullptr;
   uint32_t nodes_ = 0;
   uint64_t tasks_ = 0;
-  std::map<std::string, uint64_t> submitted_;  // by the name of the run
+  std::map<std::string, uint64_t> submitted_;  // the number of tasks submitted to each run
   std::vector<Comparison> tables_;
 };
 
