@@ -156,6 +156,7 @@ Latency measure_bare_round(const std::string& directory, int rounds, size_t byte
     for (int i = 0; i < rounds; ++i) {
       const Time::time_point begun = Time::now();
       if (!lead_round(followers, owed, message, log)) {
+        micros.clear();
         break;
       }
       micros.push_back(micros_since(begun));

@@ -21,9 +21,7 @@ struct Latency {
   double mean_us = 0;
 };
 
-// Each function repeats its measurement `rounds` times. It returns all zeros if the first round
-// fails. If a later one fails, measure_bare_sync() also returns zeros, and measure_bare_round()
-// returns the latencies so far.
+// Each function repeats its measurement `rounds` times. It returns all zeros if a round fails.
 // REQUIRES: `directory` exists and is writable.
 [[nodiscard]] Latency measure_bare_sync(const std::string& directory, int rounds);
 [[nodiscard]] Latency measure_bare_round(const std::string& directory, int rounds,

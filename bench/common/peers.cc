@@ -25,6 +25,7 @@
 #include <thread>
 #include <vector>
 
+#include "base/assert.h"
 #include "base/hash.h"
 #include "bench/common/http.h"
 #include "bench/common/link.h"
@@ -160,6 +161,7 @@ std::string rabbit_node(int node) { return "bench" + std::to_string(node) + "@lo
 Program::Program(std::vector<std::string> words, const std::string& log) {
   const pid_t parent = getpid();
   pid_ = fork();
+  ASSERT(pid_ >= 0, "cannot start a process");
   if (pid_ != 0) {
     return;
   }

@@ -307,8 +307,9 @@ class QueueBench {
     resident[1] = store.resident_mb();
     const Proof proof("messages that wait", json_number(store.get("/v1/queues/bench-0"), "waiting"),
                       sent);
-    const double each = (resident[1] - resident[0]) * 1e6 / (messages - first);
-    const double ten_million = resident[1] + (kMany - messages) * each / 1e6;
+    constexpr double kMebibyte = 1024 * 1024;
+    const double each = (resident[1] - resident[0]) * kMebibyte / (messages - first);
+    const double ten_million = resident[1] + (kMany - messages) * each / kMebibyte;
     char note[160];
     std::snprintf(note, sizeof(note),
                   "%.0f MB with 500,000, %.0f MB with 2,000,000; so %.0f MB with 10,000,000",

@@ -267,6 +267,11 @@ class Cluster {
     if (child.pid == 0) {
       become_server(words, ends[1]);
     }
+    if (child.pid < 0) {
+      say("cannot start a node: " + std::string(std::strerror(errno)));
+      child.pid = 0;  // kill(-1) would signal every process of the user
+      failed_ = true;
+    }
     ::close(ends[1]);
     child.output = ends[0];
     fcntl(child.output, F_SETFL, O_NONBLOCK);
