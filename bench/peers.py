@@ -21,7 +21,8 @@ RECIPES = {
     "redis": ("micromamba", "micromamba create -q -y -p ./env -c conda-forge redis-server={0} && "
                             "mkdir bin && ln -s ../env/bin/redis-server bin/"),
     "valkey": ("micromamba", "micromamba create -q -y -p ./env -c conda-forge valkey-server={0} && "
-                             "mkdir bin && ln -s ../env/bin/valkey-server bin/"),
+                             "mkdir bin && ln -s ../env/bin/valkey-server "
+                             "../env/bin/valkey-benchmark bin/"),
     "etcd": ("go", f"go mod init peer && go get {ETCD}@v{{0}} && go build -o bin/etcd {ETCD}"),
 }
 

@@ -7,6 +7,7 @@ It includes all buffers of a server that has done work, less the size of the emp
 """
 import argparse
 import contextlib
+import json
 import pathlib
 import random
 import socket
@@ -19,7 +20,8 @@ ROOT = pathlib.Path(__file__).resolve().parents[2]
 sys.path += [str(ROOT / folder) for folder in ("test/support", "test/redis")]
 
 from cluster import Cluster  # noqa: E402
-from redis_servers import RedisProcess, connect  # noqa: E402
+from redis_servers import RedisProcess, connect, wait  # noqa: E402
+from valkey import processor_seconds  # noqa: E402
 
 WORDS = [b"red", b"green", b"yellow", b"purple", b"orange", b"silver", b"black", b"white"]
 SETTLED_SECONDS = 3
@@ -38,6 +40,24 @@ def pairs(members):
     return [word for member in members for word in (random.randrange(10**6), f"member:{member}")]
 
 
+def sidekiq_job(number):
+    """Returns the command with which Sidekiq 7 enqueues a job."""
+    now = 1_800_000_000 + number / 1_000 + random.random() / 1_000
+    job = {"retry": True, "queue": "default", "args": [number, "welcome"], "class": "MailJob",
+           "jid": random.randbytes(12).hex(), "created_at": now, "enqueued_at": now + 1e-4}
+    return "LPUSH", "queue:default", json.dumps(job, separators=(",", ":"))
+
+
+def bullmq_job(number):
+    """Returns the commands with which BullMQ 5 stores a waiting job. Its stream of events is left
+    out, because BullMQ trims it to a fixed length."""
+    job, is_second = divmod(number, 2)
+    if is_second:
+        return "LPUSH", "bull:mail:wait", job
+    return ("HSET", f"bull:mail:{job}", "name", "welcome", "data", '{"user":%d}' % job, "opts",
+            '{"attempts":0}', "timestamp", 1_800_000_000_000 + job, "delay", 0, "priority", 0)
+
+
 # Each row has the function that returns command number n, the number of commands, the keys or
 # elements that a command adds, and the highest acceptable ratio.
 ROWS = {
@@ -53,6 +73,8 @@ ROWS = {
                     "amount", f"{n % 997}.99"), 3 * 10**6, 1, 1.3),
     "member of a huge sorted set":
         (lambda n: ("ZADD", "board", *pairs(range(20 * n, 20 * n + 20))), 100_000, 20, 1.6),
+    "waiting job of Sidekiq": (sidekiq_job, 10**6, 1, 1.2),
+    "waiting job of BullMQ": (bullmq_job, 2 * 10**6, 0.5, 1.2),
 }
 
 
@@ -128,27 +150,55 @@ def fragment(count):
     return ratios
 
 
+def restart(count):
+    """Returns the processor seconds of a start with `count` keys, of Quorate and of Redis.
+
+    The node is killed, and restores whichever snapshot and log it has. Redis reads an RDB file."""
+    makers = [make for make, *_ in list(ROWS.values())[:5]] + [lambda n: bullmq_job(2 * n)]
+    request = b"".join(command(*makers[n % len(makers)](n)) for n in range(count))
+    with both_servers() as servers:
+        seconds = []
+        for server in servers:
+            send_all(server.resp, request)
+            if isinstance(server, RedisProcess):
+                connect(server.resp).save()
+            settled_bytes(server)
+            server.kill()
+            server.start()
+            wait(lambda it=server: connect(it.resp).dbsize() == count, "keys are missing")
+            seconds.append(processor_seconds(server))
+    return seconds
+
+
 def main():
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("--quick", action="store_true",
                         help="a tenth of the data; buffers then distort the ratios")
     parser.add_argument("--only", default="", metavar="TEXT", help="the rows that contain this")
+    parser.add_argument("--json", type=pathlib.Path, metavar="FILE", help="write the bytes there")
     options = parser.parse_args()
     divisor = 10 if options.quick else 1
     with both_servers() as (_, peer):
         print(f"{'resident bytes':34}{'Quorate':>9}"
               f"{'Redis ' + connect(peer.resp).info()['redis_version']:>14}"
               f"{'ratio':>7}{'limit':>7}")
-    misses = 0
+    misses, figures = 0, {}
     for name, (make, count, each, limit) in ROWS.items():
         if options.only in name:
             ours, theirs = compare(make, count // divisor, each)
             misses += ours / theirs > limit
+            figures[name] = {"bytes": round(ours), "peer_bytes": round(theirs)}
             print(f"{name:34}{ours:9.0f}{theirs:14.0f}{ours / theirs:7.2f}{limit:7}", flush=True)
     if options.only in (name := "live byte, after deletions"):
         ours, theirs = fragment(500_000 // divisor)
         misses += ours > 3
         print(f"{name:34}{ours:9.1f}{theirs:14.1f}{'':7}{3:7}")
+    if options.only in (name := "seconds of a restart, 1M keys"):
+        ours, theirs = restart(10**6 // divisor)
+        misses += ours / theirs > 1.3
+        print(f"{name:34}{ours:9.2f}{theirs:14.2f}{ours / theirs:7.2f}{1.3:7}")
+    if options.json:
+        options.json.write_text(json.dumps(figures))
     return 1 if misses and not options.quick else 0
 
 

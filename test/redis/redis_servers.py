@@ -55,8 +55,8 @@ class Nodes(Cluster):
 
 
 class RedisProcess:
-    def __init__(self, directory, lines, *options, port=None):
-        self.resp, self.options = port or free_port(), options
+    def __init__(self, directory, lines, *options, port=None, program="redis-server"):
+        self.resp, self.options, self.program = port or free_port(), options, program
         self.directory = pathlib.Path(directory) / f"redis{self.resp}"
         self.directory.mkdir()
         (self.directory / "redis.conf").write_text(
@@ -64,7 +64,7 @@ class RedisProcess:
         self.start()
 
     def start(self):
-        self.process = subprocess.Popen(["setpriv", "--pdeathsig", "KILL", "redis-server",
+        self.process = subprocess.Popen(["setpriv", "--pdeathsig", "KILL", self.program,
                                          "./redis.conf", *self.options], cwd=self.directory)
         wait(connect(self.resp).ping, "Redis does not answer")
 
