@@ -13,7 +13,7 @@
 namespace quorate::kv {
 namespace {
 
-constexpr uint8_t kImageVersion = 4;
+constexpr uint8_t kImageVersion = 5;
 constexpr size_t kImageHeaderBytes = sizeof(uint8_t) + sizeof(uint64_t);
 
 // Returns value * part / whole, or zero if `whole` is zero.

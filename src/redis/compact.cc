@@ -10,14 +10,13 @@
 namespace quorate::redis::compact {
 namespace {
 
-bool is_integer(uint64_t header) { return header % 2 == 1; }
-
 // Returns the varint that begins an encoded member. Only an integer in canonical form ("7", but not
 // "07" or "+7") is stored as a number, so that decoding restores the exact bytes.
 uint64_t header_of(std::string_view member) {
   constexpr int64_t kIntegerLimit = int64_t{1} << 62;
   int64_t number = 0;
-  if (!state::parse_whole(member, number) || number < -kIntegerLimit || number >= kIntegerLimit) {
+  // The test of the first byte only saves time: most texts begin with a letter.
+  if (member.empty() || member.front() > '9' || !state::parse_whole(member, number) || number < -kIntegerLimit || number >= kIntegerLimit) {
     return member.size() * 2;
   }
   const auto zigzag = static_cast<uint64_t>(number < 0 ? -2 * number - 1 : 2 * number);
@@ -29,7 +28,7 @@ uint64_t header_of(std::string_view member) {
 bool Iterator::next() {
   offset_ = fields_.size() - reader_.left();
   header_ = reader_.varint();
-  text_ = reader_.raw(is_integer(header_) ? 0 : header_ / 2);
+  text_ = reader_.raw(is_integer() ? 0 : header_ / 2);
   score_ = reader_.raw(score_bytes_);
   return reader_.ok();
 }
@@ -37,7 +36,7 @@ bool Iterator::next() {
 bool Iterator::find(std::string_view member) {
   const uint64_t header = header_of(member);
   while (next()) {
-    if (header_ == header && (is_integer(header) || text_ == member)) {
+    if (header_ == header && (is_integer() || text_ == member)) {
       return true;
     }
   }
@@ -45,12 +44,20 @@ bool Iterator::find(std::string_view member) {
 }
 
 std::string_view Iterator::member() {
-  if (!is_integer(header_)) {
+  if (!is_integer()) {
     return text_;
   }
   const auto half = static_cast<int64_t>(header_ / 4);
   const int64_t number = (header_ / 2) % 2 == 0 ? half : -half - 1;
   return {digits_, std::to_chars(digits_, std::end(digits_), number).ptr};
+}
+
+void append(std::string& fields, std::string_view member) {
+  const uint64_t header = header_of(member);
+  Writer(fields).varint(header);
+  if (header % 2 == 0) {
+    fields.append(member);
+  }
 }
 
 void insert(std::string& fields, std::string_view member, std::string_view score) {
@@ -62,11 +69,9 @@ void insert(std::string& fields, std::string_view member, std::string_view score
       break;
     }
   }
-  const uint64_t header = header_of(member);
   std::string encoded;
-  Writer(encoded).varint(header);
-  encoded.append(is_integer(header) ? std::string_view() : member).append(score);
-  fields.insert(offset, encoded);
+  append(encoded, member);
+  fields.insert(offset, encoded.append(score));
 }
 
 DecodedRows::DecodedRows(std::string_view fields, size_t score_bytes, Order order) {

@@ -4,7 +4,8 @@
 //   fields = per member: the member, and in a sorted set its score (8 bytes, see Score::bytes())
 //   member = (length * 2) varint, bytes; or for an integer (its zigzag encoding * 2 + 1) varint
 //
-// A sorted set is ordered by score and member, and a set by the time of insertion.
+// A sorted set is ordered by score and member, and a set by the time of insertion. The blocks of a
+// list use the encoding of a set.
 #pragma once
 
 #include <cstdint>
@@ -36,6 +37,8 @@ class Iterator {
   [[nodiscard]] bool find(std::string_view member);
 
   [[nodiscard]] std::string_view member();
+  // If true, member() is a view into the iterator, and not into `fields`.
+  [[nodiscard]] bool is_integer() const { return header_ % 2 == 1; }
   [[nodiscard]] std::string_view score() const { return score_; }
   // The byte range of `fields` that the current member and its score occupy.
   [[nodiscard]] size_t offset() const { return offset_; }
@@ -52,6 +55,8 @@ class Iterator {
   char digits_[20];
 };
 
+// Appends one encoded member, without a score.
+void append(std::string& fields, std::string_view member);
 // Adds a member. `score` is empty for a set. REQUIRES: the member is not in the fields.
 void insert(std::string& fields, std::string_view member, std::string_view score);
 

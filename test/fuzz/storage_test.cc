@@ -158,7 +158,7 @@ std::string block_of(cli::BlockKind kind, std::string_view body) {
 void run_backups(Input& input) {
   using cli::BlockKind;
   static constexpr std::pair<BlockKind, std::string_view> kBlocks[] = {
-      {BlockKind::kHeader, R"({"format":2,"cluster":"a","groups":1})"},
+      {BlockKind::kHeader, R"({"format":3,"cluster":"a","groups":1})"},
       {BlockKind::kGroup, R"({"group":1})"},
       {BlockKind::kPage, R"({"group":1,"entries":[{"keyspace":0,"kind":"key","key":"a"}]})"},
       {BlockKind::kComplete, R"({"group":1,"revision":2,"at_ms":3})"},

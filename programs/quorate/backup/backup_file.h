@@ -16,7 +16,7 @@
 namespace quorate::cli {
 
 // The version of the file format. The header block of each file has it in the field `format`.
-inline constexpr uint64_t kBackupFormat = 2;
+inline constexpr uint64_t kBackupFormat = 3;
 
 enum class BlockKind : char {
   kHeader = 'H',

@@ -54,7 +54,7 @@ class PlanOfArchive : public ::testing::Test {
   // to both groups follow.
   void write_archive() {
     base("base-00000001.qb",
-         {R"(H {"format":2,"cluster":"c","groups":2})", R"(G {"group":1})",
+         {R"(H {"format":3,"cluster":"c","groups":2})", R"(G {"group":1})",
           R"(P {"group":1,"entries":[{"keyspace":0,"key":"a","value":"1","version":1}]})",
           R"(C {"group":1,"revision":10,"at_ms":1000})", R"(G {"group":2})",
           R"(P {"group":2,"entries":[{"keyspace":0,"key":"b","value":"1","version":1}]})",
@@ -63,7 +63,7 @@ class PlanOfArchive : public ::testing::Test {
           R"(I {"keyspace":0,"index":"ages","field":"age","unique":false})",
           R"(E {"entries":2,"at_ms":1000})"});
     changes("changes-00000002.ql",
-            {R"(H {"format":2,"cluster":"c","groups":[{"group":1,"revision":10},{"group":2,)"
+            {R"(H {"format":3,"cluster":"c","groups":[{"group":1,"revision":10},{"group":2,)"
              R"("revision":20}]})",
              R"(K {"name":"default","id":0,"revision":1,"partitions":null})",
              R"(L {"group":1,"after":10,"through":12,"to_ms":2000,"changes":[)"
@@ -74,7 +74,7 @@ class PlanOfArchive : public ::testing::Test {
              R"(T {"groups":[{"group":1,"revision":12,"to_ms":2500},{"group":2,"revision":20,)"
              R"("to_ms":2500}]})"});
     changes("changes-00000003.ql",
-            {R"(H {"format":2,"cluster":"c","groups":[{"group":1,"revision":12},{"group":2,)"
+            {R"(H {"format":3,"cluster":"c","groups":[{"group":1,"revision":12},{"group":2,)"
              R"("revision":20}]})",
              R"(K {"name":"orders","id":3,"revision":1,"partitions":1})",
              R"(L {"group":2,"after":20,"through":24,"to_ms":3500,"changes":[)"
@@ -158,7 +158,7 @@ TEST_F(PlanOfArchive, a_transaction_is_there_whole_or_not_at_all) {
   write_archive();
   // A command with three changes spans two pages. The second page follows in a new file.
   const std::string head =
-      R"(H {"format":2,"cluster":"c","groups":[{"group":1,"revision":13},{"group":2,)"
+      R"(H {"format":3,"cluster":"c","groups":[{"group":1,"revision":13},{"group":2,)"
       R"("revision":24}]})";
   const auto change = [](int revision, const std::string& key, const std::string& more) {
     return R"({"type":"put","keyspace":0,"revision":)" + std::to_string(revision) +
@@ -191,7 +191,7 @@ TEST_F(PlanOfArchive, a_hole_leaves_what_is_before_it) {
 TEST_F(PlanOfArchive, a_block_of_another_shape_is_refused_whatever_its_checksum) {
   const auto code_with = [&](const std::string& page) {
     fs::remove(path("odd.qb"));
-    base("odd.qb", {R"(H {"format":2,"cluster":"c","groups":1})", R"(G {"group":1})", "P " + page,
+    base("odd.qb", {R"(H {"format":3,"cluster":"c","groups":1})", R"(G {"group":1})", "P " + page,
                     R"(C {"group":1,"revision":1,"at_ms":1})", R"(E {"entries":0,"at_ms":1})"});
     return read_contents(path("odd.qb")).status().code();
   };
@@ -290,7 +290,7 @@ TEST_F(PlanOfArchive, a_file_that_was_cut_off_is_made_up_for_by_the_next_one) {
   const std::string expected = text("");
   // A restarted archiver writes a new file, which begins where the truncated file ends.
   changes("changes-00000004.ql",
-          {R"(H {"format":2,"cluster":"c","groups":[{"group":1,"revision":12},{"group":2,)"
+          {R"(H {"format":3,"cluster":"c","groups":[{"group":1,"revision":12},{"group":2,)"
            R"("revision":20}]})",
            R"(K {"name":"orders","id":3,"revision":1,"partitions":1})",
            R"(L {"group":2,"after":20,"through":24,"to_ms":3600,"changes":[)"
@@ -324,7 +324,7 @@ TEST_F(PlanOfArchive, the_end_is_where_an_archiver_goes_on) {
 TEST_F(PlanOfArchive, a_newer_base_is_taken_where_there_is_one) {
   write_archive();
   base("base-00000004.qb",
-       {R"(H {"format":2,"cluster":"c","groups":2})", R"(G {"group":1})",
+       {R"(H {"format":3,"cluster":"c","groups":2})", R"(G {"group":1})",
         R"(P {"group":1,"entries":[{"keyspace":0,"key":"a","value":"9","version":1}]})",
         R"(C {"group":1,"revision":40,"at_ms":9000})", R"(G {"group":2})",
         R"(C {"group":2,"revision":50,"at_ms":9000})",

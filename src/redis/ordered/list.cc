@@ -6,6 +6,7 @@
 #include <utility>
 
 #include "base/limits.h"
+#include "redis/compact.h"
 
 namespace quorate::redis::ordered {
 namespace {
@@ -19,10 +20,10 @@ constexpr uint64_t kBlockCountMax = 128;
 constexpr List::Position kFirstPosition = List::Position{1} << 95;
 constexpr List::Position kGap = List::Position{1} << 32;
 
-// The size of an element in a block, including its length prefix. It is only exact for elements
-// that are small enough to share a block.
+// The size of an element in a block, including its length prefix; an integer may need less. The
+// result is only valid for elements that are small enough to share a block.
 size_t size_in_block(std::string_view element) {
-  return element.size() + (element.size() < 0x80 ? 1 : 2);
+  return element.size() + (element.size() < 0x40 ? 1 : 2);
 }
 
 std::string name_at(List::Position position) {
@@ -43,18 +44,9 @@ std::string encode_block(std::span<const std::string_view> elements) {
   std::string bytes;
   bytes.reserve(kBlockBytesMax);
   for (const std::string_view element : elements) {
-    Writer(bytes).bytes(element);
+    compact::append(bytes, element);
   }
   return bytes;
-}
-
-std::vector<std::string_view> decode_block(std::string_view bytes, uint64_t count) {
-  std::vector<std::string_view> elements(std::min(count, kBlockCountMax));
-  Reader reader(bytes);
-  for (std::string_view& element : elements) {
-    element = reader.bytes();
-  }
-  return elements;
 }
 
 void require_element_size(std::string_view element) {
@@ -86,14 +78,14 @@ class List::Blocks {
   [[nodiscard]] uint64_t count() const {
     return end_.has_value() ? list_.block_at(*end_).count : count_of(*row_);
   }
-  // The views are valid until the next change.
+  // The views are valid until the next change, or until another block is decoded.
   [[nodiscard]] Elements elements() const {
     ASSERT(valid(), "the count of a list is that of its blocks");
     list_.call().maybe_yield(1 + count() / 2);
     if (end_.has_value()) {
-      return decode_block(list_.block_at(*end_).bytes, count());
+      return list_.decode_block(list_.block_at(*end_).bytes, count());
     }
-    return count() == 1 ? Elements{row_->value()} : decode_block(row_->value(), count());
+    return count() == 1 ? Elements{row_->value()} : list_.decode_block(row_->value(), count());
   }
 
   void next() {
@@ -141,6 +133,22 @@ void List::encode_fields() {
   writer.raw(ends_[1].bytes);
 }
 
+List::Elements List::decode_block(std::string_view bytes, uint64_t elements) {
+  constexpr size_t kDigitsMax = 20;
+  Elements decoded(std::min(elements, kBlockCountMax));
+  digits_.clear();
+  compact::Iterator at(bytes, 0);
+  for (std::string_view& element : decoded) {
+    element = at.next() ? at.member() : std::string_view();
+    if (at.is_integer()) {
+      digits_.reserve(decoded.size() * kDigitsMax);  // so that earlier views stay valid
+      const size_t offset = digits_.size();
+      element = std::string_view(digits_.append(element)).substr(offset);
+    }
+  }
+  return decoded;
+}
+
 // ---- the ends -----------------------------------------------------------------------------------
 
 void List::push(End end, std::string_view element) {
@@ -165,10 +173,10 @@ void List::append(End end, std::string_view element) {
   if (end == End::kFirst) {
     std::string bytes;
     bytes.reserve(size + block.bytes.size());
-    Writer(bytes).bytes(element);
+    compact::append(bytes, element);
     block.bytes = std::move(bytes.append(block.bytes));
   } else {
-    Writer(block.bytes).bytes(element);
+    compact::append(block.bytes, element);
   }
   ++block.count;
 }
@@ -221,13 +229,12 @@ void List::pop(End end, uint64_t max, const Visit& visit) {
 // This is the usual pop of a job queue. It edits the encoded block in place.
 void List::pop_from_head(EndBlock& block, End end, const Visit& visit) {
   call().maybe_yield(1 + block.count / 2);
-  Reader reader(block.bytes);
-  for (uint64_t skipped = 1; end == End::kLast && skipped < block.count; ++skipped) {
-    (void)reader.bytes();
+  compact::Iterator at(block.bytes, 0);
+  for (uint64_t steps = end == End::kLast ? block.count : 1; steps > 0; --steps) {
+    (void)at.next();
   }
-  const size_t left_before = reader.left();
-  visit(reader.bytes());
-  block.bytes.erase(block.bytes.size() - left_before, left_before - reader.left());
+  visit(at.member());
+  block.bytes.erase(at.offset(), at.size());
   --block.count;
   --count;
 }

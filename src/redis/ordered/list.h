@@ -7,7 +7,8 @@
 //                                 its elements
 //   `p` position u96, count u8 -> its elements
 //
-// Each element is stored as bytes, except that a row with one element holds only that element.
+// Elements are encoded as in redis/compact.h, so a small integer takes few bytes. A row with one
+// element holds only that element.
 //
 //   1. A block with several elements has at most kBlockCountMax of them, and kBlockBytesMax bytes.
 //      An element that is larger is alone in a row.
@@ -64,6 +65,8 @@ class List final : public Collection {
   // Returns a cursor at the block that contains element `index` of the list, and changes `index` to
   // the element's position within that block.
   [[nodiscard]] Blocks seek(uint64_t& index);
+  // The views are valid until `bytes` change, or until the next call.
+  [[nodiscard]] Elements decode_block(std::string_view bytes, uint64_t elements);
   void pop_from_head(EndBlock& block, End end, const Visit& visit);
 
   // These helpers rearrange blocks but do not update `count`; their callers must do that.
@@ -76,6 +79,7 @@ class List final : public Collection {
   const Rows rows_ = rows("p");
   std::array<EndBlock, 2> ends_;
   bool is_regular_ = true;
+  std::string digits_;  // the text of the integers in the block that was decoded last
 };
 
 }  // namespace quorate::redis::ordered
