@@ -490,7 +490,7 @@ TEST(wal_crash, an_unreadable_sector_is_a_hole_not_a_failure) {
   log.disk.node(log.path).bad_sectors.insert(3);
   log.open();
   ASSERT_TRUE(log.opened.ok());
-  EXPECT_NE(log.notes.find("refuses 4096 bytes"), std::string::npos) << log.notes;
+  EXPECT_NE(log.notes.find("cannot read 4096 bytes"), std::string::npos) << log.notes;
   EXPECT_EQ(log.contents(1), kOne);
   EXPECT_EQ(log.contents(2), std::string(kTwo) + " 3:?");
 }
