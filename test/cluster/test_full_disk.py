@@ -2,6 +2,7 @@
 """A node with a nearly full disk refuses only the writes that add data. A node with a full disk
 exits and says why. The others continue, and the node recovers when it is restarted with free
 space."""
+import contextlib
 import os
 import pathlib
 import subprocess
@@ -65,18 +66,14 @@ def exhaust(cluster, nodes):
     """Writes more than the logs have preallocated, until most nodes with full disks have exited;
     without a majority, nothing is written to the rest. It overwrites a value, which is not
     refused."""
-    client = cluster.nodes[1].client(5)
-
     def look():
         if 2 * sum(not node.running for node in nodes) > len(nodes):
             return ""
-        try:
-            client.put("/v1/kv/large?timeout=1s", bytes(1 << 20))
-        except (NotSent, Lost):
-            pass  # this node or the majority has exited
+        for node in cluster.running()[:1]:
+            with contextlib.closing(node.client(5)) as client, contextlib.suppress(NotSent, Lost):
+                client.put("/v1/kv/large?timeout=1s", bytes(1 << 20))
         return "they go on with full disks"
     cluster.wait(look)
-    client.close()
     for node in (each for each in nodes if not each.running):
         assert node.process.returncode == 1, "a failure that a restart may mend"
         assert "No space left on device" in node.log_text()

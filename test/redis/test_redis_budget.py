@@ -171,11 +171,12 @@ def test_keys_that_were_chosen_to_collide_cost_no_more_than_others(single):
     # A block that ends with this word makes hash64() forget the bytes before it. The key follows a
     # prefix in the table, so all alignments are tried.
     erasing = (0xa0761d6478bd642f).to_bytes(8, "little")
-    before = processor_seconds(single)
+    node = single.nodes[1]
+    before = processor_seconds(node)
     for padding in range(16):
-        client_of(single).mset({b"%016d" % n + b"x" * padding + erasing + b"y" * 16: b""
-                                for n in range(40_000 if padding == 7 else 4_000)})
-    assert processor_seconds(single) - before < 2
+        client_of(node).mset({b"%016d" % n + b"x" * padding + erasing + b"y" * 16: b""
+                              for n in range(40_000 if padding == 7 else 4_000)})
+    assert processor_seconds(node) - before < 2
 
 
 def test_all_replicas_refuse_alike_and_again_after_a_restart(three):
