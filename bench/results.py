@@ -10,6 +10,7 @@ import json
 import math
 import os
 import pathlib
+import platform
 import re
 import statistics
 import subprocess
@@ -24,27 +25,37 @@ BINARY = os.environ.get("QUORATE_BINARY") or ROOT / "build/release/quorate"
 RESULTS, README = ROOT / "bench/results.json", ROOT / "README.md"
 PLOT = ROOT / "docs/images/comparisons.svg"
 TABLE = re.compile(r"(?<=<!-- \./dev bench results writes this -->\n).*?(?=<!-- end -->)", re.S)
-# The rows of each bench: what is measured, and the system that it is compared with.
-ROWS = {
-    "redis": {"set": ("SET, 50 clients", "one Redis {redis}"),
-              "get": ("GET, 50 clients", "one Redis {redis}"),
-              "p16_set": ("SET in pipelines of 16", "one Redis {redis}"),
-              "evalsha": ("a rate limiter in Lua", "one Redis {redis}")},
-    "kv": {"etcd_put64_x": ("puts, 64 clients", "three nodes of etcd {etcd}, by gRPC")},
-}
+VALKEY = f"Valkey {peers.VERSIONS['valkey']} with two replicas"
+# The rows that the README shows, by their names in the benches.
+VALKEY_ROWS = {"set": "SET, 50 clients", "get": "GET, 50 clients",
+               "set_pipelined": "SET in pipelines of 16",
+               "lpush_pipelined": "LPUSH in pipelines of 16",
+               "zadd_pipelined": "ZADD in pipelines of 16", "eval": "a rate limiter in Lua"}
+MEMORY_ROWS = ["string of 200 B", "list of 10 numbers", "sorted set of 10",
+               "member of a huge sorted set", "waiting job of Sidekiq", "waiting job of BullMQ"]
 STREAMS = "SQL over Kafka (Nexmark q5), per processor second", "Apache Flink {flink}"
 
 
 # ---- measuring ----------------------------------------------------------------------------------
 
-def report_of(*command):
+def json_of(*command, codes=(0,)):
     with tempfile.NamedTemporaryFile() as file:
-        if subprocess.run([*command, "--json", file.name], check=False).returncode != 0:
+        if subprocess.run([*command, "--json", file.name], check=False).returncode not in codes:
             sys.exit("bench results: a bench has failed, so nothing is written")
-        report = json.load(file)
+        return json.load(file)
+
+
+def report_of(*command):
+    report = json_of(*command)
     if skipped := [row["id"] for row in report["rows"] if row["value"] is None]:
         sys.exit(f"bench results: these rows were skipped: {skipped}")
     return report
+
+
+def use_peer(name):
+    if (folder := peers.fetch(name)) is None:
+        sys.exit(f"bench results: {name} must have the version in bench/peers.py")
+    os.environ["PATH"] = f"{folder}{os.pathsep}{os.environ['PATH']}"
 
 
 def busy_percent():
@@ -56,47 +67,61 @@ def busy_percent():
     return round(100 * (1 - (spent[3] + spent[4]) / sum(spent)))
 
 
-def measure_stores(results, options, size):
-    for bench, rows in ROWS.items():
-        runs = {name: [] for name in rows}
-        for _ in range(options.runs):
-            report = report_of(BINARY, "bench", bench, "--only", ",".join(rows), "--dir",
-                               options.dir, *size)
-            facts = report["machine"]
-            if old := [name for name, version in peers.VERSIONS.items()
-                       if facts.get(name, version) != version]:
-                sys.exit(f"bench results: {old} must have the version in bench/peers.py")
-            results["machine"] |= {name: facts[name] for name in ("processor", "cores",
-                                                                  "memory_gib", "kernel", "size")}
-            for row in report["rows"]:
-                runs[row["id"]].append(row["figures"])
-        results["rows"] += [{"what": what, "peer": peer.format(**facts), "runs": runs[name]}
-                            for name, (what, peer) in rows.items()]
+def measure_valkey(options, size):
+    use_peer("valkey")
+    figures = json_of(sys.executable, ROOT / "bench/kv/valkey.py", "--runs", str(options.runs),
+                      "--dir", options.dir, *size)
+    return [{"what": what, "peer": VALKEY,
+             "runs": [ours | {f"peer_{key}": value for key, value in theirs.items()}
+                      for ours, theirs in zip(figures[row]["quorate"], figures[row]["replicated"])]}
+            for row, what in VALKEY_ROWS.items()]
 
 
-def measure_streams(results, options, size):
+def measure_etcd(options, size):
+    use_peer("etcd")
+    reports = [report_of(BINARY, "bench", "kv", "--only", "etcd_put64_x", "--dir", options.dir,
+                         *size) for _ in range(options.runs)]
+    return [{"what": "puts, 64 clients",
+             "peer": f"three nodes of etcd {reports[0]['machine']['etcd']}, by gRPC",
+             "runs": [report["rows"][0]["figures"] for report in reports]}]
+
+
+def measure_memory(_, size):
+    use_peer("redis")
+    # The exit code 1 means that a row has missed its target. It is published all the same.
+    figures = json_of(sys.executable, ROOT / "bench/kv/memory.py", *size, codes=(0, 1))
+    return [{"what": row, **figures[row]} for row in MEMORY_ROWS]
+
+
+def measure_streams(options, size):
     report = report_of(sys.executable, ROOT / "bench/streams/measure.py", "--only",
                        "kafka_q5,flink_q5", "--runs", str(options.runs), *size)
     ours, theirs = ([row["value"] for row in report["rows"] if row["id"] == name]
                     for name in ("kafka_q5", "flink_q5"))
     if not len(ours) == len(theirs) == options.runs:
-        sys.exit("bench results: Kafka or Flink is missing; --without-streams leaves them out")
+        sys.exit("bench results: Kafka or Flink is missing; see --only")
     runs = [{"per_second": round(one), "cpu_us": round(1e6 / one, 3),
              "peer_per_second": round(other), "peer_cpu_us": round(1e6 / other, 3)}
             for one, other in zip(ours, theirs)]
-    results["rows"].append({"what": STREAMS[0], "peer": STREAMS[1].format(**report["machine"]),
-                            "runs": runs})
+    return [{"what": STREAMS[0], "peer": STREAMS[1].format(**report["machine"]), "runs": runs}]
+
+
+PARTS = {"valkey": measure_valkey, "etcd": measure_etcd, "streams": measure_streams,
+         "memory": measure_memory}
 
 
 def measure(options):
+    """Returns the results, in which the parts that were not chosen keep their earlier figures."""
     commit = subprocess.check_output(["git", "-C", ROOT, "rev-parse", "--short", "HEAD"], text=True)
-    results = {"date": str(datetime.date.today()), "commit": commit.strip(),
-               "machine": {"busy_percent_before": busy_percent()}, "rows": []}
-    size = ["--quick"] if options.quick else []
-    measure_stores(results, options, size)
-    if not options.without_streams:
-        measure_streams(results, options, size)
-    return results
+    processor = re.search(r"model name\s*: (.*)", pathlib.Path("/proc/cpuinfo").read_text())
+    machine = f"{os.cpu_count()} cores of {processor[1] if processor else platform.machine()}"
+    results = json.loads(RESULTS.read_text()) if RESULTS.exists() else {}
+    for name in options.only or PARTS:
+        results[name] = {"date": str(datetime.date.today()), "commit": commit.strip(),
+                         "machine": machine, "busy_percent_before": busy_percent(),
+                         "size": "quick" if options.quick else "full",
+                         "rows": PARTS[name](options, ["--quick"] * options.quick)}
+    return {name: results[name] for name in PARTS if name in results}
 
 
 # ---- the table and the plot ---------------------------------------------------------------------
@@ -115,25 +140,34 @@ def ratios(row):
     return [run["per_second"] / run["peer_per_second"] for run in row["runs"]]
 
 
+def speed_rows(results):
+    return [row for part in results.values() for row in part["rows"] if "runs" in row]
+
+
 def table_of(results):
-    machine = results["machine"]
     lines = ["", "| | compared with | times its rate | Quorate, a second | "
              "processor time of a request, µs: Quorate; the other |", "|---|---|---|---|---|"]
-    for row in results["rows"]:
+    for row in speed_rows(results):
         rate, ours, theirs = (span([run[name] for run in row["runs"]])
                               for name in ("per_second", "cpu_us", "peer_cpu_us"))
         lines.append(f"| {row['what']} | {row['peer']} | **{span(ratios(row))}** | {rate} | "
                      f"{ours}; {theirs} |")
-    return "\n".join([
-        *lines, "", f"![The same ratios as a plot]({PLOT.relative_to(ROOT)})", "",
-        f"These are the ranges of [{len(results['rows'][0]['runs'])} runs]"
-        f"({RESULTS.relative_to(ROOT)}) on one machine: {machine['cores']} cores of "
-        f"{machine['processor']}.", ""])
+    machines = " and ".join(sorted({part["machine"] for part in results.values()}))
+    lines += ["", f"![The same ratios as a plot]({PLOT.relative_to(ROOT)})", "",
+              f"These are the ranges of [{len(speed_rows(results)[0]['runs'])} runs]"
+              f"({RESULTS.relative_to(ROOT)}), with all servers and the load on {machines}.", ""]
+    if "memory" in results:
+        lines += [f"| resident bytes | one Quorate node | Redis {peers.VERSIONS['redis']} | ratio |",
+                  "|---|---|---|---|",
+                  *(f"| {row['what']} | {row['bytes']} | {row['peer_bytes']} | "
+                    f"**{row['bytes'] / row['peer_bytes']:.2f}** |"
+                    for row in results["memory"]["rows"]), ""]
+    return "\n".join(lines)
 
 
 def plot_of(results):
     """Plots the range of each ratio as a line and its median as a dot, on a logarithmic scale."""
-    rows = results["rows"]
+    rows = speed_rows(results)
     every = [1, *(ratio for row in rows for ratio in ratios(row))]
     first, last = math.floor(math.log2(min(every)) - 0.1), math.ceil(math.log2(max(every)) + 0.1)
     bottom = 40 + 40 * len(rows)
@@ -173,7 +207,7 @@ def main():
     parser.add_argument("--runs", type=int, default=3, choices=range(1, 100), metavar="N")
     parser.add_argument("--dir", default=ROOT / "build/bench-data", help="of the servers' data")
     parser.add_argument("--quick", action="store_true", help="a trial; the gate refuses its file")
-    parser.add_argument("--without-streams", action="store_true", help="leave out Kafka and Flink")
+    parser.add_argument("--only", nargs="+", choices=PARTS, help="keep the other parts' figures")
     parser.add_argument("--redraw", action="store_true", help="use the file, and measure nothing")
     options = parser.parse_args()
     if not options.redraw:

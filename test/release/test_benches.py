@@ -80,4 +80,5 @@ def test_the_figures_of_the_readme_are_those_of_the_results():
     for path, text in results.pages().items():
         assert path.read_text() == text, f"./dev bench results --redraw writes {path.name}"
     if results.RESULTS.exists():
-        assert json.loads(results.RESULTS.read_text())["machine"]["size"] == "full"
+        parts = json.loads(results.RESULTS.read_text()).values()
+        assert {part["size"] for part in parts} == {"full"}
