@@ -157,8 +157,8 @@ def table_of(results):
               f"These are the ranges of [{len(speed_rows(results)[0]['runs'])} runs]"
               f"({RESULTS.relative_to(ROOT)}), with all servers and the load on {machines}.", ""]
     if "memory" in results:
-        lines += [f"| resident bytes | one Quorate node | Redis {peers.VERSIONS['redis']} | ratio |",
-                  "|---|---|---|---|",
+        peer = f"Redis {peers.VERSIONS['redis']}"
+        lines += [f"| resident bytes | one Quorate node | {peer} | ratio |", "|---|---|---|---|",
                   *(f"| {row['what']} | {row['bytes']} | {row['peer_bytes']} | "
                     f"**{row['bytes'] / row['peer_bytes']:.2f}** |"
                     for row in results["memory"]["rows"]), ""]

@@ -135,9 +135,10 @@ class Home {
     Instant writes_from;
     Instant kept_at;  // when a line was last handed out
     std::unordered_map<LineId, Places, LineHash> holders;
-    std::unordered_map<LineId, uint32_t, LineHash> busy;  // for each line, the number of unapplied writes
-    uint32_t busy_wholly = 0;                   // unapplied writes that may change every line
-    Places anybody = 0;                         // nodes that may have cached any line of the group
+    std::unordered_map<LineId, uint32_t, LineHash>
+        busy;                  // for each line, the number of unapplied writes
+    uint32_t busy_wholly = 0;  // unapplied writes that may change every line
+    Places anybody = 0;        // nodes that may have cached any line of the group
     std::vector<Write> writes;
   };
 

@@ -141,9 +141,7 @@ class Story {
   std::optional<Operations> operations_;
 };
 
-std::unique_ptr<Hosted> make() {
-  return host<State>(State::Options{.history_bytes_max = 10'000});
-}
+std::unique_ptr<Hosted> make() { return host<State>(State::Options{.history_bytes_max = 10'000}); }
 
 std::string image_of(Hosted& machine) {
   std::string image;

@@ -91,7 +91,7 @@ class Eviction {
   mutable std::vector<uint32_t> used_at_;
   // The logarithmic use counts, with the same index. It is empty until an LFU policy is set.
   mutable std::vector<uint8_t> counts_;
-  mutable uint64_t draws_ = 0;                  // the state of the random increments of counts
+  mutable uint64_t draws_ = 0;  // the state of the random increments of counts
   std::optional<Goal> goal_;
 };
 

@@ -25,7 +25,7 @@ struct Amount {
   int64_t keys = 0;
   int64_t bytes = 0;
   int64_t saved = 0;
-  int64_t expiring = 0;  // the number of keys with a TTL
+  int64_t expiring = 0;        // the number of keys with a TTL
   int64_t expiring_bytes = 0;  // the size of those keys, after compression
   void add(const Amount& other) {
     keys += other.keys;

@@ -16,7 +16,8 @@ uint64_t header_of(std::string_view member) {
   constexpr int64_t kIntegerLimit = int64_t{1} << 62;
   int64_t number = 0;
   // The test of the first byte only saves time: most texts begin with a letter.
-  if (member.empty() || member.front() > '9' || !state::parse_whole(member, number) || number < -kIntegerLimit || number >= kIntegerLimit) {
+  if (member.empty() || member.front() > '9' || !state::parse_whole(member, number) ||
+      number < -kIntegerLimit || number >= kIntegerLimit) {
     return member.size() * 2;
   }
   const auto zigzag = static_cast<uint64_t>(number < 0 ? -2 * number - 1 : 2 * number);

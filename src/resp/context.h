@@ -120,7 +120,7 @@ struct Context : Backend {
   std::map<std::tuple<GroupId, Revision, int>, std::weak_ptr<const std::string>> large_changes;
   // The values that CONFIG SET has given to Redis settings which have no effect here.
   std::map<std::string_view, int64_t> ignored_settings;
-  SetMemoryLimit set_memory_limit;                       // empty if the limit is fixed
+  SetMemoryLimit set_memory_limit;  // empty if the limit is fixed
 
   // The remaining fields are for INFO and CLIENT LIST.
   std::string version = "0";
@@ -129,7 +129,7 @@ struct Context : Backend {
   std::function<ProcessStats()> process_stats;  // may be empty
   Instant begun = {};
   uint64_t commands = 0;
-  PerSecond rate;           // commands per second
+  PerSecond rate;                     // commands per second
   uint64_t errors = 0;                // commands that were rejected before they started
   uint64_t evicted_before_reset = 0;  // ProcessStats::evicted_keys at the last CONFIG RESETSTAT
   uint64_t reads_here = 0;            // reads that the local replica has served

@@ -19,7 +19,7 @@ struct RedisCommands {
   std::string name;  // for the operator, such as "multi copy del"
   // The commands as the client's connection encoded them. Points into the BatchCommand.
   std::string_view encoded;
-  std::string_view client;   // see kv::Run::client
+  std::string_view client;  // see kv::Run::client
   std::string_view user;
 };
 // Returns the Redis commands that a command of the log contains, or nothing if it is of another

@@ -87,9 +87,7 @@ class MachineScript : public testing::Script, public Heard {
   [[nodiscard]] Stamp now() const { return now_; }
 
  private:
-  static std::unique_ptr<Hosted> make() {
-    return host<State>();
-  }
+  static std::unique_ptr<Hosted> make() { return host<State>(); }
   Answer apply_bytes(const std::string& bytes) {
     answer_.clear();
     EXPECT_TRUE(machine_->apply(bytes, {now_, ++index_}, &answer_));

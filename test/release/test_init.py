@@ -102,8 +102,8 @@ def test_each_node_gets_valid_settings_and_only_its_own_secrets(tmp_path):
         assert f'listen = "{listen}:7001"' in (folder / "quorate.conf").read_text()
         shown = quorate("certs", "show", "--dir", folder).stdout
         assert f"{names} DNS:redis.example DNS:*.redis.example " in shown
-    checked = quorate("config", "check", *flags_for(folder), "--resp-advertise", "db9.example:7001")
-    assert checked.returncode == 0 and "is not valid for db9.example" in checked.stderr
+    checked = quorate("config", "check", *flags_for(folder), "--resp-advertise", "db9:7001")
+    assert checked.returncode == 0 and "is not valid for db9," in checked.stderr
     (folder / "root.token").chmod(0o644)
     (folder / "node-3.key").unlink()
     checked = quorate("config", "check", *flags_for(folder))

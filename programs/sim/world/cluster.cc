@@ -275,8 +275,8 @@ void Cluster::end(NodeId id, End how) {
   }
 }
 
-// Plans without node::Placement use this instead: it creates the replicas that a configuration
-// names.
+// Creates the replicas that each group's Raft configuration names. This is for simulations that do
+// not run node::Placement, which does so in production.
 void Cluster::place() {
   for (const NodeId id : ids_) {
     for (uint32_t g = 0; running(id) && g <= plan_.groups; ++g) {

@@ -4,7 +4,7 @@
 #pragma once
 
 #include <librdkafka/rdkafka.h>
-// rdkafka_mock.h does not compile on its own, so it must come after the header above.
+// The next header does not compile on its own, so it must come after the one above.
 #include <librdkafka/rdkafka_mock.h>
 
 #include <string>

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// The table of the routes of keys. A declared verb needs one row. Its path, fields, response and
-// documentation follow from the declaration (kv/form.h, kv/responses.h).
+// The HTTP endpoints of the key-value service. Each operation needs one row in the table; its path,
+// fields, response and documentation follow from its declaration (kv/form.h, kv/responses.h).
 #include "kv/api/http.h"
 
 #include <algorithm>

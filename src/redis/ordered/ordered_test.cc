@@ -79,8 +79,15 @@ TEST(Ordered, insertions_at_one_place_rewrite_few_rows) {
 void change_list(Prng& prng, Rig& rig, std::vector<std::string>& model, bool only_ends) {
   constexpr size_t kSizes[] = {0, 0, 0, 0, 60, 60, 126, 250, 509, 510, 2'000};
   // Canonical integers within 63 bits are stored as numbers, and must come back unchanged.
-  constexpr const char* kEndings[] = {"0",  "1", "-7", "07", "-0", "+1", "-4611686018427387904",
-                                      "4611686018427387903", "4611686018427387904"};
+  constexpr const char* kEndings[] = {"0",
+                                      "1",
+                                      "-7",
+                                      "07",
+                                      "-0",
+                                      "+1",
+                                      "-4611686018427387904",
+                                      "4611686018427387903",
+                                      "4611686018427387904"};
   const std::string element = std::string(kSizes[prng.below(std::size(kSizes))], 'x') +
                               kEndings[prng.below(std::size(kEndings))];
   const size_t index = prng.below(model.size() + 1);

@@ -279,9 +279,7 @@ class Story {
   std::deque<std::string> texts_;
 };
 
-std::unique_ptr<Hosted> make() {
-  return host<State>();
-}
+std::unique_ptr<Hosted> make() { return host<State>(); }
 
 std::string image_of(Hosted& machine) {
   std::string image;

@@ -61,8 +61,7 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   };
   State() : State(Options{}) {}
   explicit State(const Options& options)
-      : spill_(options.spill_block_bytes),
-        bytes_max_(options.bytes_max) {
+      : spill_(options.spill_block_bytes), bytes_max_(options.bytes_max) {
     if (options.disk != nullptr) {
       spill_.use(*options.disk);
     }

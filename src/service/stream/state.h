@@ -46,8 +46,7 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
     uint64_t bytes_max = limits::kStreamBytesMax;  // must be equal on all replicas
   };
   State() : State(Options{}) {}
-  explicit State(const Options& options)
-      : bytes_max_(options.bytes_max) {}
+  explicit State(const Options& options) : bytes_max_(options.bytes_max) {}
 
   // REQUIRES: the command passed check(). The views of the answer are valid until the next apply().
   [[nodiscard]] Answer apply(const Command& command, const ApplyContext& context);

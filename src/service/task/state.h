@@ -50,8 +50,7 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
     uint64_t bytes_max = limits::kTaskBytesMax;  // table size limit; equal on all replicas
   };
   State() : State(Options{}) {}
-  explicit State(const Options& options)
-      : book_(table_, options.bytes_max) {}
+  explicit State(const Options& options) : book_(table_, options.bytes_max) {}
 
   // REQUIRES: the command passed check(). The views of the answer are valid until the next apply().
   [[nodiscard]] Answer apply(const Command& command, const ApplyContext& context);
