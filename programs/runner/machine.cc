@@ -101,6 +101,9 @@ Result<std::unique_ptr<Monitor>> Machine::start_monitored(const Process& process
   ChildOptions options = child_options(process.command);
   const std::string report_path = options_.folder + "/" + std::to_string(process.id) + ".json";
   if (process.kind == Kind::kSuite) {
+    if (process.command.adapter == kPytestAdapter.name) {
+      observe_pytest(options.environment, options_.folder, report_path);
+    }
     return SuiteMonitor::start(std::move(options), process, report_path, on_event_, now());
   }
   if (process.kind == Kind::kGtest) {

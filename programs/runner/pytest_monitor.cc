@@ -8,8 +8,11 @@
 #include <boost/json/serialize.hpp>
 #include <cerrno>
 #include <functional>
+#include <set>
 
+#include "programs/runner/adapter/adapter.h"
 #include "programs/runner/fields.h"
+#include "programs/runner/plan/words.h"
 
 namespace quorate::runner {
 
@@ -46,30 +49,94 @@ Report report_from(const json::object& message) {
   return report;
 }
 
+// Puts `value` in front of a list in the environment. The plugin restores the variable.
+void prepend(Environment& environment, const std::string& name, const std::string& value,
+             char separator, json::object& settings) {
+  const auto before = environment.find(name);
+  const bool is_set = before != environment.end();
+  json::value& restore = settings["restore"];
+  (restore.is_null() ? restore.emplace_object() : restore.as_object())[name] =
+      is_set ? json::value(json::string(before->second)) : json::value();
+  environment[name] = value + (is_set && !before->second.empty() ? separator + before->second : "");
+}
+
 // Returns the JSON settings for our pytest plugin, which reads them from the environment variable
 // QUORATE_PYTEST. `reading` and `writing` are the plugin's ends of the message pipes.
-std::string settings_of(const PytestOptions& options, const Environment& environment, int reading,
-                        int writing) {
-  const auto path = environment.find("PYTHONPATH");
-  json::object settings = {{"read", reading},
-                           {"write", writing},
-                           {"worker", "gw" + std::to_string(options.slot)},
-                           {"workers", options.workers},
-                           {"run", options.run},
-                           {"seed", std::hash<std::string>()(options.run) % UINT32_MAX},
-                           {"whole", options.whole},
-                           {"stop", stop_path(options.folder)},
-                           {"failures_max", options.failures_max},
-                           {"pythonpath", nullptr}};
-  if (path != environment.end()) {
-    settings["pythonpath"] = path->second;
-  }
-  return json::serialize(settings);
+json::object settings_of(const PytestOptions& options, int reading, int writing) {
+  return {{"read", reading},
+          {"write", writing},
+          {"worker", "gw" + std::to_string(options.slot)},
+          {"workers", options.workers},
+          {"run", options.run},
+          {"seed", std::hash<std::string>()(options.run) % UINT32_MAX},
+          {"whole", options.whole},
+          {"stop", stop_path(options.folder)},
+          {"failures_max", options.failures_max}};
 }
+
+// Reads the file that the plugin's Observer has written.
+class ObservedPytest final : public Reader {
+ public:
+  using Reader::Reader;
+
+  Status take_report(const std::string& text) override {
+    for (const std::string& line : lines_of(text)) {
+      const json::object message = object_from(line);
+      const std::string type = text_of(message, "type");
+      const std::string name = text_of(message, "name");
+      if (type == "started") {
+        running_.insert(name);
+      } else if (type == "result") {
+        running_.erase(name);
+        options_.on_result(name, report_from(message));
+      }
+      has_ended_ = has_ended_ || type == "ended";
+    }
+    return Status::success();
+  }
+
+  Status finish(Instant /*now*/) override {
+    if (has_ended_) {
+      return Status::success();
+    }
+    for (const std::string& name : running_) {
+      Report report = failure("pytest ended while this test was running");
+      report.outcome = Outcome::kCrashed;
+      options_.on_result(name, std::move(report));
+    }
+    return Status(Code::kInvalidArgument, "pytest ended before its session did");
+  }
+
+ private:
+  std::set<std::string> running_;
+  bool has_ended_ = false;
+};
 
 }  // namespace
 
+const Adapter kPytestAdapter = {
+    .name = "pytest",
+    .make_reader = reader_of<ObservedPytest>,
+    .test_paths = {"/conftest.py/", "_test.py/", "/tests/", "/_version.py/", ".egg-info/"}};
+
 std::string stop_path(const std::string& folder) { return folder + "/stop"; }
+
+std::optional<PlainRun> find_plain_run(const std::string& folder) {
+  const json::object note = object_from(text_or_nothing(folder + "/plain"));
+  return note.empty() ? std::nullopt
+                      : std::optional(PlainRun{text_of(note, "reason"), text_of(note, "root"),
+                                               "QUORATE_PYTEST_START=" + text_of(note, "start")});
+}
+
+// The plugin is not on the command line, because pytest-xdist would pass that on to its workers.
+void observe_pytest(Environment& environment, const std::string& folder,
+                    const std::string& report_path) {
+  json::object settings;
+  settings["report"] = report_path;
+  prepend(environment, "PYTHONPATH", folder, ':', settings);
+  prepend(environment, "PYTEST_PLUGINS", std::string(kPytestPluginName), ',', settings);
+  environment["QUORATE_PYTEST"] = json::serialize(settings);
+}
 
 Result<std::unique_ptr<PytestMonitor>> PytestMonitor::start(ChildOptions child,
                                                             const PytestOptions& options,
@@ -81,9 +148,9 @@ Result<std::unique_ptr<PytestMonitor>> PytestMonitor::start(ChildOptions child,
   Environment& environment = child.environment;
   const int reading = to_worker->read.get();
   const int writing = from_worker->write.get();
-  environment["QUORATE_PYTEST"] = settings_of(options, environment, reading, writing);
-  const std::string before = environment["PYTHONPATH"];
-  environment["PYTHONPATH"] = options.folder + (before.empty() ? "" : ":" + before);
+  json::object settings = settings_of(options, reading, writing);
+  prepend(environment, "PYTHONPATH", options.folder, ':', settings);
+  environment["QUORATE_PYTEST"] = json::serialize(settings);
   // Set the variables that pytest-xdist would set. Plugins and tests rely on them, for example to
   // create a separate database for each process.
   environment["PYTEST_XDIST_WORKER"] = "gw" + std::to_string(options.slot);

@@ -11,6 +11,7 @@
 
 #include <deque>
 #include <memory>
+#include <optional>
 #include <string>
 #include <string_view>
 
@@ -36,6 +37,19 @@ enum class Fixtures : uint8_t {
 // Returns the path of the file that Machine::stop() creates. While it exists, pytest processes
 // start no more tests.
 [[nodiscard]] std::string stop_path(const std::string& folder);
+
+// PlainRun: the note of a pytest process which has found that the tests must not run in parallel.
+struct PlainRun {
+  std::string reason;    // empty if the user has asked for a plain run
+  std::string root;      // the directory of the project's pytest configuration, or ""
+  std::string variable;  // "NAME=value": lets a worker compare its pytest with the client's
+};
+// Returns the note in the directory of the plugin, if there is one.
+[[nodiscard]] std::optional<PlainRun> find_plain_run(const std::string& folder);
+
+// Makes a plain pytest load the plugin from `folder`, which writes the results to `report_path`.
+void observe_pytest(Environment& environment, const std::string& folder,
+                    const std::string& report_path);
 
 class PytestMonitor : public Monitor {
  public:

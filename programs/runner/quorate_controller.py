@@ -21,6 +21,8 @@ import zlib
 
 import pytest
 
+import quorate_pytest
+
 # These plugins implement pytest_testnodedown, but run no checks on the output of workers.
 WITHOUT_CHECKS = ("xdist", "pytest_metadata")
 SUCCESSES = {"passed": "passed", "unexpected pass": "passed", "skipped": "skipped",
@@ -56,6 +58,7 @@ class Controller:
     def __init__(self, pipe, settings, folder, role):
         self.pipe, self.settings, self.folder = pipe, settings, folder
         self.is_remote, self.divides = "cluster" in role, "divide" in role
+        self.is_plain = "plain" in role
         self.config = None
         self.nodes = {}
         self.logs = []
@@ -78,6 +81,9 @@ class Controller:
         if only_shows(config.option):
             config.pluginmanager.unregister(self)
         else:
+            if self.is_plain:
+                quorate_pytest.leave_for_plain_run(config, "")
+            quorate_pytest.check_hooks(config)
             self._refuse_the_impossible(config)
             config.option.maxfail = 0
             config.option.usepdb = False
@@ -125,8 +131,9 @@ class Controller:
             reporter.ensure_newline()
             reporter._tw._file = file
 
-    @pytest.hookimpl(hookwrapper=True)
+    @pytest.hookimpl(hookwrapper=True, tryfirst=True)
     def pytest_sessionstart(self):
+        quorate_pytest.check_hooks(self.config)  # pytest_configure may have registered plugins
         with self._silence():
             yield
 
@@ -158,13 +165,9 @@ class Controller:
 
     @pytest.hookimpl(tryfirst=True)
     def pytest_runtestloop(self, session):
-        plugins = self.config.pluginmanager
-        is_in_project = sys.prefix.startswith(f"{self.config.rootpath}/")
         start = {"inputs": self._configure_nodes(), "remote": self.is_remote,
-                 "version": pytest.__version__, "prefix": sys.prefix if is_in_project else "",
-                 "plugins": [plugins.get_name(each) for each, _ in plugins.list_plugin_distinfo()]}
-        root = str(self.config.rootpath) if self.config.inipath else ""
-        self.pipe.send("files", files=[ascii(start), root])
+                 **quorate_pytest.describe_environment(self.config)}
+        self.pipe.send("files", files=[ascii(start), start["root"]])
         self.pipe.send("ready")
         while self.pipe.receive()["type"] != "quit":  # the client asks which logs are missing
             self.pipe.send("found", names=[

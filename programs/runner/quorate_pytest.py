@@ -8,6 +8,9 @@ sends a log for the controller, which is quorate_controller.py.
 Fixtures stay alive between files. After each test, pytest tears down the fixtures that the next
 test does not need. After the last test of a file, this plugin asks for the next file at that point.
 
+If the project has a plugin or hook that is not known to be safe in parallel, the run starts again
+as one plain pytest. This plugin then only observes it, and writes its results to a file.
+
 Each message in either direction is a line with one JSON object.
 
 PYTEST_DONT_REWRITE: this module has no assertions, and rewriting it would slow down each start.
@@ -37,17 +40,89 @@ if ROLE is not None:
     for variable in ("WORKER", "WORKER_COUNT", "TESTRUNUID"):
         del os.environ["PYTEST_XDIST_" + variable]
 
+# The modules of the plugins that reach the same verdict in a parallel run.
+SAFE_PLUGINS = {
+    "_hypothesis_pytestplugin", "_pytest", "anyio", "hypothesis", "pytest_asyncio", "pytest_cov",
+    "pytest_django", "pytest_html", "pytest_metadata", "pytest_mock", "pytest_randomly",
+    "pytest_rerunfailures", "pytest_timeout", "quorate_controller", "quorate_pytest", "syrupy",
+    "xdist"}
+# The hooks that a project may implement. They see neither the whole session nor any result.
+SAFE_HOOKS = {"pytest_" + name for name in """
+    addhooks addoption assertrepr_compare collect_directory collect_file collection_modifyitems
+    configure fixture_post_finalizer fixture_setup generate_tests ignore_collect itemcollected
+    make_parametrize_id markeval_namespace pycollect_makeitem pycollect_makemodule pyfunc_call
+    report_header runtest_call runtest_setup runtest_teardown""".split()}
+
 
 def _restore_paths():
-    """Removes this plugin's directory from the import path of tests and their subprocesses."""
+    """Hides this plugin and its directory from tests and their subprocesses."""
     sys.path[:] = [path for path in sys.path if path != FOLDER]
-    if SETTINGS["pythonpath"] is None:
-        os.environ.pop("PYTHONPATH", None)
-    else:
-        os.environ["PYTHONPATH"] = SETTINGS["pythonpath"]
+    for variable, value in SETTINGS["restore"].items():
+        if value is None:
+            os.environ.pop(variable, None)
+        else:
+            os.environ[variable] = value
 
 
 _restore_paths()
+
+
+def describe_environment(config):
+    """Returns what refuse_other_environment() compares, and the folder of the configuration."""
+    plugins = config.pluginmanager
+    is_in_project = sys.prefix.startswith(f"{config.rootpath}/")
+    return {"version": pytest.__version__, "prefix": sys.prefix if is_in_project else "",
+            "plugins": [plugins.get_name(each) for each, _ in plugins.list_plugin_distinfo()],
+            "root": str(config.rootpath) if config.inipath else ""}
+
+
+def refuse_other_environment(plugins):
+    """Rejects a pytest that differs from the client's: it might skip tests or checks."""
+    here = f"quorate: this worker has pytest {pytest.__version__} in {sys.prefix}, but"
+    if START.get("version", pytest.__version__) != pytest.__version__:
+        raise pytest.UsageError(f"{here} the client has {START['version']}")
+    if START.get("prefix", "") not in ("", sys.prefix):
+        raise pytest.UsageError(f"{here} the client uses {START['prefix']}; a set-up command "
+                                "in quorate-test.json can create that on the workers")
+    missing = [name for name in START.get("plugins", []) if not plugins.has_plugin(name)]
+    if missing:
+        raise pytest.UsageError(f"{here} not the client's plugins {', '.join(missing)}")
+
+
+def leave_for_plain_run(config, reason):
+    """Ends this process, and leaves a note that makes Quorate run one plain pytest instead."""
+    environment = describe_environment(config)
+    note = {"reason": reason, "root": environment["root"], "start": ascii(environment)}
+    draft = pathlib.Path(FOLDER, f"plain.{os.getpid()}")
+    draft.write_text(json.dumps(note), encoding="utf-8")
+    draft.replace(draft.with_name("plain"))
+    raise pytest.UsageError(f"quorate: the tests cannot run in parallel, because {reason}")
+
+
+def check_hooks(config):
+    """Leaves for a plain run unless every hook that is implemented is known to be safe."""
+    plugins = config.pluginmanager
+    installed = {getattr(plugin, "__name__", "").partition(".")[0]: distribution.project_name
+                 for plugin, distribution in plugins.list_plugin_distinfo()}
+    hooks = collections.defaultdict(set)  # by module and file
+    for name, hook in vars(plugins.hook).items():
+        for each in hook.get_hookimpls() if name.startswith("pytest_") else []:
+            module = getattr(each.function, "__module__", None) or each.plugin_name
+            file = getattr(getattr(each.function, "__code__", None), "co_filename", module)
+            hooks[module.partition(".")[0], file].add(name)
+    for (module, file), names in sorted(hooks.items()):
+        if module in SAFE_PLUGINS:
+            continue
+        if module in installed:
+            leave_for_plain_run(
+                config, f"the plugin {installed[module]} is not known to be safe in parallel")
+        # A file that collects the output of pytest-xdist's workers is written for parallel runs.
+        is_parallel = "pytest_testnodedown" in names and not names & {"pytest_collection",
+                                                                      "pytest_runtestloop"}
+        if names - SAFE_HOOKS and not is_parallel:
+            leave_for_plain_run(
+                config, f"the hook {min(names - SAFE_HOOKS)} in {os.path.relpath(file)} is not "
+                        "known to be safe in parallel")
 
 
 class Pipe:
@@ -141,11 +216,14 @@ class Result:
     def __init__(self):
         self.fields = {"outcome": "passed", "seconds": 0.0, "message": "", "detail": "",
                        "output": "", "place": ""}
+        self.is_rerun = False  # another attempt follows
 
     def add(self, report):
         if report.outcome == "rerun":  # by pytest-rerunfailures: only the last attempt counts
             self.__init__()
+            self.is_rerun = True
             return
+        self.is_rerun = self.is_rerun and getattr(report, "when", "") != "setup"
         self.fields["seconds"] += getattr(report, "duration", 0.0)
         if report.failed:
             self._fail(report)
@@ -234,24 +312,11 @@ class Worker:
     @pytest.hookimpl(hookwrapper=True, tryfirst=True)
     def pytest_load_initial_conftests(self, early_config):
         """pytest-cov erases data files when it starts, so each process needs its own folder."""
-        self._refuse_other_environment(early_config.pluginmanager)
+        refuse_other_environment(early_config.pluginmanager)
         if getattr(early_config.known_args_namespace, "cov_source", None):
             self.log.coverage = tempfile.mkdtemp(prefix="coverage-", dir=FOLDER)
             os.environ["COVERAGE_FILE"] = os.path.join(self.log.coverage, ".coverage")
         yield
-
-    @staticmethod
-    def _refuse_other_environment(plugins):
-        """Rejects a pytest that differs from the client's: it might skip tests or checks."""
-        here = f"quorate: this worker has pytest {pytest.__version__} in {sys.prefix}, but"
-        if START.get("version", pytest.__version__) != pytest.__version__:
-            raise pytest.UsageError(f"{here} the client has {START['version']}")
-        if START.get("prefix", "") not in ("", sys.prefix):
-            raise pytest.UsageError(f"{here} the client uses {START['prefix']}; a set-up command "
-                                    "in quorate-test.json can create that on the workers")
-        missing = [name for name in START.get("plugins", []) if not plugins.has_plugin(name)]
-        if missing:
-            raise pytest.UsageError(f"{here} not the client's plugins {', '.join(missing)}")
 
     @pytest.hookimpl(hookwrapper=True)
     def pytest_cmdline_main(self, config):
@@ -297,6 +362,8 @@ class Worker:
             session.genitems = lambda node: self._keep(node) if file_of(node) else original(node)
         session.perform_collect()
         session.genitems = original
+        check_hooks(session.config)
+        self._check_files(session.config, [*session.items, *sum(self.nodes.values(), [])])
         self._name(session.items)
         for item in session.items:
             self.items.setdefault(self._name_of(item), []).append(item)
@@ -310,6 +377,15 @@ class Worker:
                 lost += self.problems[path]
         self.pipe.send("files", files=list(self.nodes), lost=lost)
         return True
+
+    def _check_files(self, config, nodes):
+        """Files are distributed by their ids, but those outside the rootdir may have none."""
+        paths = {}
+        for node in nodes:
+            name, path = self._name_of(node), (file_of(node) or node).path
+            if not name or paths.setdefault(name, path) != path:
+                leave_for_plain_run(config, f"{os.path.relpath(path)} is outside the rootdir of "
+                                            "pytest, and has no unique id")
 
     def _name(self, items):
         """Numbers duplicate IDs, because a second result would be mistaken for a retry."""
@@ -437,6 +513,7 @@ class Worker:
     def _collect(self, session, file):
         if file not in self.items:
             items = [item for node in self.nodes.get(file, []) for item in session.genitems(node)]
+            check_hooks(session.config)  # a test file can load plugins
             session.items = items
             session.config.hook.pytest_collection_modifyitems(
                 session=session, config=session.config, items=items)
@@ -484,9 +561,50 @@ class Worker:
                               each.lineno, when, nodeid] = None
 
 
+class Observer:
+    """Writes the results of a plain pytest to a file, as messages like those of a Worker."""
+
+    def __init__(self):
+        self.file = None
+        self.process = os.getpid()
+        self.results = {}  # of the running tests; pytest-xdist runs several at a time
+
+    def _write(self, kind, **fields):
+        if os.getpid() == self.process:
+            self.file = self.file or open(SETTINGS["report"], "w", encoding="utf-8")
+            print(json.dumps({"type": kind, **fields}), file=self.file, flush=True)
+
+    def pytest_load_initial_conftests(self, early_config):
+        refuse_other_environment(early_config.pluginmanager)
+
+    def pytest_collectreport(self, report):
+        if not report.passed:
+            result = Result()
+            result.add(report)
+            self._write("result", name=report.nodeid or ".", **result.fields)
+
+    def pytest_runtest_logstart(self, nodeid):
+        self._write("started", name=nodeid)
+
+    def pytest_runtest_logreport(self, report):
+        self.results.setdefault(report.nodeid, Result()).add(report)
+
+    def pytest_runtest_logfinish(self, nodeid):
+        if nodeid in self.results and not self.results[nodeid].is_rerun:
+            self._write("result", name=nodeid, **self.results.pop(nodeid).fields)
+
+    def pytest_unconfigure(self):
+        for nodeid, result in self.results.items():
+            if result.fields["outcome"] == "failed":
+                self._write("result", name=nodeid, **result.fields)
+        self._write("ended")
+
+
 def pytest_addoption(pluginmanager):
     """The first hook that pytest calls."""
-    if ROLE is None:
+    if "report" in SETTINGS:
+        pluginmanager.register(Observer(), "quorate_observer")
+    elif ROLE is None:
         pluginmanager.register(Worker(), "quorate_worker")
     else:
         pipe = Pipe(SETTINGS["read"], SETTINGS["write"])

@@ -64,7 +64,7 @@ class Drive {
   // Starts the pytest processes. Returns an exit code if the run must end without running tests.
   std::optional<TestExit> open_pytest() {
     controller_.emplace(PytestController::Options{*options_.pytest, machine_options().pytest, false,
-                                                  options_.divides, deadline_},
+                                                  options_.divides, deadline_, options_.is_plain},
                         signals_, display_);
     if (const std::optional<TestExit> exit = controller_->open()) {
       return exit;
@@ -170,8 +170,11 @@ class Drive {
   // Handles a pytest process that exited while it was not running a test file.
   void take_end_of_pytest(const Event& event) {
     if (!has_files_ && exit_ == TestExit::kPassed) {
-      display_.print(event.report.message + event.report.output + "\nquorate: pytest ended with " +
-                     describe(event.ending) + " while it collected the tests\n");
+      if (!runner::find_plain_run(options_.folder)) {
+        display_.print(event.report.message + event.report.output +
+                       "\nquorate: pytest ended with " + describe(event.ending) +
+                       " while it collected the tests\n");
+      }
       exit_ = event.ending.exit_code == kPytestUsage ? TestExit::kUsage : TestExit::kInfrastructure;
       run_.interrupt();
       machine_.signal(SIGTERM);

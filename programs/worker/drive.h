@@ -31,6 +31,7 @@ struct DriveOptions {
   bool divides = false;  // the tests of a file may run in different processes
   // Adds the files that pytest has found to the run.
   std::function<void(const std::vector<std::string>&)> on_files;
+  bool is_plain = false;  // the user has asked for one plain pytest
 };
 
 struct Driven {

@@ -344,9 +344,10 @@ class FleetDrive {
 
   FleetRun go() {
     if (options_.pytest) {
-      controller_.emplace(PytestController::Options{*options_.pytest, machine_options().pytest,
-                                                    true, options_.test.divides, deadline_},
-                          signals_, display_);
+      controller_.emplace(
+          PytestController::Options{*options_.pytest, machine_options().pytest, true,
+                                    options_.test.divides, deadline_, options_.test.is_plain},
+          signals_, display_);
       if (const std::optional<TestExit> exit = controller_->open()) {
         return {{*exit, began_, Machine::now() - began_}, "", key_};
       }
@@ -423,20 +424,17 @@ class FleetDrive {
       more.push_back(project.setup.folder + "/" + lock);
     }
     // If pytest's rootdir lies above the project root, the files are sent from there.
-    const bool is_higher = controller_ && !controller_->root().empty() &&
-                           project.root.starts_with(controller_->root() + "/");
+    const std::string& root = controller_ ? controller_->root() : options_.pytest_root;
+    const bool is_higher = !root.empty() && project.root.starts_with(root + "/");
     tasks::ProjectParts parts;
     parts.build_tree = build_tree_of(test);
     parts.needed = std::move(more);
-    parts.root = is_higher ? controller_->root() : project.root;
+    parts.root = is_higher ? root : project.root;
     parts.left_out = project.setup.keeps;
     parts.setup_folder = project.setup.folder;
     parts.ignored = project.ignored;
-    if (options_.pytest) {
-      parts.test_paths = {"/conftest.py/", "_test.py/", "/tests/", "/_version.py/", ".egg-info/"};
-    }
     if (const runner::Adapter* const adapter = runner::find_adapter(test.tool)) {
-      parts.test_files = options_.found->files;
+      parts.test_files = options_.found != nullptr ? options_.found->files : parts.test_files;
       parts.test_paths = adapter->test_paths;
     }
     return tasks::list_project(parts);
@@ -722,8 +720,10 @@ class FleetDrive {
 
   void fail_lister(const Event& event) {
     constexpr int kWrongUsage = 4;
-    display_.print(event.report.message + event.report.output + "\nquorate: pytest ended with " +
-                   describe(event.ending) + " while it collected the tests\n");
+    if (!runner::find_plain_run(options_.folder)) {
+      display_.print(event.report.message + event.report.output + "\nquorate: pytest ended with " +
+                     describe(event.ending) + " while it collected the tests\n");
+    }
     exit_ = event.ending.exit_code == kWrongUsage ? TestExit::kUsage : TestExit::kInfrastructure;
     if (next_position_ > 1) {
       (void)cancel_in_cluster("the tests could not be listed");

@@ -30,6 +30,7 @@ struct FleetOptions {
   const runner::Found* found = nullptr;
   std::optional<runner::Command> pytest = {};
   Project project = {};
+  std::string pytest_root = {};  // for a plain pytest: runner::PlainRun::root
 };
 
 struct FleetRun {

@@ -160,6 +160,14 @@ runner::Command Job::complete(runner::Command command) const {
   std::vector<std::string> lines = shared_.environment;
   lines.insert(lines.end(), environment_.begin(), environment_.end());
   lines.insert(lines.end(), command.environment.begin(), command.environment.end());
+  // A variable that only this worker has could make pytest skip tests that fail on the client.
+  const bool is_pytest = !shared_.pytest.empty() || command.adapter == "pytest";
+  for (const std::string& own : tasks::environment_to_send(is_pytest ? "all" : "none")) {
+    const std::string name = own.substr(0, own.find('=') + 1);
+    if (std::ranges::none_of(lines, [&name](const auto& line) { return line.starts_with(name); })) {
+      command.modifications.push_back(name + "unset:");
+    }
+  }
   command.environment = std::move(lines);
   if (!command.folder.starts_with("/")) {
     command.folder = shared_.folder + (command.folder.empty() ? "" : "/" + command.folder);

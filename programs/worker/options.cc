@@ -218,6 +218,9 @@ Result<TestOptions> parse_test_options(const std::string& tool,
       return Status(Code::kInvalidArgument, name + " takes no value");
     }
     RETURN_IF_ERROR(apply(flag->name, value.value_or(""), options));
+    if (flag->name == "--slots") {  // as with pytest-xdist, "-n 1" starts one worker
+      options.is_plain = value == "0" || (value == "1" && name != "-n");
+    }
   }
   return options;
 }

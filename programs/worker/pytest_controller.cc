@@ -36,7 +36,8 @@ runner::MachineOptions PytestController::machine_options() {
   runner::MachineOptions machine;
   machine.environment = runner::inherited_environment();
   machine.environment["QUORATE_PYTEST_CONTROLLER"] =
-      std::string(options_.is_remote ? "cluster" : "local") + (options_.divides ? " divide" : "");
+      std::string(options_.is_remote ? "cluster" : "local") + (options_.divides ? " divide" : "") +
+      (options_.is_plain ? " plain" : "");
   machine.folder = options_.pytest.folder;
   machine.signals = &signals_;
   machine.pytest = options_.pytest;
@@ -67,7 +68,9 @@ std::optional<TestExit> PytestController::open() {
     return stopped_;
   }
   output_ += ended_->report.message;
-  print_output();
+  if (!runner::find_plain_run(options_.pytest.folder)) {
+    print_output();
+  }
   return exit_without_tests(ended_->ending);
 }
 

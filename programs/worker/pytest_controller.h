@@ -29,6 +29,7 @@ class PytestController {
     bool is_remote = false;  // the tests run on a cluster
     bool divides = false;    // the tests of a file may run in different processes
     Instant deadline = Instant::never();
+    bool is_plain = false;  // it only prepares a plain run (runner::PlainRun)
   };
 
   PytestController(Options options, runner::Signals& signals, Display& display);

@@ -10,6 +10,7 @@
 
 #include "programs/runner/adapter/adapter.h"
 #include "programs/runner/ctest.h"
+#include "programs/runner/plan/conclusion.h"
 #include "programs/runner/plan/schedule.h"
 #include "programs/runner/programs.h"
 #include "programs/runner/pytest_monitor.h"
@@ -127,6 +128,18 @@ Result<Found> find_suites(const runner::Adapter& adapter, const TestOptions& opt
 }
 
 // ---- pytest -------------------------------------------------------------------------------------
+
+std::vector<std::string> pytest_program(const TestOptions& options) {
+  if (!options.python.empty()) {
+    return {options.python, "-m", "pytest"};
+  }
+  // As with `uv run pytest`, the project's virtual environment does not have to be activated.
+  std::error_code error;
+  const fs::path own = fs::current_path(error) / ".venv/bin/pytest";
+  const bool is_of_uv = fs::exists("uv.lock", error) && fs::exists(own, error) &&
+                        std::getenv("VIRTUAL_ENV") == nullptr;
+  return {is_of_uv ? own.string() : "pytest"};
+}
 
 std::string file_of(std::string_view test) { return std::string(test.substr(0, test.find("::"))); }
 
@@ -274,19 +287,30 @@ Result<runner::Command> pytest_command(const TestOptions& options, const std::st
     }
   }
   runner::Command command;
-  // As with `uv run pytest`, the project's virtual environment does not have to be activated.
-  std::error_code error;
-  const fs::path own = fs::current_path(error) / ".venv/bin/pytest";
-  const bool is_of_uv = fs::exists("uv.lock", error) && fs::exists(own, error) &&
-                        std::getenv("VIRTUAL_ENV") == nullptr;
-  command.words = {is_of_uv ? own.string() : "pytest"};
-  if (!options.python.empty()) {
-    command.words = {options.python, "-m", "pytest"};
-  }
-  command.words.insert(command.words.end(), {"-p", name});
-  command.words.insert(command.words.end(), options.words.begin(), options.words.end());
+  command.words =
+      runner::joined(runner::joined(pytest_program(options), {"-p", name}), options.words);
   command.time_limit = options.time_limit;
   return command;
+}
+
+Result<Found> plan_plain_pytest(const TestOptions& options, const runner::PlainRun& plain) {
+  if (options.time_limit != Duration()) {
+    return Status(Code::kInvalidArgument,
+                  "--timeout does not work with a plain pytest: use pytest-timeout, or --deadline");
+  }
+  std::vector<std::string> words = pytest_program(options);
+  if (options.failures_max > 0 && options.retries == 0) {
+    words.push_back("--maxfail=" + std::to_string(options.failures_max));
+  }
+  std::error_code error;
+  runner::Test suite = runner::make_suite(
+      runner::kPytestAdapter, std::string(runner::kPytestSession),
+      {.words = {}, .folder = fs::current_path(error)}, runner::joined(words, options.words));
+  suite.command.reports = runner::kReportFile;
+  suite.command.environment = {plain.variable};
+  Found found;
+  found.tests.push_back(std::move(suite));
+  return found;
 }
 
 std::vector<std::string> files_of_shard(std::vector<std::string> files,

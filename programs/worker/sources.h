@@ -34,6 +34,10 @@ void prepare(runner::Found& found, const TestOptions& options, const runner::Sto
 // Returns the command that starts a pytest worker. Writes the plugins into `folder`.
 [[nodiscard]] Result<runner::Command> pytest_command(const TestOptions& options,
                                                      const std::string& folder);
+// Returns the suite that runs one plain pytest.
+[[nodiscard]] Result<runner::Found> plan_plain_pytest(const TestOptions& options,
+                                                      const runner::PlainRun& plain);
+
 // Returns the files that belong to the shard selected with --shard. The files are sorted first,
 // because a pytest plugin may shuffle them and all shards must agree on the partition.
 [[nodiscard]] std::vector<std::string> files_of_shard(std::vector<std::string> files,

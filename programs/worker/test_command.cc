@@ -372,6 +372,9 @@ int run_on_fleet(const TestOptions& options, Store& store, FleetOptions fleet) {
   runner::Tracker tracker;
   Terminal terminal(options.json == "-" ? STDERR_FILENO : STDOUT_FILENO);
   const FleetRun run = drive_fleet(tracker, terminal, fleet);
+  if (fleet.pytest && runner::find_plain_run(fleet.folder)) {
+    return static_cast<int>(run.driven.exit);
+  }
   const bool has_tests = !tracker.ledger().records().empty();
   const bool was_stopped = run.driven.exit == TestExit::kInterrupted && has_tests;
   const bool has_begun = run.driven.exit != TestExit::kUsage && (!run.name.empty() || was_stopped);
@@ -392,8 +395,8 @@ int run_pytest(const TestOptions& options, Store& store, const std::string& fold
     return run_on_fleet(options, store, {*cluster, options, store, folder, nullptr, *command});
   }
   runner::Run run({options.slots, options.retries, options.failures_max, *command}, {});
-  DriveOptions drive_options = {options.deadline, folder,          *command,
-                                !options.lazy,    options.divides, {}};
+  DriveOptions drive_options = {options.deadline, folder, *command,        !options.lazy,
+                                options.divides,  {},     options.is_plain};
   drive_options.on_files = [&](const std::vector<std::string>& files) {
     for (runner::FilePart& part : plan_files(files, options, store)) {
       run.add_file(std::move(part));
@@ -401,6 +404,9 @@ int run_pytest(const TestOptions& options, Store& store, const std::string& fold
   };
   Terminal terminal(options.json == "-" ? STDERR_FILENO : STDOUT_FILENO);
   const Driven driven = drive(run, terminal, drive_options);
+  if (runner::find_plain_run(folder)) {
+    return static_cast<int>(driven.exit);
+  }
   const bool has_begun = driven.has_ended || (driven.exit != TestExit::kUsage &&
                                               driven.exit != TestExit::kInfrastructure);
   const bool has_results = !run.ledger().records().empty();
@@ -425,8 +431,10 @@ uint32_t count_parts(const TestOptions& options, const std::optional<client::Opt
 }
 
 int run_found(const TestOptions& options, Store& store, const std::string& folder,
-              const std::optional<client::Options>& cluster) {
-  Result<Found> found = find_tests(options, folder, count_parts(options, cluster));
+              const std::optional<client::Options>& cluster,
+              const std::optional<runner::PlainRun>& plain) {
+  Result<Found> found = plain ? plan_plain_pytest(options, *plain)
+                              : find_tests(options, folder, count_parts(options, cluster));
   if (!found.ok()) {
     return fail(found.status());
   }
@@ -438,7 +446,9 @@ int run_found(const TestOptions& options, Store& store, const std::string& folde
   }
   prepare(*found, options, store);
   if (cluster) {
-    return run_on_fleet(options, store, {*cluster, options, store, folder, &*found, {}});
+    return run_on_fleet(
+        options, store,
+        {*cluster, options, store, folder, &*found, {}, {}, plain ? plain->root : ""});
   }
   runner::Run run({options.slots, options.retries, options.failures_max, {}},
                   std::move(found->resources));
@@ -469,8 +479,22 @@ int run_tool(const TestOptions& options, Store& store) {
   if (!cluster.ok()) {
     return fail(cluster.status());
   }
-  return options.tool == "pytest" ? run_pytest(options, store, scratch.path(), *cluster)
-                                  : run_found(options, store, scratch.path(), *cluster);
+  if (options.tool != "pytest") {
+    return run_found(options, store, scratch.path(), *cluster, std::nullopt);
+  }
+  const int code = run_pytest(options, store, scratch.path(), *cluster);
+  const std::optional<runner::PlainRun> plain = runner::find_plain_run(scratch.path());
+  if (!plain || code == static_cast<int>(TestExit::kInterrupted) ||
+      code == static_cast<int>(TestExit::kDeadline)) {
+    return code;
+  }
+  if (!plain->reason.empty()) {
+    std::cerr << "quorate: all tests run in one plain pytest, because " << plain->reason << "\n";
+  }
+  TestOptions all = options;  // a selection of tests might hide a failure of the session
+  all.only.reset();
+  all.earlier.clear();
+  return run_found(all, store, scratch.path(), *cluster, plain);
 }
 
 // ---- reruns -------------------------------------------------------------------------------------

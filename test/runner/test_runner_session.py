@@ -59,7 +59,7 @@ def remote(project, node, tmp_path):
     project.environment["QUORATE_NODES"] = nodes_of(node)
     fleet = Fleet(node, tmp_path, 2, "--cpu", "1")
     for worker in fleet.workers:
-        worker.command = ["env", "PYTEST_DISABLE_PLUGIN_AUTOLOAD=1", *worker.command]
+        worker.command = ["env", "PYTEST_DISABLE_PLUGIN_AUTOLOAD=1", "QUICK=1", *worker.command]
     with fleet.hide(tmp_path / "hidden") if os.geteuid() == 0 else fleet as project.fleet:
         yield project
 

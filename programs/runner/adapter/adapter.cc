@@ -7,8 +7,9 @@
 namespace quorate::runner {
 
 std::span<const Adapter* const> adapters() {
-  static constexpr const Adapter* kAll[] = {&kCargoAdapter, &kGoAdapter,  &kJestAdapter,
-                                            &kJunitAdapter, &kTapAdapter, &kVitestAdapter};
+  static constexpr const Adapter* kAll[] = {&kCargoAdapter, &kGoAdapter,     &kJestAdapter,
+                                            &kJunitAdapter, &kPytestAdapter, &kTapAdapter,
+                                            &kVitestAdapter};
   return kAll;
 }
 

@@ -62,8 +62,8 @@ class Reader {
 
 struct Adapter {
   std::string_view name;
-  // Returns the suites (commands) that run the project's tests. It is null if the adapter only
-  // reads a report format, such as TAP, for commands given to `quorate test list`.
+  // Returns the suites (commands) that run the project's tests. It is null for pytest, and if the
+  // adapter only reads a report format, such as TAP, for commands given to `quorate test list`.
   Result<Found> (*plan)(const SuiteRequest& request) = nullptr;
   std::unique_ptr<Reader> (*make_reader)(Reader::Options options) = nullptr;
   bool reads_errors = false;  // the reader also receives the lines of stderr
@@ -82,6 +82,7 @@ extern const Adapter kCargoAdapter;
 extern const Adapter kGoAdapter;
 extern const Adapter kJestAdapter;
 extern const Adapter kJunitAdapter;
+extern const Adapter kPytestAdapter;  // for one plain pytest; a parallel run has PytestMonitor
 extern const Adapter kTapAdapter;
 extern const Adapter kVitestAdapter;
 

@@ -1,0 +1,97 @@
+# SPDX-License-Identifier: Apache-2.0
+"""With a plugin or hook that is not known to be safe in parallel, one plain pytest runs."""
+import subprocess
+import sys
+
+import pytest
+
+from runner import outcomes
+from test_runner_session import node, project, remote  # noqa: F401  (fixtures)
+
+PYTEST = ("pytest", "--python", sys.executable)
+PASSING = "def test_it(): pass\n"
+LEAKS = """
+leaks = []
+def pytest_runtest_teardown(item): leaks.append(item)
+def pytest_sessionfinish(session):
+    if leaks and not hasattr(session.config, "workerinput"):
+        session.exitstatus = 1
+"""
+REGISTERED = """
+class Check:
+    ran = False
+    def pytest_runtest_call(self): self.ran = True
+    def pytest_sessionfinish(self, session):
+        session.exitstatus = int(self.ran and not hasattr(session.config, "workerinput"))
+def pytest_configure(config): config.pluginmanager.register(Check())
+"""
+# An installed plugin that turns its check off under pytest-xdist, as pytest-benchmark does.
+INSTALLED = {"gate.py": "import os\ndef pytest_runtest_call():\n"
+                        "    assert 'PYTEST_XDIST_WORKER' in os.environ\n",
+             "gate-1.dist-info/METADATA": "Name: pytest-gate\nVersion: 1\n",
+             "gate-1.dist-info/entry_points.txt": "[pytest11]\ngate = gate\n"}
+
+
+@pytest.mark.parametrize("files, said", [
+    ({"conftest.py": "import pytest\ndef pytest_collection(): raise pytest.UsageError('x')"},
+     "the hook pytest_collection in conftest.py"),
+    ({"conftest.py": "import pytest\ndef pytest_runtestloop(): pytest.exit('x', 1)"},
+     "the hook pytest_runtestloop"),
+    ({"conftest.py": LEAKS}, "the hook pytest_sessionfinish"),
+    ({"deep/er/conftest.py": LEAKS, "deep/er/test_b.py": PASSING}, "in deep/er/conftest.py"),
+    ({"conftest.py": REGISTERED}, "the hook pytest_sessionfinish"),
+    ({"ours.py": LEAKS, "test_b.py": "pytest_plugins = ['ours']"}, "in ours.py"),
+    (INSTALLED, "the plugin pytest-gate")])
+def test_the_run_fails_as_pytest_does(project, files, said):  # noqa: F811
+    for name, text in {"test_a.py": PASSING, **files}.items():
+        project.write(name, text)
+    assert subprocess.run([sys.executable, "-m", "pytest"], cwd=project.folder, check=False,
+                          capture_output=True).returncode != 0
+    done = project.call(*PYTEST, "-n2")
+    assert done.returncode == 1 and said in done.stderr, done.stdout + done.stderr
+    assert "cannot run in parallel" not in done.stdout
+
+
+def test_one_slot_is_one_plain_pytest(project):  # noqa: F811
+    project.write("test_a.py", """
+import os, pytest
+def test_leaks(): os.environ["LEAKED"] = "1"
+def test_is_plain(request):
+    assert not hasattr(request.config, "workerinput")
+    assert not {"PYTEST_XDIST_WORKER", "PYTEST_PLUGINS", "QUORATE_PYTEST"} & set(os.environ)
+@pytest.mark.xfail
+def test_known(): assert 0
+""")
+    project.write("test_b.py", "import os\ndef test_clean(): assert 'LEAKED' not in os.environ\n"
+                               "def test_exits(): os._exit(0)\n")
+    project.write("test_c.py", "import pytest\npytest.importorskip('nowhere')\n")
+    assert outcomes(project.run(*PYTEST, "-j1", code=1)) == {
+        "test_a.py::test_leaks": "passed", "test_a.py::test_is_plain": "passed",
+        "test_a.py::test_known": "expected failure", "test_b.py::test_clean": "failed",
+        "test_b.py::test_exits": "crashed", "test_c.py": "skipped", "pytest session": "failed"}
+    assert len(project.run(*PYTEST, "-j1", "test_a.py", code=0)) == 3
+    assert len(project.run(*PYTEST, "-j1", "-k", "leaks", "test_a.py", "--", "-n2", code=0)) == 1
+
+
+def test_a_file_may_be_outside_the_root_folder(project):  # noqa: F811
+    project.write("config/pytest.ini", "[pytest]\n")
+    project.write("tests/test_a.py", PASSING + "def test_bad(): assert 0\n")
+    results = project.run(*PYTEST, "--", "-c", "config/pytest.ini", "tests/test_a.py", code=1)
+    assert sorted(outcomes(results).values()) == ["failed", "passed"]
+
+
+def test_a_worker_runs_the_plain_pytest_with_the_configuration_above(remote):  # noqa: F811
+    remote.write("pytest.ini", "[pytest]\npython_functions = check_*\n")
+    remote.write("tests/deep/conftest.py", LEAKS)
+    remote.write("tests/deep/test_a.py", "def check_it(): pass\n")
+    subprocess.run(["git", "init", "-q"], cwd=remote.folder, check=True)
+    remote.folder /= "tests"
+    assert outcomes(remote.run(*PYTEST, code=1)) == {"tests/deep/test_a.py::check_it": "passed",
+                                                     "pytest session": "failed"}
+
+
+@pytest.mark.parametrize("slots", ["-j1", "-j2"])
+def test_a_variable_of_the_worker_skips_no_test(remote, slots):  # noqa: F811
+    remote.write("test_a.py", "import os, pytest\n@pytest.mark.skipif('QUICK' in os.environ, "
+                              "reason='')\ndef test_it(): assert 0\n")
+    assert outcomes(remote.run(*PYTEST, slots, code=1)) == {"test_a.py::test_it": "failed"}
