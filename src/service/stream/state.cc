@@ -21,10 +21,12 @@ constexpr Duration kPauseWhileFull = Duration::seconds(5);
 // An attempt that ran this long before it failed resets the count of consecutive failures.
 constexpr Duration kRanWell = Duration::seconds(60);
 
-// Returns rows per second. For huge counts it drops the factor of a million, to avoid an overflow.
+// Returns rows per second. For huge counts it divides first, to avoid an overflow.
 uint64_t rate_of(uint64_t rows, Duration passed) {
   const auto micros = static_cast<uint64_t>(std::max<int64_t>(passed.micros(), 1));
-  return rows > UINT64_MAX / 1'000'000 ? rows / micros : rows * 1'000'000 / micros;
+  constexpr uint64_t kRowsMax = UINT64_MAX / 1'000'000;
+  return rows > kRowsMax ? std::min(rows / micros, kRowsMax) * 1'000'000
+                         : rows * 1'000'000 / micros;
 }
 
 Status full(std::string_view what) {
@@ -153,7 +155,8 @@ Answer State::run(const Submit& command, const ApplyContext& context) {
   const bool is_held = !command.held.empty();
   JobRecord before;
   Spec old;
-  if (find(Kind::kJob, address, before) && (is_held || is_active(before.course.state))) {
+  const bool exists = find(Kind::kJob, address, before);
+  if (exists && (is_held || is_active(before.course.state))) {
     (void)find(Kind::kSpec, address, old);
     if (old == spec) {
       return Submitted{false};  // a retry; the response to the first Submit may have been lost
@@ -162,10 +165,15 @@ Answer State::run(const Submit& command, const ApplyContext& context) {
                   is_held ? "a job with this name exists"
                           : "a job with this name exists and has not ended; cancel it first");
   }
-  if (jobs_ >= limits::kStreamJobsMax) {
+  if (!exists && jobs_ >= limits::kStreamJobsMax) {
     return full("jobs");
   }
-  RETURN_IF_ERROR(check_room(command.script.size()));
+  if (!command.from.empty() && find(Kind::kSpec, {command.pool, command.from}, old) &&
+      (old.runner != command.runner || (!command.runner.empty() && command.from != command.job))) {
+    return Status(Code::kPreconditionFailed,
+                  "the state of a job cannot move into or out of Flink; submit it without 'from'");
+  }
+  RETURN_IF_ERROR(check_room(command.script.size(), {key_of(Kind::kSpec, address)}));
   JobRecord job;
   RETURN_IF_ERROR(begin_with(command, address, job));
   table_.erase(key_of(Kind::kReport, address));
@@ -256,6 +264,10 @@ Answer State::run(const Rescale& command, const ApplyContext& context) {
   (void)find(Kind::kSpec, address, spec);
   if (spec.parallel == command.parallel) {
     return Rescaled{command.parallel};  // nothing to change; a retry also ends here
+  }
+  if (!spec.runner.empty()) {
+    return Status(Code::kPreconditionFailed,
+                  "a job in Flink cannot be rescaled from here; submit it again");
   }
   spec.parallel = command.parallel;
   table_.put(key_of(Kind::kSpec, address), encoded(spec));
@@ -396,6 +408,12 @@ Answer State::run(const Complete& command, const ApplyContext& context) {
       rate_of(command.rows - std::min(command.rows, progress.rows), context.at - since);
   progress.load = command.load;
   job.interruptions = 0;
+  // Forget old failures once the attempt has run for a while. An error without a failure says that
+  // a sink was full, and this checkpoint shows that it has room again.
+  if (job.course.failures == 0 || context.at - job.course.started_at > kRanWell) {
+    job.course.failures = 0;
+    job.course.error = {};
+  }
   progress.checkpoint = command.number;
   progress.checkpoint_at = context.at;
   progress.state_bytes = std::max<uint64_t>(command.bytes, command.state.size());

@@ -230,6 +230,21 @@ TEST(stream_state, copies_of_a_state_count_against_the_limit_of_bytes) {
   EXPECT_EQ(apply(Savepoint{.job = "a"}), Code::kOk);
 }
 
+TEST(stream_state, an_ended_job_can_be_submitted_again_at_the_limit_of_jobs) {
+  State state;
+  const ApplyContext context{Stamp::from_millis(1), Index(1)};
+  const auto is_accepted = [&](const std::string& name) {
+    return std::holds_alternative<Submitted>(
+        state.apply(Submit{.job = name, .script = "x"}, context));
+  };
+  for (size_t job = 0; job < limits::kStreamJobsMax; ++job) {
+    ASSERT_TRUE(is_accepted(std::to_string(job)));
+  }
+  (void)state.apply(Cancel{.job = "0"}, context);
+  EXPECT_FALSE(is_accepted("new"));
+  EXPECT_TRUE(is_accepted("0"));
+}
+
 TEST(stream_state, a_damaged_image_leaves_an_empty_machine) {
   State state;
   const ApplyContext context{Stamp::from_millis(1), Index(1)};
