@@ -194,9 +194,10 @@ def measure_sums(report, directory, broker, events):
     """Returns the same job for Flink, which may batch changes for a second, as Quorate does."""
     broker.create("orders")
     keys = min(events // 2, 1_000_000)
-    table = f"""CREATE TABLE orders (customer BIGINT, amount BIGINT)
-      WITH (connector = 'kafka', brokers = '{broker.address}', stop = 'latest');"""
-    engine(directory, "run", table + f"""CREATE TABLE made (n BIGINT)
+    topic = f"""CREATE TABLE orders (customer BIGINT, amount BIGINT)
+      WITH (connector = 'kafka', brokers = '{broker.address}'"""
+    table = topic + ", stop = 'latest');"
+    engine(directory, "run", f"""{topic}); CREATE TABLE made (n BIGINT)
       WITH (connector = 'generator', values = 'n', rows = {events});
       INSERT INTO orders SELECT n * 7919 % {keys}, n % 100 FROM made;""")
     if report.wants("kafka_sum"):

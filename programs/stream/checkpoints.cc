@@ -18,6 +18,7 @@
 #include "base/codec.h"
 #include "base/crc.h"
 #include "base/text.h"
+#include "programs/stream/connectors/options.h"
 
 namespace quorate::stream {
 namespace {
@@ -258,6 +259,7 @@ class CheckpointDirectory final : public Checkpoints {
 }  // namespace
 
 Result<std::unique_ptr<Checkpoints>> open_checkpoints(const std::string& directory) {
+  RETURN_IF_ERROR(check_local(directory));
   std::error_code error;
   std::filesystem::create_directories(directory, error);
   const int lock = ::open((directory + "/lock").c_str(), O_RDWR | O_CREAT | O_CLOEXEC, 0666);

@@ -67,8 +67,7 @@ TEST_F(JobErrors, people_who_know_another_dialect_get_a_hint) {
       {"SELECT count(*) FROM tumble(TABLE t, DESCRIPTOR(a), INTERVAL '1' HOUR)", "FROM tumble("},
       {"SELECT count(*) FROM t GROUP BY a EMIT CHANGES", "Leave EMIT out"},
       {"create stream t (a BIGINT) with (kafka_topic = 't')", "CREATE TABLE"},
-      {"CREATE SOURCE t FROM KAFKA CONNECTION k (TOPIC 't')", "CREATE TABLE"},
-      {"CREATE MATERIALIZED VIEW v AS SELECT 1", "INSERT INTO"}};
+      {"CREATE SOURCE t FROM KAFKA CONNECTION k (TOPIC 't')", "CREATE TABLE"}};
   for (const auto& [statement, hint] : rows) {
     const std::string text = error(statement + ";");
     const size_t last = text.rfind('\n') + 1;

@@ -24,9 +24,7 @@ constexpr Hint kHints[] = {
     {"EMIT", "", "Leave EMIT out: a window gives its rows when it closes"},
     {"STREAM", "CREATE", kSource},
     {"SOURCE", "CREATE", kSource},
-    {"SINK", "CREATE", kSource},
-    {"MATERIALIZED", "CREATE",
-     "Write INSERT INTO a table that CREATE TABLE name (...) WITH (connector = '...') connects"}};
+    {"SINK", "CREATE", kSource}};
 
 std::string upper(std::string_view text) {
   std::string result(text);

@@ -5,6 +5,7 @@
 #include <cstdint>
 #include <filesystem>
 #include <functional>
+#include <numeric>
 #include <thread>
 #include <tuple>
 #include <utility>
@@ -101,6 +102,14 @@ std::string place_of(const kernel::Table& table) {
   return is_device ? "" : path.string();
 }
 
+bool reads(const kernel::Statement& query, const std::string& table) {
+  return query.kind == Kind::kQuery &&
+         std::ranges::any_of(query.plan.nodes, [&table](const kernel::Node& node) {
+           return node.table == table || node.table == kernel::late_table(table) ||
+                  node.table == kernel::skipped_table(table);
+         });
+}
+
 std::string describe(const kernel::Statement& query) {
   std::string text = query.target.empty() ? "query\n" : "query into " + query.target + "\n";
   for (size_t i = 0; i < query.plan.nodes.size(); ++i) {
@@ -164,7 +173,28 @@ Result<std::unique_ptr<Job>> Job::make(const std::vector<Script>& scripts, Outpu
       job->statements_.push_back(std::move(statement));
     }
   }
+  if (!job->engine_->has_stopped_checking()) {
+    RETURN_IF_ERROR(job->check_unused_options());
+  }
   return job;
+}
+
+Status Job::check_unused_options() const {
+  for (const auto& [name, table] : tables_) {
+    bool is_read = false;
+    bool is_written = false;
+    for (const kernel::Statement& statement : statements_) {
+      is_read = is_read || reads(statement, name);
+      is_written = is_written || (statement.kind == Kind::kQuery && statement.target == name);
+    }
+    RETURN_IF_ERROR(check_directions(table, is_read, is_written));
+    if (table.is_view && !is_read) {
+      return Status(Code::kInvalidArgument,
+                    "no query reads the materialized view " + name +
+                        ". To store its rows, add a connector: WITH (connector = 'keys')");
+    }
+  }
+  return Status::success();
 }
 
 Status Job::check(const kernel::Statement& statement) const {
@@ -183,6 +213,9 @@ Status Job::check(const kernel::Statement& statement) const {
     return Status(Code::kInvalidArgument,
                   "table " + statement.table.name + " is there already, and queries use it");
   }
+  if (statement.table.is_view) {
+    return Status::success();
+  }
   RETURN_IF_ERROR(check_options(statement.table));
   RETURN_IF_ERROR(check_expressions(*engine_, statement.table));
   return check_place(statement.table);
@@ -190,6 +223,7 @@ Status Job::check(const kernel::Statement& statement) const {
 
 // Fails if two tables conflict over a resource. Standard input can only be read once. A file that
 // is being written is truncated for its readers, and two writers would overwrite each other's rows.
+// Two readers of a queue would each get a part of its messages.
 Status Job::claim(const kernel::Statement& query) {
   if (query.kind != Kind::kQuery) {
     return Status::success();
@@ -202,11 +236,13 @@ Status Job::claim(const kernel::Statement& query) {
   }
   for (const Claim& claim : claims) {
     const auto table = tables_.find(claim.table);
-    if (table == tables_.end()) {
+    if (table == tables_.end() || table->second.is_view) {
       continue;
     }
     RETURN_IF_ERROR(check_use(table->second, claim.writes));
-    const std::string place = place_of(table->second);
+    const bool reads_queue = !claim.writes && option(table->second, "connector") == "queue";
+    const std::string place =
+        reads_queue ? "the queue " + name_in_cluster(table->second) : place_of(table->second);
     if (place.empty()) {
       continue;
     }
@@ -217,7 +253,7 @@ Status Job::claim(const kernel::Statement& query) {
     });
     const Claim& first =
         (linked == claims_.end() ? claims_.emplace(place, claim).first : linked)->second;
-    const bool is_alone = first.writes || claim.writes || place == kStandardInput;
+    const bool is_alone = first.writes || claim.writes || place == kStandardInput || reads_queue;
     if (is_alone && first != claim) {
       return Status(Code::kInvalidArgument,
                     "table " + claim.table + (claim.writes ? " writes " : " reads ") + place +
@@ -244,7 +280,7 @@ Status Job::check_place(const kernel::Table& table) const {
 
 Result<std::unique_ptr<Sink>> Job::make_sink(const kernel::Statement& query, bool is_resumed) {
   const auto& columns = query.plan.columns;
-  if (output_ == Output::kNowhere) {
+  if (output_ == Output::kNowhere || query.plan.is_view) {
     return std::unique_ptr<Sink>(std::make_unique<NullSink>());
   }
   if (query.target.empty()) {
@@ -297,10 +333,14 @@ Status Job::start(bool is_resumed) {
     }
     auto sink = sink_of(statement, is_resumed);
     RETURN_IF_ERROR(error_of(statement.target, sink.status()));
-    auto graph = std::make_unique<Graph>(statement.plan, **sink);
+    Time grain = 0;  // of the windows in the queries that read a materialized view
+    for (const kernel::Window& window : windows_of(statement)) {
+      grain = statement.plan.is_view ? std::gcd(grain, window.slide) : 0;
+    }
+    auto graph = std::make_unique<Graph>(statement.plan, **sink, grain);
     RETURN_IF_ERROR(connect(statement, *graph));
     running_.push_back({&statement, &statement.plan, std::move(*sink), std::move(graph)});
-    steps_.add(statement.plan, statement.target);
+    steps_.add(statement.plan, statement.target, functions_->steps());
   }
   return parts_ > 1 ? Status::success() : open_feeds();
 }
@@ -326,13 +366,34 @@ Status Job::open_feeds() {
   return Status::success();
 }
 
+const Job::Running* Job::running_view(const std::string& name) const {
+  const auto found = std::ranges::find_if(running_, [&name](const Running& one) {
+    return one.plan->is_view && one.statement->target == name;
+  });
+  return found == running_.end() ? nullptr : &*found;
+}
+
+std::vector<kernel::Window> Job::windows_of(const kernel::Statement& query) const {
+  std::vector<kernel::Window> windows = timed_windows(query.plan);
+  for (const kernel::Statement& other : statements_) {
+    if (query.plan.is_view && &other > &query && reads(other, query.target)) {
+      std::ranges::copy(windows_of(other), std::back_inserter(windows));
+    }
+  }
+  return windows;
+}
+
 Status Job::connect(const kernel::Statement& query, const Graph& graph) {
-  const std::vector<kernel::Window> windows = timed_windows(query.plan);
+  const std::vector<kernel::Window> windows = windows_of(query);
   for (const kernel::Node& node : query.plan.nodes) {
     if (node.kind != kernel::Node::Kind::kSource) {
       continue;
     }
     Operator& target = *graph.source(node.table);
+    if (const Running* const view = running_view(node.table)) {
+      view->graph->share_with(target);
+      continue;
+    }
     if (tables_.contains(node.table)) {
       feeds_[node.table].add(target, windows, query.place);
       continue;
@@ -527,17 +588,26 @@ std::vector<std::string> Job::silent_queries() const {
   return silent;
 }
 
+// Returns true if the node reads an unbounded table, directly or through materialized views.
+bool Job::has_no_end(const kernel::Node& node) const {
+  for (const kernel::Statement& view : statements_) {
+    if (view.plan.is_view && view.target == node.table) {
+      return std::ranges::any_of(view.plan.nodes,
+                                 [this](const auto& one) { return has_no_end(one); });
+    }
+  }
+  return std::any_of(tables_.begin(), tables_.end(), [&node](const auto& table) {
+    return (node.table == table.first || node.table == kernel::late_table(table.first) ||
+            node.table == kernel::skipped_table(table.first)) &&
+           is_endless(table.second);
+  });
+}
+
 std::string Job::silence_of(const kernel::Statement& query) const {
-  const auto has_no_end = [this](const kernel::Node& node) {
-    return std::any_of(tables_.begin(), tables_.end(), [&node](const auto& table) {
-      return (node.table == table.first || node.table == kernel::late_table(table.first) ||
-              node.table == kernel::skipped_table(table.first)) &&
-             is_endless(table.second);
-    });
-  };
+  const auto is_open = [this](const kernel::Node& node) { return has_no_end(node); };
   for (const kernel::Node& node : query.plan.nodes) {
     const bool waits = query.kind == Kind::kQuery && waits_for_end(node);
-    if (const auto* const source = waits ? find_upstream(query.plan, node, has_no_end) : nullptr) {
+    if (const auto* const source = waits ? find_upstream(query.plan, node, is_open) : nullptr) {
       return "this query gives rows only when its input ends, and " + source->table +
              " has no end: " + query.plan.obstacle;
     }
@@ -612,7 +682,7 @@ uint64_t Job::rows_read() const {
 //
 //   version u8, engine
 //   number of sources, for each: table, its shape, Feed::save()
-//   number of queries, for each: target, its shape, Sink::seal()
+//   number of queries, for each: target, the kind of its sink, the query's shape, Sink::seal()
 //   StateLog::add(), whose states are Graph::save() of each query
 //
 // The "shape" of a table or query is a text that describes its definition, as far as that affects
@@ -628,6 +698,7 @@ struct Job::Image {
   };
   struct Query {
     std::string_view target;
+    std::string_view sink;
     std::string_view shape;
     std::string_view rows;
   };
@@ -640,7 +711,7 @@ struct Job::Image {
 
 namespace {
 
-constexpr uint8_t kVersion = 6;
+constexpr uint8_t kVersion = 7;
 
 std::string shape_of(const kernel::Table& table) {
   std::string text;
@@ -660,7 +731,7 @@ std::string shape_of(const kernel::Table& table) {
   return text + "by " + table.event_time;
 }
 
-// Returns true if the node has state that only the same query can restore (see shape_of() below).
+// Returns true if the node has state that only the same query can restore (see add_shape()).
 bool keeps_state(const kernel::Node& node) {
   switch (node.kind) {
     case kernel::Node::Kind::kSource:
@@ -674,21 +745,42 @@ bool keeps_state(const kernel::Node& node) {
   }
 }
 
-// Returns a description of the plan, which must be unchanged for its saved state to be restored. It
-// is "" for a stateless query, which may therefore be edited freely between restarts.
-std::string shape_of(const kernel::Plan& plan) {
-  std::string text;
+}  // namespace
+
+// Appends a description of the plan, and of the materialized views that it reads. Returns true if
+// any of them keeps state.
+bool Job::add_shape(const kernel::Plan& plan, std::string& text) const {
+  bool has_state = false;
   for (const kernel::Node& node : plan.nodes) {
     text += std::to_string(static_cast<int>(node.kind)) + node.text;
     for (const size_t input : node.inputs) {
       text += ' ' + std::to_string(input);
     }
     text += '\n';
+    const Running* const view = running_view(node.table);
+    const bool view_has_state = view != nullptr && add_shape(*view->plan, text);
+    has_state = has_state || view_has_state || keeps_state(node);
   }
-  return std::any_of(plan.nodes.begin(), plan.nodes.end(), keeps_state) ? text : "";
+  return has_state;
 }
 
-}  // namespace
+// Returns a description of the query, which must be unchanged for its saved state to be restored.
+// It is "" for a stateless query, which may therefore be edited freely between restarts.
+std::string Job::shape_of_query(const Running& query) const {
+  std::string text;
+  return add_shape(*query.plan, text) ? text : "";
+}
+
+// Each kind of sink has its own format for the rows in a checkpoint.
+std::string Job::kind_of_sink(const Running& query) const {
+  const auto found = tables_.find(query.statement->target);
+  if (found == tables_.end()) {
+    return "";
+  }
+  const kernel::Table& table = found->second;
+  return option(table, "connector") + (table.rotate > 0 ? " rotating" : "") +
+         (option(table, "delivery") == "at_least_once" ? " at least once" : "");
+}
 
 Result<Job::Image> Job::Image::read(std::string_view bytes) {
   Reader reader(bytes);
@@ -705,9 +797,9 @@ Result<Job::Image> Job::Image::read(std::string_view bytes) {
       *field = reader.bytes();
     }
   }
-  image.queries.resize(reader.count(3));
+  image.queries.resize(reader.count(4));
   for (Image::Query& query : image.queries) {
-    for (std::string_view* const field : {&query.target, &query.shape, &query.rows}) {
+    for (std::string_view* const field : {&query.target, &query.sink, &query.shape, &query.rows}) {
       *field = reader.bytes();
     }
   }
@@ -743,7 +835,8 @@ Result<Barriers::Fill> Job::save() {
     const auto rows = query.sink->seal();
     RETURN_IF_ERROR(rows);
     writer.bytes(query.statement->target);
-    writer.bytes(shape_of(*query.plan));
+    writer.bytes(kind_of_sink(query));
+    writer.bytes(shape_of_query(query));
     writer.bytes(*rows);
   }
   head_ = std::make_shared<const std::string>(std::move(bytes));
@@ -810,6 +903,12 @@ Status Job::restore_queries(const Checkpoint& checkpoint, const Image& image) {
     const auto found = find_query(query.target, query.shape, restored);
     RETURN_IF_ERROR(found);
     restored.push_back(*found);
+    if (*found != nullptr && kind_of_sink(**found) != query.sink) {
+      return Status(Code::kPreconditionFailed,
+                    "the table " + std::string(query.target) +
+                        " has another connector, delivery or rotation than at the checkpoint, so "
+                        "its saved rows cannot be written. Give the new table another name");
+    }
     if (*found != nullptr) {
       // An empty shape means that the query is stateless. Its plan may have changed since the
       // checkpoint, so the saved watermarks of its operators may not fit and are not restored.
@@ -820,6 +919,7 @@ Status Job::restore_queries(const Checkpoint& checkpoint, const Image& image) {
       RETURN_IF_ERROR((*found)->at_sink((*found)->sink->put_out(query.rows)));
     }
   }
+  RETURN_IF_ERROR(check_new_queries(restored));
   // An incremental checkpoint builds on the earlier files. That is impossible if the list of
   // queries has changed or the files belong to another job, so reset the log to force a full
   // checkpoint.
@@ -838,6 +938,24 @@ Status Job::restore_queries(const Checkpoint& checkpoint, const Image& image) {
   return Status::success();
 }
 
+// A new query cannot begin in the middle of an updating view, because it would receive retractions
+// of rows that it has never seen.
+Status Job::check_new_queries(const std::vector<const Running*>& restored) const {
+  for (const Running& query : running_) {
+    for (const kernel::Node& node : query.plan->nodes) {
+      const Running* const view = running_view(node.table);
+      if (view != nullptr && view->plan->is_updating() &&
+          std::ranges::count(restored, view) != std::ranges::count(restored, &query)) {
+        return Status(Code::kPreconditionFailed,
+                      "the rows of the materialized view " + node.table +
+                          " change, so it can only resume with the queries that read it at the "
+                          "checkpoint. Give the view another name");
+      }
+    }
+  }
+  return Status::success();
+}
+
 // Returns the running query that continues the saved one with this target and shape. Returns null
 // if no query writes to the target any more, and fails if the shape has changed.
 Result<const Job::Running*> Job::find_query(std::string_view target, std::string_view shape,
@@ -847,7 +965,7 @@ Result<const Job::Running*> Job::find_query(std::string_view target, std::string
     if (query.statement->target == target &&
         std::find(restored.begin(), restored.end(), &query) == restored.end()) {
       has_target = true;
-      if (shape_of(*query.plan) == shape) {
+      if (shape_of_query(query) == shape) {
         return &query;
       }
     }
@@ -1217,7 +1335,7 @@ std::string megabytes(uint64_t bytes) { return std::to_string(bytes / 1'000'000)
 
 // An updating query must be the only writer of its table, since it could delete the rows of other
 // queries.
-Status Job::prepare(kernel::Statement& statement) const {
+Status Job::prepare(kernel::Statement& statement) {
   const bool is_updating = statement.plan.is_updating();
   const auto& columns = statement.plan.columns;
   if (is_updating && std::any_of(columns.begin(), columns.end() - 1, [](const auto& column) {
@@ -1226,7 +1344,7 @@ Status Job::prepare(kernel::Statement& statement) const {
     return Status(Code::kInvalidArgument,
                   "the rows of this query change, so none of its columns can be named _deleted");
   }
-  if (statement.target.empty()) {
+  if (statement.target.empty() || statement.plan.is_view) {
     return Status::success();
   }
   for (const kernel::Statement& other : statements_) {
@@ -1238,8 +1356,14 @@ Status Job::prepare(kernel::Statement& statement) const {
     }
   }
   const kernel::Table& target = tables_.at(statement.target);
+  const auto view = [this](const std::string& name) {
+    const auto found = std::ranges::find_if(statements_, [&name](const kernel::Statement& one) {
+      return one.plan.is_view && one.target == name;
+    });
+    return found == statements_.end() ? nullptr : &found->plan;
+  };
   return is_updating ? prepare_updates(*engine_, target, statement.plan)
-                     : prepare_final_rows(*engine_, target, statement.plan);
+                     : prepare_final_rows(*engine_, target, statement.plan, view);
 }
 
 Status Job::update(bool is_seen) {
@@ -1265,7 +1389,7 @@ Status Job::update(bool is_seen) {
 
 bool Job::is_done() const {
   return std::all_of(running_.begin(), running_.end(), [](const Running& one) {
-    return one.graph->is_done() || !one.graph->has_source();
+    return one.graph->is_done() || !one.graph->has_source() || one.plan->is_view;
   });
 }
 

@@ -74,6 +74,7 @@ class Job {
   [[nodiscard]] std::vector<std::string> silent_queries() const;
   // Returns the warnings to print when the job ends, such as the counts of late and skipped rows.
   [[nodiscard]] std::vector<std::string> notes() const;
+  [[nodiscard]] const std::vector<kernel::Statement>& statements() const { return statements_; }
   [[nodiscard]] Losses losses() const;
   [[nodiscard]] uint64_t rows_read() const;
   // Returns the CPU time and row latencies of all generator sources together, for benchmarks. They
@@ -113,6 +114,13 @@ class Job {
   [[nodiscard]] std::string silence_of(const kernel::Statement& query) const;
   [[nodiscard]] Status check_place(const kernel::Table& table) const;
   [[nodiscard]] Status claim(const kernel::Statement& query);
+  // Fails if an option of a table has no effect, because no query reads or writes that table.
+  [[nodiscard]] Status check_unused_options() const;
+  // Returns the running query of the materialized view with this name, or null.
+  [[nodiscard]] const Running* running_view(const std::string& name) const;
+  // Returns the windows of the query, and of the queries that read its materialized view.
+  [[nodiscard]] std::vector<kernel::Window> windows_of(const kernel::Statement& query) const;
+  [[nodiscard]] bool has_no_end(const kernel::Node& node) const;
   [[nodiscard]] Status start(bool is_resumed);
   [[nodiscard]] Status connect(const kernel::Statement& query, const Graph& graph);
   [[nodiscard]] Status open_feeds();
@@ -135,7 +143,7 @@ class Job {
 
   // The next functions deal with queries whose results update (see operators/rounds.h). prepare()
   // adapts the plan of a query to the table that it writes.
-  [[nodiscard]] Status prepare(kernel::Statement& statement) const;
+  [[nodiscard]] Status prepare(kernel::Statement& statement);
   // Brings the results of updating queries up to date (a "round"), if that is due. `is_seen` says
   // that the output would become visible right away, which justifies an earlier round.
   [[nodiscard]] Status update(bool is_seen);
@@ -167,6 +175,10 @@ class Job {
   };
   [[nodiscard]] Result<Joined> join(const std::vector<CheckpointName>& files) const;
   [[nodiscard]] Status restore_queries(const Checkpoint& checkpoint, const Image& image);
+  [[nodiscard]] bool add_shape(const kernel::Plan& plan, std::string& text) const;
+  [[nodiscard]] std::string shape_of_query(const Running& query) const;
+  [[nodiscard]] std::string kind_of_sink(const Running& query) const;
+  [[nodiscard]] Status check_new_queries(const std::vector<const Running*>& restored) const;
   [[nodiscard]] Result<const Running*> find_query(
       std::string_view target, std::string_view shape,
       const std::vector<const Running*>& restored) const;

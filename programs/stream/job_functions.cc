@@ -26,7 +26,11 @@ Result<kernel::Outside::Call> JobFunctions::define(const kernel::PythonFunction&
         "a job can have at most " + std::to_string(kFunctionsMax) + " functions in Python");
   }
   PythonProcess& process = processes_.emplace_back(python_, function);
-  return Call([this, &process, name = function.name](std::string_view rows) -> Result<std::string> {
+  std::string name = function.name;
+  if (const auto step = function.options.find("step"); step != function.options.end()) {
+    name = steps_[function.name] = step->second;
+  }
+  return Call([this, &process, name](std::string_view rows) -> Result<std::string> {
     auto answer = process.call(rows);
     RETURN_IF_ERROR(answer);
     if (answer->failures > 0) {

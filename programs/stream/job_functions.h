@@ -35,6 +35,8 @@ class JobFunctions final : public kernel::Outside {
   // Returns, by function, how many calls in this process failed and returned NULL because of
   // on_error = 'skip'.
   [[nodiscard]] std::map<std::string, uint64_t> failures() const;
+  // Returns the option `step` of each function that has it: the name that users know it by.
+  [[nodiscard]] const std::map<std::string, std::string>& steps() const { return steps_; }
 
  private:
   struct Failures {
@@ -46,6 +48,7 @@ class JobFunctions final : public kernel::Outside {
   const std::string python_;
   Cluster* const cluster_;
   std::deque<PythonProcess> processes_;
+  std::map<std::string, std::string> steps_;
   std::shared_ptr<Failures> failures_ = std::make_shared<Failures>();
 };
 

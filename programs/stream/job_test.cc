@@ -427,17 +427,19 @@ TEST_F(Jobs, each_row_is_in_a_topic_once_whoever_read_it) {
   for (const size_t threads : {1, 2}) {
     kafka::ToyBrokers brokers;
     brokers.create("out", 1);
-    const std::string out =
-        "CREATE TABLE \"out\" (n BIGINT) WITH (connector = 'kafka', stop = 'latest', brokers = '" +
-        brokers.address() + "'); ";
+    const auto out = [&brokers](const std::string& options) {
+      return "CREATE TABLE \"out\" (n BIGINT) WITH (connector = 'kafka', brokers = '" +
+             brokers.address() + "'" + options + "); ";
+    };
     Status status =
-        run(out +
+        run(out("") +
                 "CREATE TABLE numbers (n BIGINT) WITH (connector = 'generator', "
                 "values = 'n', rows = 5000); INSERT INTO \"out\" SELECT n FROM numbers;",
             true, threads);
     ASSERT_TRUE(status.ok()) << status.message();
     fs::remove_all(path("state"));
-    status = run(out + table("found", "n BIGINT") + "INSERT INTO found SELECT n FROM \"out\";");
+    status = run(out(", stop = 'latest'") + table("found", "n BIGINT") +
+                 "INSERT INTO found SELECT n FROM \"out\";");
     ASSERT_TRUE(status.ok()) << status.message();
     EXPECT_EQ(read("found").size(), 5'000u) << threads;
   }

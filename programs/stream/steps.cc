@@ -24,6 +24,18 @@ std::string name_of(const kernel::Node& node) {
   return shortened(node.text.substr(0, node.text.find('\n')));
 }
 
+// Returns the name of the step whose function the node calls, or "".
+std::string given_name(const kernel::Node& node, const Steps::Names& names) {
+  const bool may_call =
+      node.kind == kernel::Node::Kind::kMap || node.kind == kernel::Node::Kind::kLookup;
+  for (const auto& [function, name] : names) {
+    if (may_call && node.text.find(function + "(") != std::string::npos) {
+      return shortened(name);
+    }
+  }
+  return "";
+}
+
 }  // namespace
 
 size_t Steps::add_step(std::string name, std::vector<size_t> inputs) {
@@ -31,7 +43,7 @@ size_t Steps::add_step(std::string name, std::vector<size_t> inputs) {
   return steps_.size() - 1;
 }
 
-void Steps::add(const kernel::Plan& plan, const std::string& target) {
+void Steps::add(const kernel::Plan& plan, const std::string& target, const Names& names) {
   Query query;
   for (const kernel::Node& node : plan.nodes) {
     std::vector<size_t> inputs;
@@ -39,14 +51,21 @@ void Steps::add(const kernel::Plan& plan, const std::string& target) {
       inputs.push_back(query.steps[input]);
     }
     const auto source = sources_.find(node.table);
-    const bool is_first = begins_step(node) || inputs.empty();
-    query.is_first.push_back(is_first);
+    const std::string name = given_name(node, names);
+    // The builder drops the rows that its function has filtered out by a WHERE of its own.
+    const bool is_of_builder = inputs.size() == 1 && steps_[inputs.front()].is_named &&
+                               node.text.find("_made IS NOT NULL") != std::string::npos;
+    const bool is_first = !name.empty() || (begins_step(node) && !is_of_builder) || inputs.empty();
+    // The rows of a materialized view are counted once, when they reach the view.
+    const bool is_view = source != sources_.end() && views_.contains(node.table);
+    query.is_first.push_back(is_first && !is_view);
     if (!is_first) {
       query.steps.push_back(inputs.front());
     } else if (node.kind == kernel::Node::Kind::kSource && source != sources_.end()) {
       query.steps.push_back(source->second);
     } else {
-      query.steps.push_back(add_step(name_of(node), std::move(inputs)));
+      query.steps.push_back(add_step(name.empty() ? name_of(node) : name, std::move(inputs)));
+      steps_.back().is_named = !name.empty();
     }
     if (node.kind == kernel::Node::Kind::kSource) {
       sources_.emplace(node.table, query.steps.back());
@@ -55,6 +74,10 @@ void Steps::add(const kernel::Plan& plan, const std::string& target) {
   const auto [known, is_new] = results_.emplace(target, steps_.size());
   query.result = is_new ? add_step(target.empty() ? "output" : target, {}) : known->second;
   steps_[query.result].inputs.push_back(query.steps.back());
+  if (plan.is_view) {
+    sources_[target] = query.result;
+    views_.insert(target);
+  }
   queries_.push_back(std::move(query));
 }
 

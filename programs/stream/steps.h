@@ -12,6 +12,7 @@
 #include <chrono>
 #include <cstddef>
 #include <map>
+#include <set>
 #include <string>
 #include <vector>
 
@@ -28,8 +29,9 @@ class Steps {
   explicit Steps(Clock::time_point begin = Clock::now()) : since_(begin) {}
 
   // Adds a query that writes to the table `target`. All copies of a job must add their queries in
-  // the same order.
-  void add(const kernel::Plan& plan, const std::string& target);
+  // the same order. An operator that calls one of the functions in `names` gets that name.
+  using Names = std::map<std::string, std::string>;
+  void add(const kernel::Plan& plan, const std::string& target, const Names& names = {});
 
   // ---- Each thread sums up its rows and time in a vector with one Work per step.
 
@@ -49,6 +51,7 @@ class Steps {
   struct Step {
     std::string name;
     std::vector<size_t> inputs;
+    bool is_named = false;  // it calls a function of the Python builder
   };
   struct Query {
     std::vector<size_t> steps;  // for each plan node, the index of its step
@@ -64,6 +67,7 @@ class Steps {
   std::vector<Query> queries_;
   std::map<std::string, size_t> sources_;
   std::map<std::string, size_t> results_;
+  std::set<std::string> views_;
   std::vector<std::vector<Work>> threads_;
   Clock::time_point since_;
 };

@@ -15,8 +15,13 @@ namespace {
 // Returns the indexes of the key columns. The list is empty if the key is some other expression.
 std::vector<size_t> key_columns(const kernel::Table& table) {
   std::vector<std::string> names = table.key;
-  if (const std::string key = option(table, "key"); !key.empty()) {
-    names = {key};
+  const std::string key = option(table, "key");
+  const std::string member = option(table, "member");
+  if (option(table, "connector") == "sorted_set" && !key.empty()) {
+    return {};
+  }
+  if (!key.empty() || !member.empty()) {
+    names = {key.empty() ? member : key};
   } else if (names.empty()) {
     names = {table.columns.front().name};
   }
@@ -52,25 +57,30 @@ enum class Pace : uint8_t { kEvents, kWindows, kSessions, kEnd, kMixed };
 
 // Returns when the node `number` emits its rows. On the way, it makes session and lookup nodes keep
 // their rows in order, and sets `has_union` if the rows pass through a UNION ALL.
-Pace find_pace(kernel::Plan& plan, size_t number, bool& has_union) {
+Pace find_pace(kernel::Plan& plan, size_t number, const FindView& view, bool& has_union) {
   using enum kernel::Node::Kind;
   kernel::Node& node = plan.nodes[number];
   switch (node.kind) {
+    case kSource: {
+      kernel::Plan* const before = view(node.table);
+      return before == nullptr ? Pace::kEvents
+                               : find_pace(*before, before->nodes.size() - 1, view, has_union);
+    }
     case kLookup: node.is_ordered = node.in_order != nullptr; [[fallthrough]];
     case kMap:
     case kTimed:
-    case kExpand: return find_pace(plan, node.inputs[0], has_union);
+    case kExpand: return find_pace(plan, node.inputs[0], view, has_union);
     case kSession: node.is_ordered = true; return Pace::kSessions;
     case kAggregate:
     case kQuery:
-      return node.windows[0].is_whole     ? find_pace(plan, node.inputs[0], has_union)
+      return node.windows[0].is_whole     ? find_pace(plan, node.inputs[0], view, has_union)
              : node.windows[0].is_timed() ? Pace::kWindows
                                           : Pace::kEnd;
     case kUnion: {
       has_union = true;
       std::set<Pace> paces;
       for (const size_t input : node.inputs) {
-        paces.insert(find_pace(plan, input, has_union));
+        paces.insert(find_pace(plan, input, view, has_union));
       }
       return paces.size() > 1 || paces.contains(Pace::kSessions) ? Pace::kMixed : *paces.begin();
     }
@@ -84,6 +94,11 @@ Status prepare_updates(kernel::Engine& engine, const kernel::Table& target, kern
   const auto fail = [&target](const std::string& text) {
     return Status(Code::kInvalidArgument, "table " + target.name + ": " + text);
   };
+  if (option(target, "delivery") == "at_least_once") {
+    return fail(
+        "the rows of this query change, so they cannot be delivered at least once: a restart "
+        "would not retract the rows since the last checkpoint");
+  }
   const std::string key = key_expression(target);
   if (key.empty()) {
     return option(target, "value").empty()
@@ -101,7 +116,8 @@ Status prepare_updates(kernel::Engine& engine, const kernel::Table& target, kern
       *groups.rbegin() < totals.keys.size()) {
     if (groups.size() < totals.keys.size()) {
       return fail(
-          "its key must have all columns of GROUP BY. Declare them as its PRIMARY KEY, or select "
+          "its key must have all columns of GROUP BY. Declare them as its PRIMARY KEY, combine "
+          "them in the option key, or select "
           "the others with any_value()");
     }
     // The table's key is the only GROUP BY column, so it is unique. The aggregation can emit
@@ -119,14 +135,15 @@ Status prepare_updates(kernel::Engine& engine, const kernel::Table& target, kern
   return Status::success();
 }
 
-Status prepare_final_rows(kernel::Engine& engine, const kernel::Table& target, kernel::Plan& plan) {
+Status prepare_final_rows(kernel::Engine& engine, const kernel::Table& target, kernel::Plan& plan,
+                          const FindView& view) {
   // Nothing is replaced in a table without a key. The option `key` of a Kafka topic does not count,
   // because it only chooses the partition.
-  if (target.key.empty() && option(target, "connector") != "keys") {
+  if (target.key.empty() && !has_named_rows(target)) {
     return Status::success();
   }
   bool has_union = false;
-  const Pace pace = find_pace(plan, plan.nodes.size() - 1, has_union);
+  const Pace pace = find_pace(plan, plan.nodes.size() - 1, view, has_union);
   if (pace == Pace::kEvents) {
     return Status::success();
   }

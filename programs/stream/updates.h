@@ -8,6 +8,9 @@
 
 namespace quorate::stream {
 
+// Returns the plan of the materialized view with this name, or null for any other table.
+using FindView = std::function<kernel::Plan*(const std::string&)>;
+
 // Makes the plan emit upserts if the table has a key. Fails if the table cannot accept the result.
 [[nodiscard]] Status prepare_updates(kernel::Engine& engine, const kernel::Table& target,
                                      kernel::Plan& plan);
@@ -15,6 +18,6 @@ namespace quorate::stream {
 // with the same key, but rows that are emitted together, as by one window, have no order. The plan
 // therefore gets a node that fails if two such rows have the same key.
 [[nodiscard]] Status prepare_final_rows(kernel::Engine& engine, const kernel::Table& target,
-                                        kernel::Plan& plan);
+                                        kernel::Plan& plan, const FindView& view);
 
 }  // namespace quorate::stream

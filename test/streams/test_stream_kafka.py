@@ -10,8 +10,9 @@ from cluster import BINARY, Cluster
 from conftest import LONG
 from kafka_broker import Broker
 from stream_kills import run_under_kills
-from test_stream_cluster import ENGINE
+from test_stream_cluster import ENGINE, Workers, quorate, status, wait_until
 from test_stream_edges import CHANGING, change_events, table_after, upserts_of
+from test_stream_jobs import kill_one, submit
 
 pytestmark = pytest.mark.skipif(not ENGINE.exists(), reason="run ./dev build stream")
 
@@ -66,6 +67,39 @@ def test_rows_go_into_a_topic_and_come_out_of_it(tmp_path, broker):
     assert read.stderr == "", "no row is late because its partition is behind"
 
 
+@pytest.mark.soak
+def test_a_job_waits_for_its_topic_and_delivers_at_least_once(tmp_path, directory, keep, broker):
+    """In the end the checkpoints are an hour apart, so the sink cannot be waiting for one."""
+    with Cluster(directory, count=1) as cluster, Workers(cluster.start(), tmp_path) as workers:
+        script = f"""
+          CREATE TABLE later (n BIGINT) WITH (connector = 'kafka', brokers = '{broker.address}');
+          CREATE TABLE soon (n BIGINT)
+            WITH (connector = 'kafka', brokers = '{broker.address}', delivery = 'at_least_once');
+          INSERT INTO soon FROM later;"""
+        broker.create("soon")
+        workers.start()
+        submit(cluster, tmp_path, "copy", script)
+        wait_until(lambda: "waits until the topic later"
+                   in quorate(cluster, "status", "copy").stdout)
+        producer = broker.producer()
+
+        def pass_through(numbers):
+            for n in numbers:
+                producer.send("later", b'{"n":%d}' % n)
+            producer.flush()
+            wait_until(lambda: {b'{"n":%d}' % n for n in range(numbers.stop)}
+                       == {value for _, value in broker.read("soon")})
+        pass_through(range(1000))
+        assert status(cluster, "copy")["attempt"] == 1
+        assert quorate(cluster, "cancel", "copy").returncode == 0
+        submit(cluster, tmp_path, "copy", script, "--from", "copy", "--interval", "1h")
+        pass_through(range(1000, 2000))
+        kill_one(workers)
+        pass_through(range(2000, 3000))
+        assert len(broker.read("soon")) > 3000
+        keep(cluster)
+
+
 TABLE = "CREATE TABLE t (a BIGINT) WITH (connector = 'kafka', {}); SELECT * FROM t;"
 
 
@@ -78,7 +112,9 @@ def test_wrong_options_are_named(tmp_path):
 
 @pytest.mark.soak
 def test_a_topic_that_does_not_exist_is_named(tmp_path, broker):
-    unknown = run(tmp_path, TABLE.format(f"brokers = '{broker.address}', topic = 'nowhere'"))
+    """Only a source without an end waits for its topic."""
+    unknown = run(tmp_path, TABLE.format(
+        f"brokers = '{broker.address}', topic = 'nowhere', stop = 'latest'"))
     assert unknown.returncode == 1 and "topic nowhere" in unknown.stderr, unknown.stderr
 
 

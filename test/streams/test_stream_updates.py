@@ -155,7 +155,7 @@ def test_a_limit_ends_the_input_of_the_clauses_behind_it(tmp_path, query, rows, 
     (f"SELECT n % 2, count(*) FROM {HOP.format(20)} GROUP BY window_end, n % 2", True),
     (f"SELECT n % 2, count(*) FROM {FIVE} GROUP BY window_end, n % 2, n % 3", False),
     (f"SELECT n % 2, median(n) FROM {FIVE} GROUP BY window_end, n % 2, n % 3", False),
-    ("SELECT n / 4, count(*) FROM a GROUP BY 1", False)])
+    ("SELECT (n / 4)::BIGINT, count(*) FROM a GROUP BY n / 4", False)])
 def test_rows_that_come_together_need_different_keys(tmp_path, query, is_unique, rate):
     done = engine(tmp_path, table(options=f"rows_per_second = {rate}") + KEYED +
                   f"INSERT INTO b {query}", "run")

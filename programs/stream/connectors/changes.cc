@@ -22,6 +22,13 @@ std::string_view value_of(const std::vector<JsonFields::Member>& fields, const s
   return found == FoundName::kNone || fields[found].value == "null" ? "" : fields[found].value;
 }
 
+// Debezium sends a placeholder for a large value of Postgres that an update has not changed. For
+// binary columns it is in base64.
+bool is_unavailable(std::string_view value) {
+  return value.find("\"__debezium_unavailable_value\"") != std::string_view::npos ||
+         value == "\"X19kZWJleml1bV91bmF2YWlsYWJsZV92YWx1ZQ==\"";
+}
+
 Status no_change(const std::string& why) { return Status(Code::kInvalidArgument, why); }
 
 }  // namespace
@@ -29,6 +36,7 @@ Status no_change(const std::string& why) { return Status(Code::kInvalidArgument,
 Changes::Changes(const kernel::Table& table)
     : is_debezium_(option(table, "format") == "debezium"), has_keys_(is_in_kafka(table)) {
   for (const kernel::Column& column : read_table(table).columns) {
+    columns_.push_back(column.name);
     if (std::find(table.key.begin(), table.key.end(), column.name) != table.key.end()) {
       is_text_key_ = key_.empty() ? column.type == "VARCHAR" : is_text_key_;
       key_.push_back(column.name);
@@ -90,6 +98,12 @@ Status Changes::add_event(std::string_view value, std::vector<std::string>& obje
   }
   if (!json_.split(value_of(event, "after"), after)) {
     return no_change("the event must have the row in the field after");
+  }
+  for (const JsonFields::Member& field : after) {
+    if (is_unavailable(field.value) && find_name(field.name, columns_).number != FoundName::kNone) {
+      return no_change("the event lacks the unchanged value of " + field.name +
+                       ". In Postgres, set REPLICA IDENTITY FULL for the table");
+    }
   }
   // An update that changes the key also deletes the old key.
   if (const Key old = key_in(before); !old.empty() && old != key_in(after)) {

@@ -43,9 +43,10 @@ class Changes {
   [[nodiscard]] std::string object_of(const Fields& fields, const Key& key, bool deletes) const;
 
   const bool is_debezium_;
-  const bool has_keys_;           // true for Kafka, whose messages have keys
-  std::vector<std::string> key_;  // the PRIMARY KEY columns; empty if one of them is computed
-  bool is_text_key_ = false;      // the first key column is a VARCHAR
+  const bool has_keys_;               // true for Kafka, whose messages have keys
+  std::vector<std::string> key_;      // the PRIMARY KEY columns; empty if one of them is computed
+  std::vector<std::string> columns_;  // all columns that are not computed
+  bool is_text_key_ = false;          // the first key column is a VARCHAR
   JsonFields json_;
 };
 

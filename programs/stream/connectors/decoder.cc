@@ -8,6 +8,7 @@
 #include "base/text.h"
 #include "programs/stream/connectors/clock.h"
 #include "programs/stream/connectors/csv.h"
+#include "programs/stream/connectors/exact.h"
 #include "programs/stream/connectors/names.h"
 #include "programs/stream/connectors/options.h"
 #include "programs/stream/connectors/table_query.h"
@@ -165,8 +166,10 @@ Status Decoder::prepare_csv(kernel::Engine& engine, const Table& table,
     input.push_back({"f" + std::to_string(i), "VARCHAR"});
   }
   std::vector<std::string> values;
+  shape_.parts.resize(fields_);
   for (size_t i = 0; i < used.size(); ++i) {
     values.push_back(used[i] ? input[fields->of_column[i]].name : "");
+    shape_.parts[fields->of_column[i]] = used[i] ? table.shapes[i] : kernel::Shape();
   }
   auto chain = engine.compile(input, read_query(table, values, "edge"));
   RETURN_IF_ERROR(chain);
@@ -176,7 +179,12 @@ Status Decoder::prepare_csv(kernel::Engine& engine, const Table& table,
 
 Status Decoder::prepare_json(kernel::Engine& engine, const Table& table,
                              const std::vector<bool>& used) {
-  const std::vector<Column> columns = read_columns(table);
+  // The fast parser accepts only times in UTC, which need no conversion.
+  Table in_utc = table;
+  if (timestamps_of(table) == "zoned") {
+    in_utc.options["timestamps"] = "text";
+  }
+  const std::vector<Column> columns = read_columns(in_utc);
   std::vector<Column> wanted;
   shape_.kind = kernel::Shape::Kind::kObject;
   for (size_t i = 0; i < columns.size(); ++i) {
@@ -187,8 +195,9 @@ Status Decoder::prepare_json(kernel::Engine& engine, const Table& table,
     }
   }
   found_.resize(wanted.size());
+  has_gaps_ = needs_exact_values(shape_);
   if ((plain_rows_ = JsonRows::make(wanted)) != nullptr) {
-    auto plain = engine.compile(wanted, plain_json(table, wanted));
+    auto plain = engine.compile(wanted, plain_json(in_utc, wanted));
     RETURN_IF_ERROR(plain);
     plain_ = std::move(*plain);
   }
@@ -227,8 +236,7 @@ Status Decoder::fill(Lines lines) {
     return Status(Code::kInvalidArgument, "the line is not a JSON object");
   }
   if (has_gaps_) {
-    fill_complete(lines);
-    return Status::success();
+    return fill_complete(lines);
   }
   if (!csv_) {
     for (size_t row = 0; row < lines.size(); ++row) {
@@ -243,26 +251,31 @@ Status Decoder::fill(Lines lines) {
     if (!is_utf8(lines[row])) {
       return Status(Code::kInvalidArgument, "the line is not UTF-8");
     }
+    Status misfit;
     RETURN_IF_ERROR(split_csv(lines[row], fields_, unquoted_, [&](size_t field, auto text) {
       if (text.data() == nullptr) {
         texts_->set_null(field, row);
       } else {
         texts_->set(field, row, text);
+        misfit = misfit.ok() ? check_exact(text, shape_.parts[field]) : misfit;
       }
     }));
+    RETURN_IF_ERROR(misfit);
   }
   return Status::success();
 }
 
-void Decoder::fill_complete(Lines lines) {
+Status Decoder::fill_complete(Lines lines) {
   completed_.resize(std::max(completed_.size(), lines.size()));
   for (size_t row = 0; row < lines.size(); ++row) {
     const bool is_complete = json_.complete(lines[row], shape_, completed_[row]);
+    RETURN_IF_ERROR(json_.misfit());
     for (size_t i = 0; is_complete && i < found_.size(); ++i) {
       found_[i] = found_[i] || json_.has_field(i);
     }
     texts_->set(0, row, is_complete ? completed_[row] : lines[row]);
   }
+  return Status::success();
 }
 
 Status Decoder::push(Lines lines, const std::string& name, uint64_t first,
@@ -376,7 +389,8 @@ Status Decoder::reject(const Input& input, size_t line, const Status& why) {
                               : static_cast<uint64_t>(input.messages[line].offset);
   const std::string place = input.name + ":" + std::to_string(number);
   if (!skip_) {
-    const bool is_time = why.message().ends_with("to TIMESTAMP");
+    const bool is_time = why.message().ends_with("to TIMESTAMP") ||
+                         why.message().ends_with("to TIMESTAMP WITH TIME ZONE");
     return Status(Code::kInvalidArgument, place + ": " + why.message() +
                                               (is_time ? kTimeHint : "") + "\n  " +
                                               std::string(input.lines[line].substr(0, 200)));

@@ -99,7 +99,7 @@ class Decoder {
                                     const std::vector<bool>& used);
   [[nodiscard]] Status prepare_rows(kernel::Engine& engine, const kernel::Table& table);
   [[nodiscard]] Status fill(Lines lines);
-  void fill_complete(Lines lines);
+  [[nodiscard]] Status fill_complete(Lines lines);
   [[nodiscard]] Status push_changes(const Input& input);
   [[nodiscard]] Status push_texts(Lines texts, Origins origins, const Input& input);
   [[nodiscard]] Status push_each(Lines texts, Origins origins, const Input& input);
@@ -123,11 +123,11 @@ class Decoder {
   std::unique_ptr<kernel::TextRows> texts_;
   std::vector<std::string> unquoted_;  // storage for unescaped CSV fields
   kernel::Chain chain_;                // converts the raw text in texts_ to the table's columns
-  kernel::Shape shape_;                // the expected structure of a JSON line
+  kernel::Shape shape_;                // the structure of a line; for CSV, one part for each field
   JsonFields json_;
   std::vector<bool> found_;  // for each of shape_.names: seen in some line
-  // Set once DuckDB has failed to parse a batch, usually because a line lacked a field. From then
-  // on, missing fields are added to each line before it is parsed.
+  // True if each line passes through json_ before DuckDB parses it. That is needed once a line has
+  // lacked a field, and from the start if a cast could round the values of a column (exact.h).
   bool has_gaps_ = false;
   std::vector<std::string> completed_;  // the lines with missing fields added
   std::optional<Changes> changes_;

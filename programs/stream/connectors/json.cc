@@ -9,6 +9,7 @@
 #include <limits>
 
 #include "base/text.h"
+#include "programs/stream/connectors/exact.h"
 #include "programs/stream/connectors/names.h"
 
 namespace quorate::stream {
@@ -219,6 +220,7 @@ bool JsonFields::complete(std::string_view object, const Shape& shape, std::stri
   end_ = at_ + object.size();
   result_ = &result;
   result.clear();
+  misfit_ = Status::success();
   unescaped_.clear();
   if (next() != '{' || !read_value(shape)) {
     return false;
@@ -257,7 +259,25 @@ bool JsonFields::read_value(const Shape& shape) {
   if (shape.kind == Shape::Kind::kList && next() == '[') {
     return read_list(shape.parts.front());
   }
-  return skip_value();
+  return shape.exact == Shape::Exact::kNone ? skip_value() : read_exact(shape);
+}
+
+bool JsonFields::read_exact(const Shape& shape) {
+  (void)next();
+  const char* const begin = at_;
+  if (!skip_value()) {
+    return false;
+  }
+  std::string_view value(begin, at_);
+  value = value.substr(0, value.find_last_not_of(" \t\r\n") + 1);
+  misfit_ = misfit_.ok() ? check_exact(value, shape) : misfit_;
+  // DuckDB would read 9007199254740993.0 as a DOUBLE, which changes its last digit.
+  const size_t point = value.find(".0");
+  if (shape.exact == Shape::Exact::kNumber && point != std::string_view::npos &&
+      value.find_first_not_of('0', point + 1) == std::string_view::npos) {
+    put(begin + point, "", value.size() - point);
+  }
+  return true;
 }
 
 // Reads an object in up to two passes. The first matches its fields to the names of `shape`. That
@@ -278,7 +298,8 @@ bool JsonFields::read_object(const Shape& shape) {
     if (number != FoundName::kNone &&
         (fields[number].name == nullptr || (is_exact && !fields[number].is_exact))) {
       fields[number] = {name.data(), is_exact};
-      may_change |= !is_exact || shape.parts[number].kind != Shape::Kind::kValue;
+      may_change |= !is_exact || shape.parts[number].kind != Shape::Kind::kValue ||
+                    shape.parts[number].exact != Shape::Exact::kNone;
     }
     return skip_value();
   });
@@ -556,8 +577,9 @@ bool JsonRows::read_value(JsonScanner& scanner, size_t column, size_t row) {
 }
 
 // Parses "2026-01-31 23:59:59", optionally with T instead of the space and with up to six
-// fractional digits.
+// fractional digits. A final Z means UTC, as does no zone.
 bool JsonRows::read_time(std::string_view text, kernel::Time& time) {
+  text.remove_suffix(text.ends_with('Z') ? 1 : 0);
   constexpr size_t kDaySize = 10;
   constexpr size_t kSize = 19;
   constexpr size_t kFractionMax = 6;

@@ -12,6 +12,7 @@
 #include <string_view>
 #include <vector>
 
+#include "base/status.h"
 #include "programs/stream/connectors/names.h"
 #include "programs/stream/kernel/batch.h"
 #include "programs/stream/kernel/plan.h"
@@ -75,7 +76,8 @@ class JsonScanner {
 //
 // DuckDB's JSON functions fail if an object lacks a field, at any depth. So missing fields are
 // added as null, and a field whose name differs only in case (names.h) is renamed. Everything else
-// is copied unchanged, whether it is valid or not.
+// is copied unchanged, whether it is valid or not. The same pass finds values that a cast would
+// round (exact.h).
 class JsonFields {
  public:
   // Writes the rewritten object to `result`. Returns false if the text is not an object or is
@@ -91,12 +93,15 @@ class JsonFields {
   [[nodiscard]] bool split(std::string_view object, std::vector<Member>& fields);
   // Returns true if the object passed to the last complete() had the field shape.names[number].
   [[nodiscard]] bool has_field(size_t number) const { return has_[number]; }
+  // Fails if a value of the last complete() does not fit its column.
+  [[nodiscard]] const Status& misfit() const { return misfit_; }
 
  private:
   // A raw field name, including its quotes.
   using Name = std::string_view;
 
   [[nodiscard]] bool read_value(const kernel::Shape& shape);
+  [[nodiscard]] bool read_exact(const kernel::Shape& shape);
   [[nodiscard]] bool read_object(const kernel::Shape& shape);
   [[nodiscard]] bool read_list(const kernel::Shape& part);
   // Calls `visit` before the value of each field of an object. It must read or skip the value.
@@ -116,6 +121,7 @@ class JsonFields {
   std::string* result_ = nullptr;
   std::deque<std::string> unescaped_;
   std::vector<bool> has_;  // which fields the last object had
+  Status misfit_;
 };
 
 // JsonRows: parses plain JSON objects directly into columns, much faster than DuckDB's JSON

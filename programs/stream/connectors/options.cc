@@ -13,49 +13,66 @@
 namespace quorate::stream {
 namespace {
 
+using Words = std::vector<std::string_view>;
+
+enum class Use : uint8_t { kBoth, kSource, kSink };
+
 struct Option {
   std::string_view name;
-  std::vector<std::string_view> connectors;  // the connectors that support it; empty: all
-  std::vector<std::string_view> values;      // the allowed values; empty: any
+  Use use = Use::kBoth;
+  Words connectors = {};  // the connectors that support it; empty: all
+  Words values = {};      // the allowed values; empty: any
   bool is_number = false;
 };
 
 const std::vector<Option>& known_options() {
+  using enum Use;
+  static const Words decoded = {"stdin", "file", "kafka", "queue", "stream"};
+  static const Words sources = {"stdin", "file",  "generator", "nexmark",
+                                "kafka", "queue", "stream"};
   static const std::vector<Option> options = {
       {"connector",
+       kBoth,
        {},
-       {"stdin", "stdout", "file", "generator", "nexmark", "kafka", "keys", "queue"}},
-      {"path", {"file"}, {}},
+       {"stdin", "stdout", "file", "generator", "nexmark", "kafka", "keys", "hash", "sorted_set",
+        "stream", "queue"}},
+      {"path", kBoth, {"file"}},
       {"format",
+       kBoth,
        {"stdin", "stdout", "file", "queue", "kafka"},
        {"json", "csv", "debezium", "parquet"}},
-      {"changes", {"stdin", "file", "kafka", "queue"}, {"upsert"}},
-      {"rotate", {"file"}, {}},
-      {"partition_by", {"file"}, {}},
-      {"header", {"stdin", "stdout", "file"}, {"true", "false"}},
-      {"watermark", {"stdin", "file", "generator", "nexmark", "kafka", "queue"}, {}},
-      {"keep", {"stdin", "file", "generator", "nexmark", "kafka", "queue"}, {}},
-      {"state_ttl", {"stdin", "file", "generator", "nexmark", "kafka", "queue"}, {}},
-      {"ahead", {"stdin", "file", "kafka", "queue"}, {}},
-      {"on_error", {"stdin", "file", "kafka", "queue"}, {"fail", "skip"}},
-      {"timestamps", {"stdin", "file", "kafka", "queue"}, {"text", "zoned", "s", "ms", "us"}},
-      {"brokers", {"kafka"}, {}},
-      {"topic", {"kafka"}, {}},
-      {"start", {"kafka"}, {"earliest", "latest"}},
-      {"stop", {"kafka"}, {"never", "latest"}},
-      {"idle", {"kafka"}, {}, true},
-      {"settings", {"kafka"}, {}},
-      {"key", {"keys", "kafka"}, {}},
-      {"value", {"keys", "kafka"}, {}},
-      {"ttl", {"keys"}, {}, true},
-      {"keyspace", {"keys"}, {}},
-      {"queue", {"queue"}, {}},
-      {"values", {"generator"}, {}},
-      {"rows", {"generator"}, {}, true},
-      {"kind", {"nexmark"}, {"person", "auction", "bid"}},
-      {"events", {"nexmark"}, {}, true},
-      {"events_per_second", {"nexmark"}, {}, true},
-      {"rows_per_second", {"generator", "nexmark"}, {}, true},
+      {"changes", kSource, decoded, {"upsert"}},
+      {"rotate", kSink, {"file"}},
+      {"partition_by", kSink, {"file"}},
+      {"header", kBoth, {"stdin", "stdout", "file"}, {"true", "false"}},
+      {"watermark", kSource, sources},
+      {"keep", kSource, sources},
+      {"state_ttl", kSource, sources},
+      {"ahead", kSource, decoded},
+      {"on_error", kSource, decoded, {"fail", "skip"}},
+      {"timestamps", kSource, decoded, {"zoned", "text", "s", "ms", "us"}},
+      {"brokers", kBoth, {"kafka"}},
+      {"topic", kBoth, {"kafka"}},
+      {"start", kSource, {"kafka", "stream"}, {"earliest", "latest"}},
+      {"stop", kSource, {"kafka", "stream"}, {"never", "latest"}},
+      {"idle", kSource, {"kafka"}, {}, true},
+      {"settings", kBoth, {"kafka"}},
+      {"delivery", kSink, {"kafka"}, {"exactly_once", "at_least_once"}},
+      {"key", kSink, {"keys", "hash", "sorted_set", "kafka"}},
+      {"value", kSink, {"keys", "kafka"}},
+      {"member", kSink, {"sorted_set"}},
+      {"score", kSink, {"sorted_set"}},
+      {"ttl", kSink, {"keys", "hash"}, {}, true},
+      {"keyspace", kBoth, {"keys", "hash", "sorted_set", "stream"}},
+      {"stream", kBoth, {"stream"}},
+      {"maxlen", kSink, {"stream"}, {}, true},
+      {"queue", kBoth, {"queue"}},
+      {"values", kSource, {"generator"}},
+      {"rows", kSource, {"generator"}, {}, true},
+      {"kind", kSource, {"nexmark"}, {"person", "auction", "bid"}},
+      {"events", kSource, {"nexmark"}, {}, true},
+      {"events_per_second", kSource, {"nexmark"}, {}, true},
+      {"rows_per_second", kSource, {"generator", "nexmark"}, {}, true},
   };
   return options;
 }
@@ -70,6 +87,31 @@ std::string list_of(const std::vector<std::string_view>& words) {
 
 bool has(const std::vector<std::string_view>& words, std::string_view word) {
   return words.empty() || std::find(words.begin(), words.end(), word) != words.end();
+}
+
+// Checks for options that would have no effect, or not the intended one. Returns an error message,
+// or "".
+std::string conflict_of(const kernel::Table& table) {
+  const std::string connector = option(table, "connector");
+  if (const Status path = check_local(option(table, "path")); !path.ok()) {
+    return "the option path: " + path.message();
+  }
+  if (table.options.contains("header") && option(table, "format") != "csv") {
+    return "the option header needs format = 'csv'";
+  }
+  if (table.options.contains("changes") && option(table, "format") == "debezium") {
+    return "the format debezium has its own changes, so it cannot have the option changes";
+  }
+  if (connector == "sorted_set" && table.key.size() > 1 && !table.options.contains("member")) {
+    return "the PRIMARY KEY has several columns, so the option member must name the member";
+  }
+  for (const kernel::Column& column : table.columns) {
+    if ((connector == "hash" || connector == "stream") && has_type(column.type, "BLOB")) {
+      return "the fields of a " + connector + " are text, and the column " + column.name +
+             " has a BLOB. Use VARCHAR, for example with base64()";
+    }
+  }
+  return "";
 }
 
 // Checks for options and columns that are incompatible. Returns an error message, or "".
@@ -90,8 +132,9 @@ std::string mismatch_of(const kernel::Table& table) {
     return "Parquet and partition_by need a directory of files that rotate, for example "
            "rotate = '1 minute'";
   }
-  if (!table.message.empty() && connector != "kafka" && connector != "queue") {
-    return table.message.front().name + " is message metadata, and needs a topic or a queue";
+  if (!table.message.empty() && !has({"kafka", "queue", "stream"}, connector)) {
+    return table.message.front().name +
+           " is message metadata, and needs a topic or a queue, or a Redis stream";
   }
   if (format == "debezium" && std::ranges::any_of(table.key, is_computed)) {
     return "the PRIMARY KEY must be columns of the change events, and cannot be computed";
@@ -153,7 +196,37 @@ bool is_complete(const kernel::Table& table) {
          (rate.empty() || rate == "0");
 }
 
+Status check_local(const std::string& path) {
+  const size_t scheme = path.find("://");
+  return scheme == std::string::npos || path.find('/') < scheme
+             ? Status::success()
+             : Status(Code::kInvalidArgument,
+                      path + " is a URL, but only a path on this machine is supported");
+}
+
+Status check_directions(const kernel::Table& table, bool is_read, bool is_written) {
+  for (const Option& known : known_options()) {
+    const bool is_ignored = known.use == Use::kSource
+                                ? is_written && !is_read
+                                : known.use == Use::kSink && is_read && !is_written;
+    if (is_ignored && table.options.contains(std::string(known.name))) {
+      return Status(Code::kInvalidArgument,
+                    "table " + table.name + ": the option " + std::string(known.name) + " is for " +
+                        (is_read ? "sinks, and this job only reads the table"
+                                 : "sources, and this job only writes to the table"));
+    }
+  }
+  return Status::success();
+}
+
 Status check_use(const kernel::Table& table, bool writes) {
+  const std::string connector = option(table, "connector");
+  if (writes ? has({"stdin", "generator", "nexmark"}, connector)
+             : connector == "stdout" || has_named_rows(table)) {
+    return Status(Code::kInvalidArgument, "table " + table.name + " has the connector '" +
+                                              connector + "', which cannot be used as a " +
+                                              (writes ? "sink" : "source"));
+  }
   if (writes && table.is_changing) {
     return Status(Code::kInvalidArgument,
                   "table " + table.name + " is a source of changes, so it is read-only");
@@ -202,6 +275,9 @@ Status check_options(const kernel::Table& table) {
       }
       return fail("there is no option " + name + "; there are " + list_of(names));
     }
+    if (value.empty() && name != "settings") {
+      return fail("the option " + name + " must not be empty");
+    }
     if (!has(known->values, value)) {
       return fail("the option " + name + " cannot be '" + value + "'; it can be " +
                   list_of(known->values));
@@ -219,7 +295,8 @@ Status check_options(const kernel::Table& table) {
       return fail("the connector " + connector + " needs the option " + name);
     }
   }
-  const std::string mismatch = mismatch_of(table);
+  const std::string conflict = conflict_of(table);
+  const std::string mismatch = conflict.empty() ? mismatch_of(table) : conflict;
   return mismatch.empty() ? Status::success() : fail(mismatch);
 }
 

@@ -15,16 +15,34 @@ namespace quorate::stream {
 [[nodiscard]] Status check_options(const kernel::Table& table);
 // Fails if the table's options do not allow it to be used in this direction.
 [[nodiscard]] Status check_use(const kernel::Table& table, bool writes);
+// Fails if the table has an option for a direction in which the job does not use it.
+[[nodiscard]] Status check_directions(const kernel::Table& table, bool is_read, bool is_written);
+// Fails for a URL such as s3://bucket/out, which would otherwise become a local directory.
+[[nodiscard]] Status check_local(const std::string& path);
 // Returns the columns of the option partition_by as a SQL list.
 [[nodiscard]] Result<std::string> partition_columns(const kernel::Table& table);
 // Prefixes an error with the name of the table, unless it already has it. An empty name stands for
 // standard output.
 [[nodiscard]] Status error_of(const std::string& table, const Status& status);
 
+// Returns the name of the table's queue or Redis stream: the option that is named like the
+// connector, or else the name of the table.
+[[nodiscard]] inline std::string name_in_cluster(const kernel::Table& table) {
+  const std::string name = option(table, option(table, "connector"));
+  return name.empty() ? table.name : name;
+}
+
+// True if each row of the table is a key, or a member of a sorted set, and replaces the row that
+// has the same name.
+[[nodiscard]] inline bool has_named_rows(const kernel::Table& table) {
+  const std::string connector = option(table, "connector");
+  return connector == "keys" || connector == "hash" || connector == "sorted_set";
+}
+
 // True if the rows of the table are in a cluster (cluster.h).
 [[nodiscard]] inline bool is_in_cluster(const kernel::Table& table) {
   const std::string connector = option(table, "connector");
-  return connector == "keys" || connector == "queue";
+  return has_named_rows(table) || connector == "queue" || connector == "stream";
 }
 
 [[nodiscard]] inline bool is_in_kafka(const kernel::Table& table) {
@@ -33,7 +51,8 @@ namespace quorate::stream {
 
 [[nodiscard]] inline bool is_endless(const kernel::Table& table) {
   const std::string connector = option(table, "connector");
-  return connector == "queue" || (connector == "kafka" && option(table, "stop") != "latest") ||
+  return connector == "queue" ||
+         ((connector == "kafka" || connector == "stream") && option(table, "stop") != "latest") ||
          (connector == "generator" && option(table, "rows").empty()) ||
          (connector == "nexmark" && option(table, "events").empty());
 }
@@ -47,7 +66,7 @@ namespace quorate::stream {
 [[nodiscard]] inline bool may_change(std::string_view option) {
   return option == "brokers" || option == "settings" || option == "ahead" || option == "on_error" ||
          option == "idle" || option == "keep" || option == "watermark" ||
-         option == "rows_per_second" || option == "state_ttl";
+         option == "rows_per_second" || option == "state_ttl" || option == "maxlen";
 }
 
 // Returns true if the option `timestamps` applies to the column or to a value nested in it.

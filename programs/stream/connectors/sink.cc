@@ -152,19 +152,30 @@ std::vector<kernel::Column> distinct(std::vector<kernel::Column> columns) {
   return columns;
 }
 
-std::string encoding(const std::vector<kernel::Column>& columns, bool csv) {
-  if (!csv) {
-    return "SELECT " + json_expression(columns) + " FROM edge";
-  }
+std::string sql_text(const kernel::Column& column) {
+  return stream::quoted(column.name) + "::VARCHAR";
+}
+
+// Returns a query for the CSV line of each row.
+std::string csv_query(const std::vector<kernel::Column>& columns) {
   std::string list;
   for (const kernel::Column& column : columns) {
-    const std::string name = stream::quoted(column.name);
-    const std::string text = name + "::VARCHAR";
+    const std::string text = sql_text(column);
     list += (list.empty() ? "" : " || ',' || ") + ("coalesce(CASE WHEN regexp_matches(" + text) +
             ", '[\",\\r\\n]') OR " + text + " = '' THEN '\"' || replace(" + text +
             ", '\"', '\"\"') || '\"' ELSE " + text + " END, '')";
   }
   return "SELECT " + list + " FROM edge";
+}
+
+std::string csv_header(const std::vector<kernel::Column>& columns) {
+  std::string line;
+  for (const kernel::Column& column : columns) {
+    const bool is_plain = column.name.find_first_of("\",\r\n") == std::string::npos;
+    // CSV and SQL quote a name in the same way.
+    line += (line.empty() ? "" : ",") + (is_plain ? column.name : stream::quoted(column.name));
+  }
+  return line + "\n";
 }
 
 // Returns a cheap SQL condition that is true if the value may contain a non-finite number, or "" if
@@ -300,11 +311,35 @@ std::string json_expression(const std::vector<kernel::Column>& columns) {
   return object("");
 }
 
+std::string field_text(const kernel::Column& column) {
+  const bool is_nested = column.type.ends_with(']') || column.type.starts_with("STRUCT") ||
+                         column.type.starts_with("MAP");
+  if (column.marks_deletion) {
+    return "CASE WHEN " + stream::quoted(column.name) + " THEN 'true' END";
+  }
+  return is_nested ? "(" + valid_json(stream::quoted(column.name), may_be_infinite(column)) + ")"
+                   : sql_text(column);
+}
+
+SortedSet sorted_set_of(const kernel::Table& table) {
+  const auto text = [&table](std::string_view name, const std::string& otherwise) {
+    return "(" + (option(table, name).empty() ? otherwise : option(table, name)) + ")";
+  };
+  const std::string& member = table.key.empty() ? table.columns.front().name : table.key.front();
+  return {text("key", literal(table.name)) + "::VARCHAR",
+          text("member", stream::quoted(member)) + "::VARCHAR",
+          text("score", stream::quoted(table.columns.back().name))};
+}
+
 std::string key_expression(const kernel::Table& table) {
+  if (option(table, "connector") == "sorted_set") {
+    const SortedSet set = sorted_set_of(table);
+    return "to_json([" + set.key + ", " + set.member + "])";
+  }
   if (std::string key = option(table, "key"); !key.empty()) {
     return key;
   }
-  const bool is_named = option(table, "connector") == "keys";
+  const bool is_named = has_named_rows(table);
   // A key of several columns is written as a JSON object, so that a source can split it again.
   if (!is_named && table.key.size() > 1) {
     std::vector<kernel::Column> columns = table.columns;
@@ -334,14 +369,30 @@ Result<std::unique_ptr<Sink>> make_line_sink(kernel::Engine& engine,
                                              const std::vector<kernel::Column>& columns, bool csv,
                                              bool header, Output output) {
   const std::vector<kernel::Column> named = distinct(columns);
-  auto encode = engine.compile(named, encoding(named, csv));
+  auto encode = engine.compile(
+      named, csv ? csv_query(named) : "SELECT " + json_expression(named) + " FROM edge");
   RETURN_IF_ERROR(encode);
-  std::string first;
-  for (const kernel::Column& column : named) {
-    first += (first.empty() ? "" : ",") + column.name;
-  }
   return std::unique_ptr<Sink>(std::make_unique<LineSink>(
-      std::move(*encode), csv && header ? first + "\n" : "", std::move(output)));
+      std::move(*encode), csv && header ? csv_header(named) : "", std::move(output)));
+}
+
+Result<std::unique_ptr<Sink>> make_field_sink(kernel::Engine& engine,
+                                              const std::vector<kernel::Column>& columns,
+                                              Output output) {
+  std::string pairs;
+  for (const kernel::Column& column : columns) {
+    const std::string text = field_text(column);
+    pairs += (pairs.empty() ? "CASE WHEN " : ", CASE WHEN ") + text + " IS NOT NULL THEN [" +
+             literal(column.name) + ", " + text + "] END";
+  }
+  auto encode = engine.compile(
+      columns,
+      "SELECT CASE WHEN len(words) = 0 THEN error('all columns of a row are NULL, but an entry of "
+      "a stream needs a field') ELSE to_json(words)::VARCHAR END FROM (SELECT flatten([" +
+          pairs + "]) AS words FROM edge)");
+  RETURN_IF_ERROR(encode);
+  return std::unique_ptr<Sink>(
+      std::make_unique<LineSink>(std::move(*encode), "", std::move(output)));
 }
 
 Write standard_output() {
@@ -353,10 +404,6 @@ Result<Output> open_output(const kernel::Table& table, bool is_resumed,
   const std::string connector = option(table, "connector");
   if (connector == "stdout") {
     return Output{standard_output()};
-  }
-  if (connector != "file") {
-    return Status(Code::kInvalidArgument, "table " + table.name + " has the connector '" +
-                                              connector + "', which cannot be used as a sink");
   }
   const std::string path = option(table, "path");
   const int descriptor = ::open(path.c_str(), O_WRONLY | O_CREAT | O_CLOEXEC, 0666);

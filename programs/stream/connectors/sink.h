@@ -114,7 +114,20 @@ class NullSink final : public Sink {
 // REQUIRES: the column names are unique.
 [[nodiscard]] std::string json_expression(const std::vector<kernel::Column>& columns);
 
-// Returns a SQL expression for the key of a row, or "" if the table has no key.
+// Returns a SQL expression for the column's value as a field of a hash or of a stream entry: JSON
+// for a list, struct or map, and otherwise plain text. It is NULL if the field is left out.
+[[nodiscard]] std::string field_text(const kernel::Column& column);
+
+// The SQL expressions that place a row in a sorted set.
+struct SortedSet {
+  std::string key;
+  std::string member;
+  std::string score;
+};
+[[nodiscard]] SortedSet sorted_set_of(const kernel::Table& table);
+
+// Returns a SQL expression for the key of a row, or "" if the table has no key. In a sorted set,
+// that is the pair of key and member.
 [[nodiscard]] std::string key_expression(const kernel::Table& table);
 // Returns a SQL expression for the value to store under a row's key: the option `value`, or else
 // the row as JSON. It yields NULL for a deleted row.
@@ -125,6 +138,11 @@ class NullSink final : public Sink {
 [[nodiscard]] Result<std::unique_ptr<Sink>> make_line_sink(
     kernel::Engine& engine, const std::vector<kernel::Column>& columns, bool csv, bool header,
     Output output);
+
+// Creates a sink that writes each row as a line with a JSON array: the name and the field_text() of
+// each column that is not NULL. A row without any such column is an error.
+[[nodiscard]] Result<std::unique_ptr<Sink>> make_field_sink(
+    kernel::Engine& engine, const std::vector<kernel::Column>& columns, Output output);
 
 // Opens the output that the option `connector` names. A file is truncated unless `is_resumed`. If
 // `attempt` is set, a FileGuard fences off earlier attempts that may still be running.

@@ -322,11 +322,8 @@ Result<std::unique_ptr<Source>> open_source(kernel::Engine& engine, const kernel
     descriptor = ::open(name.c_str(), O_RDONLY | O_CLOEXEC);
   } else if (connector == "generator") {
     return open_generator(engine, table);
-  } else if (connector == "nexmark") {
-    return open_nexmark(engine, table);
   } else {
-    return Status(Code::kInvalidArgument, "table " + table.name + " has the connector '" +
-                                              connector + "', which cannot be used as a source");
+    return open_nexmark(engine, table);
   }
   if (descriptor < 0) {
     return Status(Code::kNotFound,

@@ -86,7 +86,7 @@ class Source {
   [[nodiscard]] virtual Status release(std::string_view) { return Status::success(); }
 };
 
-// Opens the source that the option `connector` names.
+// Opens the source that the option `connector` names: standard input, a file or a generator.
 [[nodiscard]] Result<std::unique_ptr<Source>> open_source(kernel::Engine& engine,
                                                           const kernel::Table& table);
 

@@ -59,7 +59,7 @@ struct Form {
 };
 
 Form form_of(const kernel::Table& table, const kernel::Column& column, const std::string& value) {
-  const std::string form = has_timestamps(column) ? option(table, "timestamps") : "";
+  const std::string form = has_timestamps(column) ? timestamps_of(table) : "";
   const std::string cast = "::" + column.type;
   if (form.empty() || form == "text") {
     return {column.type, value + cast};
@@ -110,6 +110,11 @@ kernel::Table sparing_deletions(kernel::Table table) {
 }
 
 }  // namespace
+
+std::string timestamps_of(const kernel::Table& table) {
+  const std::string form = option(table, "timestamps");
+  return !form.empty() ? form : option(table, "connector") == "generator" ? "text" : "zoned";
+}
 
 std::vector<kernel::Column> read_columns(const kernel::Table& table) {
   std::vector<kernel::Column> columns = table.columns;
@@ -170,6 +175,8 @@ Status check_expressions(kernel::Engine& engine, const kernel::Table& table) {
       {"watermark", table.columns,
        "SELECT CAST(" + option(table, "watermark") + " AS TIMESTAMP) FROM edge"},
       {"key", table.columns, "SELECT (" + option(table, "key") + ")::VARCHAR FROM edge"},
+      {"member", table.columns, "SELECT (" + option(table, "member") + ")::VARCHAR FROM edge"},
+      {"score", table.columns, "SELECT (" + option(table, "score") + ")::DOUBLE FROM edge"},
       {"value", table.columns, "SELECT (" + option(table, "value") + ")::VARCHAR FROM edge"}};
   for (const auto& [name, columns, query] : queries) {
     if (option(table, name).empty()) {

@@ -36,4 +36,7 @@ namespace quorate::stream {
 // Fails if an expression in the table's options is invalid. The error names the option.
 [[nodiscard]] Status check_expressions(kernel::Engine& engine, const kernel::Table& table);
 
+// Returns the option `timestamps`, or its default.
+[[nodiscard]] std::string timestamps_of(const kernel::Table& table);
+
 }  // namespace quorate::stream

@@ -38,22 +38,36 @@ Result<Settings> read_settings(std::string_view text) {
   return settings;
 }
 
-Result<Settings> all_settings(const kernel::Table& table, const Settings& ours) {
+Result<Settings> all_settings(const kernel::Table& table, rd_kafka_type_t type, Settings ours) {
   const char* const environment = std::getenv("QUORATE_KAFKA_SETTINGS");
   auto all = read_settings(environment == nullptr ? "" : environment);
   RETURN_IF_ERROR(all);
   const auto own = read_settings(option(table, "settings"));
   RETURN_IF_ERROR(own);
   all->insert(all->end(), own->begin(), own->end());
-  all->emplace_back("bootstrap.servers", option(table, "brokers"));
+  ours.emplace_back("bootstrap.servers", option(table, "brokers"));
+  for (const auto& [name, value] : ours) {
+    const auto given = std::ranges::find(*all, name, &Settings::value_type::first);
+    // A sink has a group of its own, whatever group the sources use.
+    if (given != all->end() && given->second != value && name != "group.id") {
+      return Status(Code::kInvalidArgument,
+                    "table " + table.name + ": the setting " + name +
+                        " of Kafka cannot be changed, because the job sets it");
+    }
+  }
+  if (type == RD_KAFKA_PRODUCER) {
+    // By default, keys are mapped to partitions in the same way as in Kafka's Java client.
+    all->insert(all->begin(), {{"partitioner", "murmur2_random"}, {"retry.backoff.ms", "5"}});
+  }
   all->insert(all->end(), ours.begin(), ours.end());
   return all;
 }
 
 }  // namespace
 
-Result<Client> connect(const kernel::Table& table, rd_kafka_type_t type, const Settings& settings) {
-  const auto all = all_settings(table, settings);
+Result<Client> connect(const kernel::Table& table, rd_kafka_type_t type, const Settings& settings,
+                       OnDelivery on_delivery) {
+  const auto all = all_settings(table, type, settings);
   RETURN_IF_ERROR(all);
   char why[512] = {};
   const auto refuse = [&] {
@@ -67,6 +81,9 @@ Result<Client> connect(const kernel::Table& table, rd_kafka_type_t type, const S
     }
   }
   rd_kafka_conf_set_log_cb(made.get(), log);
+  if (on_delivery != nullptr) {
+    rd_kafka_conf_set_dr_msg_cb(made.get(), on_delivery);
+  }
   Client client(rd_kafka_new(type, made.get(), why, sizeof(why)));
   if (client == nullptr) {
     return refuse();

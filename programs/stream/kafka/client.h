@@ -33,12 +33,14 @@ using Offsets = std::unique_ptr<rd_kafka_topic_partition_list_t,
 // The timeout of calls that wait for a broker.
 inline constexpr int kTimeoutMillis = 30'000;
 
-// Settings are pairs of a librdkafka property name and its value. connect() applies them in this
-// order, so that later ones win: QUORATE_KAFKA_SETTINGS, the table's option `settings`, and its
-// argument `settings`.
+// Settings are pairs of a librdkafka property name and its value. The table's option `settings`
+// overrides QUORATE_KAFKA_SETTINGS. The guarantees of the job depend on the argument `settings`, so
+// connect() fails if either of these contradicts it. `on_delivery` is for a producer whose owner
+// calls rd_kafka_poll().
 using Settings = std::vector<std::pair<std::string, std::string>>;
+using OnDelivery = void (*)(rd_kafka_t*, const rd_kafka_message_t*, void*);
 [[nodiscard]] Result<Client> connect(const kernel::Table& table, rd_kafka_type_t type,
-                                     const Settings& settings);
+                                     const Settings& settings, OnDelivery on_delivery = nullptr);
 
 [[nodiscard]] std::string topic_of(const kernel::Table& table);
 

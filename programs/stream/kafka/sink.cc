@@ -82,14 +82,16 @@ Offsets offsets_of(const kernel::Table& table, uint64_t offset) {
   return offsets;
 }
 
+// Removes the marker byte. The data() of the result is null for NULL.
+std::string_view unmarked(std::string_view marked) {
+  return marked.empty() ? std::string_view() : marked.substr(1);
+}
+
 // Queues the records in the producer, which sends them asynchronously.
 Status produce(const kernel::Table& table, rd_kafka_topic_t* topic, std::string_view records) {
-  const auto text = [](std::string_view marked) {
-    return marked.empty() ? std::string_view() : marked.substr(1);
-  };
   for (Reader reader(records); reader.left() > 0;) {
-    const std::string_view key = text(reader.bytes());
-    const std::string_view value = text(reader.bytes());
+    const std::string_view key = unmarked(reader.bytes());
+    const std::string_view value = unmarked(reader.bytes());
     if (rd_kafka_produce(topic, RD_KAFKA_PARTITION_UA, RD_KAFKA_MSG_F_COPY | RD_KAFKA_MSG_F_BLOCK,
                          const_cast<char*>(value.data()), value.size(), key.data(), key.size(),
                          nullptr) != 0) {
@@ -155,11 +157,7 @@ Status Transactions::repeat(const Call& call) const {
 }
 
 Status Transactions::open() {
-  auto producer = connect(table_, RD_KAFKA_PRODUCER,
-                          {{"transactional.id", id_},
-                           // Map keys to partitions in the same way as Kafka's Java client.
-                           {"partitioner", "murmur2_random"},
-                           {"retry.backoff.ms", "5"}});
+  auto producer = connect(table_, RD_KAFKA_PRODUCER, {{"transactional.id", id_}});
   RETURN_IF_ERROR(producer);
   RETURN_IF_ERROR(
       repeat([&] { return rd_kafka_init_transactions(producer->get(), kTimeoutMillis); }));
@@ -324,6 +322,82 @@ class KafkaSink final : public Sink {
   std::future<Status> sending_;
 };
 
+// Sends each row immediately, without a transaction. A checkpoint waits until the brokers have
+// acknowledged all earlier rows. After a crash, the rows since the last checkpoint are sent again.
+class AtLeastOnceSink final : public Sink {
+ public:
+  AtLeastOnceSink(kernel::Table table, kernel::Chain encode)
+      : table_(std::move(table)), encode_(std::move(encode)) {}
+
+  Status push(size_t, Batch& batch) override {
+    RETURN_IF_ERROR(producer_ == nullptr ? open() : Status::success());
+    return encode_.push(batch, [this](Batch& rows) {
+      std::vector<std::string_view> keys;
+      rows.each_text(0, [&keys](std::string_view key) { keys.push_back(key); });
+      auto key = keys.begin();
+      rows.each_text(1, [&](std::string_view value) { send(unmarked(*key++), unmarked(value)); });
+      return flush();
+    });
+  }
+
+  Status flush() override {
+    if (producer_ != nullptr) {
+      (void)rd_kafka_poll(producer_.get(), 0);
+    }
+    return error_ == RD_KAFKA_RESP_ERR_NO_ERROR ? Status::success()
+                                                : failure(table_, error_, rd_kafka_err2str(error_));
+  }
+
+  Status finish() override {
+    if (producer_ != nullptr) {
+      (void)rd_kafka_flush(producer_.get(), -1);
+    }
+    return flush();
+  }
+
+  Result<std::string> seal() override {
+    RETURN_IF_ERROR(finish());
+    return std::string();
+  }
+
+ private:
+  // Idempotence keeps the messages in order when they are retried.
+  Status open() {
+    auto producer =
+        kafka::connect(table_, RD_KAFKA_PRODUCER, {{"enable.idempotence", "true"}},
+                       [](rd_kafka_t*, const rd_kafka_message_t* message, void*) {
+                         static_cast<AtLeastOnceSink*>(message->_private)->note(message->err);
+                       });
+    RETURN_IF_ERROR(producer);
+    producer_ = std::move(*producer);
+    topic_.reset(rd_kafka_topic_new(producer_.get(), topic_of(table_).c_str(), nullptr));
+    return Status::success();
+  }
+
+  void send(std::string_view key, std::string_view value) {
+    while (error_ == RD_KAFKA_RESP_ERR_NO_ERROR &&
+           rd_kafka_produce(topic_.get(), RD_KAFKA_PARTITION_UA, RD_KAFKA_MSG_F_COPY,
+                            const_cast<char*>(value.data()), value.size(), key.data(), key.size(),
+                            this) != 0) {
+      if (rd_kafka_last_error() == RD_KAFKA_RESP_ERR__QUEUE_FULL) {
+        (void)rd_kafka_poll(producer_.get(), static_cast<int>(kPauseBetweenTries.count()));
+      } else {
+        note(rd_kafka_last_error());
+      }
+    }
+  }
+
+  void note(rd_kafka_resp_err_t error) {
+    error_ = error_ == RD_KAFKA_RESP_ERR_NO_ERROR ? error : error_;
+  }
+
+  const kernel::Table table_;
+  const kernel::Chain encode_;
+  rd_kafka_resp_err_t error_ = RD_KAFKA_RESP_ERR_NO_ERROR;  // the first one
+  Client producer_;                                         // null until the first row
+  Topic topic_;
+};
+
 }  // namespace
 
 Result<std::unique_ptr<Sink>> open_sink(kernel::Engine& engine, const kernel::Table& table,
@@ -333,6 +407,9 @@ Result<std::unique_ptr<Sink>> open_sink(kernel::Engine& engine, const kernel::Ta
       columns, "SELECT '=' || (" + (key.empty() ? "NULL" : key) + ")::VARCHAR, '=' || (" +
                    value_expression(table, columns) + ")::VARCHAR FROM edge");
   RETURN_IF_ERROR(encode);
+  if (option(table, "delivery") == "at_least_once") {
+    return std::unique_ptr<Sink>(std::make_unique<AtLeastOnceSink>(table, std::move(*encode)));
+  }
   return std::unique_ptr<Sink>(std::make_unique<KafkaSink>(table, std::move(*encode)));
 }
 

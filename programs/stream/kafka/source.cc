@@ -4,6 +4,7 @@
 #include <algorithm>
 #include <chrono>
 #include <future>
+#include <iostream>
 #include <map>
 #include <span>
 #include <utility>
@@ -30,6 +31,7 @@ constexpr int kAnswerMillis = 200;
 // which a broker holds for half a second if it has no messages.
 constexpr int kSlowAnswerMillis = 2'000;
 constexpr auto kDiscoveryInterval = std::chrono::seconds(30);
+constexpr auto kMissingTopicInterval = std::chrono::milliseconds(500);
 constexpr auto kAskInterval = std::chrono::milliseconds(500);
 constexpr uint32_t kIdleSeconds = 5;
 constexpr int64_t kNever = -1;
@@ -125,7 +127,14 @@ class KafkaSource final : public Source {
     }
     idle_ = std::chrono::seconds(idle);
     is_bounded_ = option(table_, "stop") == "latest";
-    return find_partitions(kTimeoutMillis, option(table_, "start") == "latest");
+    const Status found = find_partitions(kTimeoutMillis, option(table_, "start") == "latest");
+    // A producer may create the topic later. Its partitions are then read from the beginning.
+    if (is_missing_ && !is_bounded_) {
+      std::cerr << "quorate stream: waiting for the topic " + topic_of(table_) +
+                       ", which does not exist yet\n";
+      return Status::success();
+    }
+    return found;
   }
 
   Result<bool> read(const kernel::Visit& visit) override {
@@ -175,6 +184,9 @@ class KafkaSource final : public Source {
   }
   std::vector<Partition> partitions() const override {
     std::vector<Partition> active;
+    if (is_missing_) {
+      active.push_back({"waits until the topic " + topic_of(table_) + " exists"});
+    }
     for (const auto& [id, partition] : partitions_) {
       if (!partition.is_over() && !is_silent(partition)) {
         active.push_back({std::to_string(id), partition.time, lag_of(id, partition)});
@@ -298,10 +310,11 @@ class KafkaSource final : public Source {
   // Asks the brokers for the topic's partitions and adds the new ones. This is repeated
   // periodically, because a topic may get more partitions at any time.
   Status find_partitions(int timeout, bool from_end) {
-    next_discovery_at_ = Clock::now() + kDiscoveryInterval;
+    next_discovery_at_ = Clock::now() + kMissingTopicInterval;
     const rd_kafka_metadata_t* found = nullptr;
     rd_kafka_resp_err_t error = rd_kafka_metadata(client_.get(), 0, topic_.get(), &found, timeout);
     if (error != RD_KAFKA_RESP_ERR_NO_ERROR) {
+      next_discovery_at_ += is_missing_ ? Clock::duration() : kDiscoveryInterval;
       return failure(table_, error,
                      "no broker of " + option(table_, "brokers") + " responds (" +
                          rd_kafka_err2str(error) + ")");
@@ -310,8 +323,11 @@ class KafkaSource final : public Source {
         found);
     const rd_kafka_metadata_topic_t& topic = metadata->topics[0];
     if (topic.err != RD_KAFKA_RESP_ERR_NO_ERROR) {
+      is_missing_ = is_missing_ || topic.err == RD_KAFKA_RESP_ERR_UNKNOWN_TOPIC_OR_PART;
       return failure(table_, topic.err, rd_kafka_err2str(topic.err));
     }
+    is_missing_ = false;
+    next_discovery_at_ += kDiscoveryInterval;
     for (int i = 0; i < topic.partition_cnt; ++i) {
       const int32_t id = topic.partitions[i].id;
       if (partitions_.contains(id) || !is_ours(id) || (decoder_ && is_bounded_)) {
@@ -455,6 +471,7 @@ class KafkaSource final : public Source {
   std::vector<Message> messages_;  // metadata for lines_
   std::chrono::seconds idle_ = {};
   bool is_bounded_ = false;
+  bool is_missing_ = false;              // the brokers do not know the topic
   Clock::time_point next_discovery_at_;  // when to look for new partitions
   int32_t last_asked_ = -1;
   Clock::time_point asked_at_;                  // when the last probe was sent

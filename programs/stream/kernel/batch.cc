@@ -176,7 +176,15 @@ Shape shape_of(const duckdb::LogicalType& type) {
       shape.kind = Shape::Kind::kMap;
       shape.parts.push_back(shape_of(duckdb::MapType::ValueType(type)));
       break;
-    default: break;
+    case duckdb::LogicalTypeId::DECIMAL:
+      shape.exact = Shape::Exact::kNumber;
+      shape.scale = duckdb::DecimalType::GetScale(type);
+      break;
+    case duckdb::LogicalTypeId::FLOAT:
+    case duckdb::LogicalTypeId::DOUBLE: shape.exact = Shape::Exact::kFloating; break;
+    case duckdb::LogicalTypeId::BOOLEAN: shape.exact = Shape::Exact::kBoolean; break;
+    case duckdb::LogicalTypeId::DATE: shape.exact = Shape::Exact::kDate; break;
+    default: shape.exact = type.IsIntegral() ? Shape::Exact::kNumber : Shape::Exact::kNone;
   }
   return shape;
 }

@@ -112,7 +112,12 @@ struct Shape {
     kList,    // a LIST or ARRAY: parts[0] describes its elements
     kMap,     // a MAP: parts[0] describes its values; any key is allowed
   };
+  // The types to which a cast can change a value without an error. kNumber is an integer or a
+  // decimal.
+  enum class Exact : uint8_t { kNone, kNumber, kFloating, kBoolean, kDate };
   Kind kind = Kind::kValue;
+  Exact exact = Exact::kNone;
+  int scale = 0;  // for a number, the digits after the point
   std::vector<std::string> names;
   std::vector<Shape> parts;
 };

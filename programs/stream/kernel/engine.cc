@@ -5,8 +5,10 @@
 #include <duckdb/parser/constraints/unique_constraint.hpp>
 #include <duckdb/parser/expression/cast_expression.hpp>
 #include <duckdb/parser/parsed_data/create_view_info.hpp>
+#include <duckdb/parser/query_node/select_node.hpp>
 #include <duckdb/parser/statement/drop_statement.hpp>
 #include <duckdb/parser/statement/multi_statement.hpp>
+#include <duckdb/parser/tableref/subqueryref.hpp>
 #include <duckdb/storage/buffer_manager.hpp>
 
 #include <algorithm>
@@ -334,9 +336,33 @@ void check_target(const Table& target) {
         "%s gets the late rows or skipped lines of another table: no query can write there",
         target.name);
   }
+  if (target.is_view) {
+    throw duckdb::BinderException("%s is a materialized view: only its own query writes there",
+                                  target.name);
+  }
   if (!target.computed.empty() || !target.arrival.empty()) {
     throw duckdb::BinderException("table %s has computed columns, so it is read-only", target.name);
   }
+}
+
+// Returns true if a cast between these types may round a number.
+bool may_round(const duckdb::LogicalType& source, const Shape& target) {
+  const Shape own = shape_of(source);
+  return target.exact == Shape::Exact::kNumber &&
+         (source.IsFloating() || source.id() == duckdb::LogicalTypeId::VARCHAR ||
+          own.scale > target.scale);
+}
+
+// Returns a SQL expression that casts `value` to the type of the column, and fails if the cast
+// changes the number.
+std::string exact_cast(const std::string& value, const duckdb::LogicalType& type,
+                       const Column& column) {
+  const std::string cast = value + "::" + column.type;
+  const std::string number = type.id() == duckdb::LogicalTypeId::VARCHAR ? "::DOUBLE" : "";
+  const std::string advice = " does not fit the column " + column.name + ", which is a " +
+                             column.type + ". To round it, write round() or a cast";
+  return "CASE WHEN " + cast + " <> " + value + number + " THEN error('the value ' || " + value +
+         " || " + duckdb::Value(advice).ToSQLString() + ") ELSE " + cast + " END";
 }
 
 // PlanCheck: an optimizer hook that inspects the plan of each statement that DuckDB is about to
@@ -379,6 +405,11 @@ struct Engine::Body {
   void plan_query(duckdb::unique_ptr<duckdb::SQLStatement> parsed, Statement& statement,
                   const std::set<std::string>& live);
   void create(duckdb::unique_ptr<duckdb::SQLStatement> parsed, Statement& statement);
+  void create_stream(duckdb::unique_ptr<duckdb::SQLStatement> parsed, Statement& statement);
+  std::vector<Statement> create_view(duckdb::unique_ptr<duckdb::SQLStatement> parsed);
+  void describe_view(Table& view, const Plan& plan);
+  duckdb::ColumnList columns_of(duckdb::unique_ptr<duckdb::SQLStatement> query);
+  void forbid_rounding(duckdb::InsertQueryNode& insert, const Table& target);
   void keep(const duckdb::CatalogEntry& table);
   void keep_tables_of(const duckdb::LogicalOperator& plan);
   void check_kept();
@@ -399,6 +430,8 @@ struct Engine::Body {
   // stream.
   bool is_ordinary = false;
   std::function<bool(const Table&)> will_end = [](const Table&) { return false; };
+  Planner::Inherited inherited;      // by the result of the last query
+  std::set<std::string> live_views;  // the materialized views over unbounded tables
   size_t macro_copies = 0;
   Outside* outside = nullptr;
   bool only_checks = false;
@@ -440,7 +473,7 @@ duckdb::unique_ptr<duckdb::LogicalOperator> Engine::Body::plan(
     connection.context->RunFunctionInTransaction([&] {
       duckdb::Planner planner(*connection.context);
       planner.CreatePlan(std::move(query));
-      refuse_sequences(*planner.plan);
+      refuse_unsupported_calls(*planner.plan);
       if (result != nullptr) {
         find_unrepeatable(*planner.plan, result->unrepeatable);
       }
@@ -507,7 +540,8 @@ void Engine::Body::read_query(duckdb::unique_ptr<duckdb::SQLStatement> parsed,
   statement.kind = Statement::Kind::kQuery;
   std::set<std::string> live;
   for (const auto& [name, table] : tables) {
-    if (table.is_changing || (!table.is_companion && !will_end(table))) {
+    if (table.is_view ? live_views.contains(name)
+                      : table.is_changing || (!table.is_companion && !will_end(table))) {
       live.insert({name, late_table(name), skipped_table(name)});
     }
   }
@@ -546,6 +580,65 @@ void Engine::Body::plan_query(duckdb::unique_ptr<duckdb::SQLStatement> parsed, S
       connection, tables, used, live,
       [this](const auto& columns, const std::string& sql) { return make_query(columns, sql); });
   statement.plan.nodes = planner.run(std::move(plan));
+  inherited = planner.inherited();
+}
+
+// Returns the columns of a query's result. Duplicate names get a suffix.
+duckdb::ColumnList Engine::Body::columns_of(duckdb::unique_ptr<duckdb::SQLStatement> query) {
+  duckdb::ColumnList columns;
+  connection.context->RunFunctionInTransaction([&] {
+    duckdb::Planner planner(*connection.context);
+    planner.CreatePlan(std::move(query));
+    for (size_t i = 0; i < planner.names.size(); ++i) {
+      std::string name = planner.names[i].GetIdentifierName();
+      while (columns.ColumnExists(duckdb::Identifier(name))) {
+        name += "_1";
+      }
+      columns.AddColumn(duckdb::ColumnDefinition(duckdb::Identifier(name), planner.types[i]));
+    }
+  });
+  return columns;
+}
+
+// INSERT casts each value to the type of its column, which turns 1.6 into the integer 2. This wraps
+// the query in one that fails on such a value instead.
+void Engine::Body::forbid_rounding(duckdb::InsertQueryNode& insert, const Table& target) {
+  if (insert.select_statement == nullptr || insert.GetValuesList()) {
+    return;
+  }
+  const auto wrap = [&](const std::string& list) {
+    auto outer = duckdb::unique_ptr_cast<duckdb::SQLStatement, duckdb::SelectStatement>(
+        std::move(connection.ExtractStatements("SELECT " + list + " FROM (SELECT 1)")[0]));
+    outer->node->Cast<duckdb::SelectNode>().from_table->Cast<duckdb::SubqueryRef>().subquery =
+        duckdb::unique_ptr_cast<duckdb::SQLStatement, duckdb::SelectStatement>(
+            insert.select_statement->Copy());
+    return outer;
+  };
+  auto probe = wrap("*");
+  probe->node->cte_map = insert.cte_map.Copy();
+  const duckdb::ColumnList columns = columns_of(std::move(probe));
+  const bool is_by_name = insert.column_order == duckdb::InsertColumnOrder::INSERT_BY_NAME;
+  std::string list;
+  bool is_needed = false;
+  for (const auto& column : columns.Logical()) {
+    const size_t place = column.Logical().index;
+    size_t number = is_by_name || !insert.columns.empty() ? SIZE_MAX : place;
+    for (size_t i = 0; i < target.columns.size(); ++i) {
+      const duckdb::Identifier name(target.columns[i].name);
+      const bool is_listed = place < insert.columns.size() && insert.columns[place] == name;
+      number = is_listed || (is_by_name && column.Name() == name) ? i : number;
+    }
+    const bool rounds =
+        number < target.columns.size() && may_round(column.Type(), target.shapes[number]);
+    const std::string value = "#" + std::to_string(place + 1);
+    list += (list.empty() ? "" : ", ") +
+            (rounds ? exact_cast(value, column.Type(), target.columns[number]) : value) + " AS " +
+            duckdb::SQLIdentifier::ToString(column.Name().GetIdentifierName());
+    is_needed = is_needed || rounds;
+  }
+  if (is_needed) {
+    insert.select_statement = wrap(list);
+  }
 }
 
 // Returns the stream with this name, or null.
@@ -651,6 +744,12 @@ void Engine::Body::create(duckdb::unique_ptr<duckdb::SQLStatement> parsed, State
       connection.TableInfo(info.GetQualifiedName().Name()) != nullptr) {
     return;  // CREATE TABLE IF NOT EXISTS, and the table exists
   }
+  create_stream(std::move(parsed), statement);
+}
+
+void Engine::Body::create_stream(duckdb::unique_ptr<duckdb::SQLStatement> parsed,
+                                 Statement& statement) {
+  auto& info = *parsed->Cast<duckdb::CreateStatement>().info;
   const duckdb::QualifiedName name = info.GetQualifiedName();
   const bool has_rows = info.Cast<duckdb::CreateTableInfo>().query != nullptr;
   statement.kind = Statement::Kind::kTable;
@@ -667,7 +766,9 @@ void Engine::Body::create(duckdb::unique_ptr<duckdb::SQLStatement> parsed, State
   execute(std::move(parsed));
   if (has_rows) {
     throw duckdb::BinderException(
-        "table %s: name its columns here, and write its rows by INSERT INTO", table.name);
+        "table %s: name its columns here, and write its rows by INSERT INTO, or write CREATE "
+        "MATERIALIZED VIEW",
+        table.name);
   }
   keep(look_up(table));
   complete_declaration(*connection.context, table);
@@ -684,17 +785,58 @@ void Engine::Body::create(duckdb::unique_ptr<duckdb::SQLStatement> parsed, State
   }
 }
 
+// A materialized view is a table with the columns of its query, and that query, which writes to it.
+std::vector<Statement> Engine::Body::create_view(duckdb::unique_ptr<duckdb::SQLStatement> parsed) {
+  auto& info = parsed->Cast<duckdb::CreateStatement>().info->Cast<duckdb::CreateTableInfo>();
+  if (info.query == nullptr || !info.columns.empty() ||
+      info.on_conflict != duckdb::OnCreateConflict::ERROR_ON_CONFLICT) {
+    throw duckdb::BinderException("write CREATE MATERIALIZED VIEW name [WITH (...)] AS SELECT ...");
+  }
+  duckdb::unique_ptr<duckdb::SQLStatement> select = std::move(info.query);
+  info.columns = columns_of(select->Copy());
+  Statement table;
+  Statement query;
+  read_query(std::move(select), query);
+  create_stream(std::move(parsed), table);
+  query.target = table.table.name;
+  std::copy(table.table.columns.begin(), table.table.columns.end(), query.plan.columns.begin());
+  if (table.table.options.empty()) {
+    query.plan.is_view = true;
+    describe_view(table.table, query.plan);
+  }
+  return {std::move(table), std::move(query)};
+}
+
+void Engine::Body::describe_view(Table& view, const Plan& plan) {
+  view.is_view = true;
+  view.event_time = inherited.event_time ? view.columns[*inherited.event_time].name : "";
+  view.keep = inherited.keep;
+  view.state_ttl = inherited.state_ttl;
+  if (plan.is_updating()) {
+    view.is_changing = true;
+    view.columns.push_back({kDeleted, "BOOLEAN"});
+    view.shapes.emplace_back();
+  }
+  if (inherited.is_live) {
+    live_views.insert(view.name);
+  }
+  tables[view.name] = view;
+}
+
 Statement Engine::Body::read(duckdb::unique_ptr<duckdb::SQLStatement> parsed) {
   Statement statement;
   switch (parsed->type) {
     case duckdb::StatementType::CREATE_STATEMENT: create(std::move(parsed), statement); break;
-    case duckdb::StatementType::INSERT_STATEMENT:
-      if (stream_named(parsed->Cast<duckdb::InsertStatement>().node->qualified_name) != nullptr) {
+    case duckdb::StatementType::INSERT_STATEMENT: {
+      auto& insert = *parsed->Cast<duckdb::InsertStatement>().node;
+      if (const Table* const target = stream_named(insert.qualified_name)) {
+        forbid_rounding(insert, *target);
         read_query(std::move(parsed), statement);
       } else {
         execute(std::move(parsed));
       }
       break;
+    }
     case duckdb::StatementType::SELECT_STATEMENT: read_query(std::move(parsed), statement); break;
     case duckdb::StatementType::EXPLAIN_STATEMENT:
       read_query(std::move(parsed->Cast<duckdb::ExplainStatement>().stmt), statement);
@@ -715,6 +857,8 @@ Statement Engine::Body::read(duckdb::unique_ptr<duckdb::SQLStatement> parsed) {
 }
 
 void Engine::only_check() { body_->only_checks = true; }
+
+bool Engine::has_stopped_checking() const { return body_->is_blind; }
 
 void Engine::know_ends(std::function<bool(const Table&)> will_end) {
   body_->will_end = std::move(will_end);
@@ -740,6 +884,7 @@ Result<std::vector<Statement>> Engine::read(std::string_view name, std::string_v
   size_t begin = 0;
   try {
     auto functions = body_->outside ? take_functions(name, text) : std::deque<FunctionText>();
+    mark_materialized_views(text);
     duckdb::Parser parser(*body_->connection.context);
     parser.ParseQuery(text);
     for (auto& statement : parser.statements) {
@@ -750,11 +895,14 @@ Result<std::vector<Statement>> Engine::read(std::string_view name, std::string_v
       }
       // Hide the statement's text from DuckDB. Otherwise it would quote the line in error messages
       // and drop the position.
+      const bool is_view = is_materialized_view(*statement);
       const std::string own = std::exchange(statement->query, {});
       if (is_function) {
         create_function(body_->connection, std::move(functions.front()), *body_->outside);
         functions.pop_front();
         statements.emplace_back().kind = Statement::Kind::kFunction;
+      } else if (is_view) {
+        std::ranges::move(body_->create_view(std::move(statement)), std::back_inserter(statements));
       } else {
         statements.push_back(body_->read(std::move(statement)));
       }

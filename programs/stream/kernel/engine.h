@@ -42,6 +42,10 @@ struct Table {
   Time rotate = 0;            // option `rotate`: how long a sink writes to one file; 0: no rotation
   Time state_ttl = 0;         // option `state_ttl`: how long an idle key is retained; 0: forever
 
+  // A materialized view without options has no connector. It gets the rows of its query. If that
+  // query updates, is_changing is true, and a row with kDeleted retracts an equal row.
+  bool is_view = false;
+
   // A row of a changing table replaces or deletes the row with the same key.
   bool is_changing = false;
   std::vector<std::string> key;  // the columns of the PRIMARY KEY
@@ -68,7 +72,7 @@ struct Table {
 
 struct Statement {
   enum class Kind {
-    kTable,     // CREATE TABLE ... WITH (...)
+    kTable,     // CREATE TABLE ... WITH (...); a materialized view is a table and a query
     kQuery,     // SELECT, or INSERT INTO a table
     kExplain,   // EXPLAIN of a query
     kFunction,  // CREATE FUNCTION ... LANGUAGE python
@@ -105,6 +109,8 @@ class Engine {
   // has no side effects outside this process. It stops checking at the first statement that depends
   // on that machine, for example on its files. After that, it only reports syntax errors.
   void only_check();
+  // Returns true if validation mode has stopped checking, so that read() has left statements out.
+  [[nodiscard]] bool has_stopped_checking() const;
   // Enables Python functions and get_key(). Call it before read(). `outside` must outlive all
   // programs of this engine.
   [[nodiscard]] Status connect(Outside& outside);

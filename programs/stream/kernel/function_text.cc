@@ -11,6 +11,8 @@ namespace quorate::stream::kernel {
 namespace {
 
 constexpr std::string_view kPlaceholder = "CALL stream_function()";
+// It replaces the word MATERIALIZED, and has the same length.
+constexpr std::string_view kViewMark = "TABLE/*mv*/ ";
 constexpr const char* kFunctionForm =
     "write CREATE FUNCTION name(a TYPE, ...) RETURNS TYPE LANGUAGE python AS $$ ... $$";
 
@@ -205,6 +207,27 @@ std::deque<FunctionText> take_functions(std::string_view name, std::string& scri
     begin = end == tokens.end() ? end : end + 1;
   }
   return functions;
+}
+
+void mark_materialized_views(std::string& script) {
+  const std::string original = script;
+  const std::vector<Token> tokens = tokens_of(original);
+  const auto replace = [&](Token token, std::string_view text) {
+    script.replace(static_cast<size_t>(token.data() - original.data()), token.size(), text);
+  };
+  for (size_t i = 0; i + 2 < tokens.size(); ++i) {
+    if (is_word(tokens[i], "create") && is_word(tokens[i + 1], "materialized") &&
+        is_word(tokens[i + 2], "view")) {
+      replace(tokens[i + 1], kViewMark);
+      replace(tokens[i + 2], "    ");
+    }
+  }
+}
+
+bool is_materialized_view(const duckdb::SQLStatement& statement) {
+  return statement.type == duckdb::StatementType::CREATE_STATEMENT &&
+         statement.Cast<duckdb::CreateStatement>().info->type == duckdb::CatalogType::TABLE_ENTRY &&
+         statement.query.find(kViewMark) != std::string::npos;
 }
 
 bool is_placeholder(const duckdb::SQLStatement& statement) {

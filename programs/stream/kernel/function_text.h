@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-// Parses the one statement that DuckDB's parser does not know:
+// Parses the statements that DuckDB's parser does not know:
 //
 //   CREATE FUNCTION name(a TYPE, ...) RETURNS TYPE LANGUAGE python [WITH (...)] AS $$ ... $$
+//   CREATE MATERIALIZED VIEW name [WITH (...)] AS query
 #pragma once
 
 #include <deque>
@@ -18,10 +19,15 @@ struct FunctionText {
   std::string result;
 };
 
-// Extracts all such statements from the script. Each is replaced by a placeholder of the same
+// Extracts all Python functions from the script. Each is replaced by a placeholder of the same
 // length, so that error positions stay correct. Throws if a statement is malformed.
 [[nodiscard]] std::deque<FunctionText> take_functions(std::string_view name, std::string& script);
 [[nodiscard]] bool is_placeholder(const duckdb::SQLStatement& statement);
+
+// Rewrites each materialized view as a CREATE TABLE ... AS of the same length, with a mark that
+// is_materialized_view() finds.
+void mark_materialized_views(std::string& script);
+[[nodiscard]] bool is_materialized_view(const duckdb::SQLStatement& statement);
 
 // Adds the function to the catalogue. `outside` runs it, and must outlive the database.
 void create_function(duckdb::Connection& connection, FunctionText text, Outside& outside);

@@ -135,6 +135,7 @@ struct Plan {
   std::vector<std::string> unrepeatable;  // the non-deterministic expressions of the query
   std::vector<Node> nodes;                // in topological order; the last node produces the result
   std::vector<Column> columns;
+  bool is_view = false;  // it computes a materialized view, which other queries of the job read
   std::string obstacle;  // why the query cannot run incrementally, and how to rewrite it
 
   [[nodiscard]] bool is_updating() const {

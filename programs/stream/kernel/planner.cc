@@ -75,32 +75,63 @@ bool counts_timeless_rows(const LogicalOperator& clause,
 
 }  // namespace
 
+// Some functions, such as list_sort(), look up the catalogue whenever their call is copied. That
+// needs a transaction.
 std::vector<Node> Planner::run(duckdb::unique_ptr<LogicalOperator> plan) {
-  context_.RunFunctionInTransaction([&] { check(*plan); });
-  move_conditions_into_joins(plan);
-  plan->ResolveOperatorTypes();
-  cut(*plan);
-  if (!flows_.contains(plan.get())) {
-    scans_ = flows_below(*plan);
-    find_greatest(*plan);
-    close(*plan);
-    return std::move(nodes_);
+  const bool begins = !connection_.HasActiveTransaction();
+  if (begins) {
+    connection_.BeginTransaction();
   }
-  Flow& flow = flows_.at(plan.get());
+  try {
+    check(*plan);
+    move_conditions_into_joins(plan);
+    plan->ResolveOperatorTypes();
+    plan_all(*plan);
+  } catch (...) {
+    if (begins) {
+      connection_.Rollback();
+    }
+    throw;
+  }
+  if (begins) {
+    connection_.Commit();
+  }
+  return std::move(nodes_);
+}
+
+void Planner::plan_all(LogicalOperator& plan) {
+  cut(plan);
+  inherited_.is_live = is_live(plan);
+  if (!flows_.contains(&plan)) {
+    scans_ = flows_below(plan);
+    find_greatest(plan);
+    inherited_.state_ttl = ttl_of(close(plan).node);
+    return;
+  }
+  Flow& flow = flows_.at(&plan);
   expand(flow);
+  inherited_.state_ttl = ttl_of(flow.node);
   if (flow.is_updating()) {
     Node& node = nodes_.emplace_back();
     node.kind = Node::Kind::kChanges;
     node.text = "changes";
     node.inputs = {flow.node};
-    node.result = format_of(plan->types);
+    node.result = format_of(plan.types);
     node.is_updating = true;
-  } else if (flow.node + 1 != nodes_.size()) {
+    return;
+  }
+  for (size_t i = 0; i < flow.columns.size(); ++i) {  // the last such column wins
+    if (const auto time = times_.of(flow.columns[i]);
+        time && time->kind == TimeColumn::Kind::kEvent) {
+      inherited_.event_time = i;
+      inherited_.keep = time->size;
+    }
+  }
+  if (flow.node + 1 != nodes_.size()) {
     // The result comes from a node that was reused and is not the last one. Append a node that
     // copies it, because the sink is connected to the last node.
     map(flow.node, {}, columns_of(flow), "result");
   }
-  return std::move(nodes_);
 }
 
 // Rejects the plan nodes that we cannot run. DuckDB runs a query many times, each time from a copy
@@ -290,6 +321,13 @@ Planner::Flow Planner::source(duckdb::LogicalGet& scan) {
     }
   }
   if (!table.is_changing) {
+    flow.node = map(source, {}, std::move(columns), "columns");
+    return flow;
+  }
+  if (table.is_view) {  // its rows are retractions already
+    columns.push_back(reference(duckdb::LogicalType::BOOLEAN, table.columns.size() - 1));
+    flow = as_updating(flow);
+    forget_times(flow);
     flow.node = map(source, {}, std::move(columns), "columns");
     return flow;
   }

@@ -87,6 +87,16 @@ class Planner {
   // Throws an Obstacle or an exception of DuckDB. REQUIRES: the types of the plan are resolved.
   [[nodiscard]] std::vector<Node> run(duckdb::unique_ptr<duckdb::LogicalOperator> plan);
 
+  // The properties of its sources that a result still has, for the queries that read it.
+  struct Inherited {
+    std::optional<size_t> event_time;  // the index of the column
+    Time keep = 0;
+    Time state_ttl = 0;
+    bool is_live = false;
+  };
+  // REQUIRES: run() has returned.
+  [[nodiscard]] const Inherited& inherited() const { return inherited_; }
+
  private:
   using Expressions = duckdb::vector<duckdb::unique_ptr<duckdb::Expression>>;
   // Flow: the rows that a streaming node outputs. `columns` gives DuckDB's identifier (binding) of
@@ -118,6 +128,7 @@ class Planner {
 
   // ---- Choosing operators
 
+  void plan_all(duckdb::LogicalOperator& plan);
   // Throws if a query cannot have this clause.
   void check(const duckdb::LogicalOperator& clause) const;
   // Plans the clause and its inputs, bottom up. If the clause gets a streaming node, its output is
@@ -284,6 +295,7 @@ class Planner {
   const MakeQuery make_query_;
 
   WindowColumns times_;
+  Inherited inherited_;
   std::vector<Node> nodes_;
   // The index of each node by its signature, a text that describes what the node computes. Equal
   // subplans have equal signatures, and so are computed only once.

@@ -930,7 +930,8 @@ Planner::Flow Planner::updating_join(duckdb::LogicalOperator& clause) {
   if (is_as_of) {
     throw Obstacle{
         "an ASOF JOIN needs left.time >= right.time between event times, and rows that do not "
-        "change. Read the versions of a table without a PRIMARY KEY"};
+        "change. Read the versions of a table as plain rows, without a PRIMARY KEY and without the "
+        "options changes and format = 'debezium'"};
   }
   const auto keys = keys_of_join(clause);
   Node node;

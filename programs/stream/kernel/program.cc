@@ -143,7 +143,7 @@ void give_whole_columns(duckdb::LogicalOperator& clause) {
 
 namespace {
 
-void refuse_sequence(const duckdb::Expression& expression) {
+void refuse_unsupported_call(const duckdb::Expression& expression) {
   if (expression.GetExpressionClass() == duckdb::ExpressionClass::BOUND_FUNCTION) {
     const auto& function = expression.Cast<duckdb::BoundFunctionExpression>().Function();
     if (function.GetName() == "nextval" || function.GetName() == "currval") {
@@ -152,20 +152,23 @@ void refuse_sequence(const duckdb::Expression& expression) {
           "a query cannot use a sequence, because its rows would get other numbers after a "
           "restart");
     }
+    if (function.GetName() == "current_query") {  // DuckDB runs no statement while a job does
+      throw duckdb::BinderException(expression, "a query of a job cannot call current_query()");
+    }
   }
   duckdb::ExpressionIterator::EnumerateChildren(
-      expression, [](const duckdb::Expression& child) { refuse_sequence(child); });
+      expression, [](const duckdb::Expression& child) { refuse_unsupported_call(child); });
 }
 
 }  // namespace
 
-void refuse_sequences(const duckdb::LogicalOperator& clause) {
+void refuse_unsupported_calls(const duckdb::LogicalOperator& clause) {
   duckdb::LogicalOperatorVisitor::EnumerateExpressions(
       clause, [](const duckdb::unique_ptr<duckdb::Expression>* expression) {
-        refuse_sequence(**expression);
+        refuse_unsupported_call(**expression);
       });
   for (const auto& child : clause.children) {
-    refuse_sequences(*child);
+    refuse_unsupported_calls(*child);
   }
 }
 

@@ -27,7 +27,8 @@ void let_the_clock_run(duckdb::Connection& connection);
 // Appends the non-deterministic expressions of the plan, such as now() and random(), to `found`.
 void find_unrepeatable(const duckdb::LogicalOperator& clause, std::vector<std::string>& found);
 // Throws if the plan uses a sequence, because rows would get different numbers after a restart.
-void refuse_sequences(const duckdb::LogicalOperator& clause);
+// Also throws for current_query().
+void refuse_unsupported_calls(const duckdb::LogicalOperator& clause);
 // Stops the optimizer from pushing STRUCT field access into scans. A source only provides whole
 // columns.
 void give_whole_columns(duckdb::LogicalOperator& clause);

@@ -28,6 +28,17 @@ bool provides(duckdb::LogicalOperator& clause, const duckdb::Expression& conditi
   return has_all;
 }
 
+// Returns true if the condition uses any column of the clause.
+bool uses(const duckdb::Expression& condition, duckdb::LogicalOperator& clause) {
+  const auto columns = clause.GetColumnBindings();
+  bool has_any = false;
+  duckdb::ExpressionIterator::VisitExpression<duckdb::BoundColumnRefExpression>(
+      condition, [&](const duckdb::BoundColumnRefExpression& column) {
+        has_any |= std::find(columns.begin(), columns.end(), column.Binding()) != columns.end();
+      });
+  return has_any;
+}
+
 duckdb::LogicalComparisonJoin* join_of_type(duckdb::LogicalOperator& clause,
                                             duckdb::JoinType type) {
   if (clause.type != duckdb::LogicalOperatorType::LOGICAL_COMPARISON_JOIN) {
@@ -135,6 +146,105 @@ void move_conditions(Clause& clause) {
   }
 }
 
+bool is_inner_join(duckdb::LogicalOperator& clause) {
+  return clause.type == duckdb::LogicalOperatorType::LOGICAL_CROSS_PRODUCT ||
+         join_of_type(clause, duckdb::JoinType::INNER) != nullptr;
+}
+
+// Rates a condition of a join. Without an equality, a join still compares all pairs of rows.
+int rating_of(const duckdb::Expression& condition) {
+  const auto type = condition.GetExpressionType();
+  const bool is_equality = type == duckdb::ExpressionType::COMPARE_EQUAL ||
+                           type == duckdb::ExpressionType::COMPARE_NOT_DISTINCT_FROM;
+  return is_equality ? 2 : 1;
+}
+
+// JoinTree: the inputs and conditions of adjacent inner joins, which may run in any order.
+struct JoinTree {
+  std::vector<Clause*> inputs;
+  std::vector<Condition> conditions;
+  int rating = 0;  // the sum over all joins of their best condition; 0 for a cross product
+
+  void add(Clause& clause) {
+    if (!is_inner_join(*clause)) {
+      inputs.push_back(&clause);
+      return;
+    }
+    add(clause->children[0]);
+    add(clause->children[1]);
+    auto* const join = join_of_type(*clause, duckdb::JoinType::INNER);
+    int best = 0;
+    for (size_t i = 0; join != nullptr && i < join->conditions.size(); ++i) {
+      conditions.push_back(duckdb::JoinCondition::CreateExpression(join->conditions[i].Copy()));
+      best = std::max(best, rating_of(*conditions.back()));
+    }
+    rating += best;
+  }
+
+  // Rates the join of `next` with the inputs `joined` by its best condition.
+  [[nodiscard]] int rate(const std::vector<Clause*>& joined, Clause* next) const {
+    int best = 0;
+    for (const Condition& condition : conditions) {
+      const auto is_used = [&condition](Clause* input) { return uses(*condition, **input); };
+      const auto known = std::ranges::count_if(joined, is_used);
+      if (known > 0 && is_used(next) && std::ranges::count_if(inputs, is_used) == known + 1) {
+        best = std::max(best, rating_of(*condition));
+      }
+    }
+    return best;
+  }
+
+  // Returns an order with a better rating, or nothing.
+  [[nodiscard]] std::vector<Clause*> better_order() const {
+    std::vector<Clause*> order = {inputs.front()};
+    int sum = 0;
+    for (std::vector<Clause*> rest(inputs.begin() + 1, inputs.end()); !rest.empty();) {
+      const auto best =
+          std::ranges::max_element(rest, {}, [&](Clause* next) { return rate(order, next); });
+      sum += rate(order, *best);
+      order.push_back(*best);
+      rest.erase(best);
+    }
+    return sum > rating ? order : std::vector<Clause*>();
+  }
+};
+
+// Reorders inner joins to avoid cross products. That changes the order of their columns, which
+// `is_positional` forbids: a clause above then selects columns by their position.
+void order_joins(Clause& clause, bool is_positional) {
+  JoinTree tree;
+  tree.add(clause);
+  if (tree.inputs.size() == 1) {
+    const bool is_projection = clause->type == duckdb::LogicalOperatorType::LOGICAL_PROJECTION;
+    for (Clause& child : clause->children) {
+      order_joins(child, !is_projection && (is_positional || clause->HasProjectionMap()));
+    }
+    return;
+  }
+  for (Clause* const input : tree.inputs) {
+    order_joins(*input, is_positional);
+  }
+  const std::vector<Clause*> order = tree.better_order();
+  if (is_positional || order.empty() ||
+      std::ranges::any_of(tree.conditions,
+                          [](const Condition& one) { return one->IsVolatile(); })) {
+    return;
+  }
+  Clause joined = std::move(*order.front());
+  for (size_t i = 1; i < order.size(); ++i) {
+    joined =
+        duckdb::make_uniq<duckdb::LogicalCrossProduct>(std::move(joined), std::move(*order[i]));
+  }
+  for (Condition& condition : tree.conditions) {
+    if (!move_into(joined, condition)) {
+      auto filter = duckdb::make_uniq<duckdb::LogicalFilter>(std::move(condition));
+      filter->children.push_back(std::move(joined));
+      joined = std::move(filter);
+    }
+  }
+  clause = std::move(joined);
+}
+
 }  // namespace
 
 bool is_volatile(const duckdb::LogicalOperator& clause) {
@@ -157,6 +267,7 @@ void inline_ctes(duckdb::LogicalOperator& clause) {
 
 void move_conditions_into_joins(Clause& clause) {
   move_conditions(clause);
+  order_joins(clause, true);
   mend_joins(clause);
 }
 

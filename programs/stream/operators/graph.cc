@@ -180,10 +180,9 @@ Result<std::vector<FoundOperator>> read_states(const std::vector<std::string_vie
 }
 }  // namespace
 
-Graph::Graph(const kernel::Plan& plan, Operator& sink) {
+Graph::Graph(const kernel::Plan& plan, Operator& sink, Time grain) {
   // Compute the greatest common divisor of all window slides, so that every window ends at a
   // multiple of it. LookupOperator never buffers rows across such a time.
-  Time grain = 0;
   for (const kernel::Node& node : plan.nodes) {
     grain = node.windows.empty() ? grain : std::gcd(grain, node.windows.front().slide);
   }

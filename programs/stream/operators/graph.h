@@ -15,7 +15,11 @@ namespace quorate::stream {
 class Graph {
  public:
   // The result goes to `sink`. The plan and the sink must outlive the graph.
-  Graph(const kernel::Plan& plan, Operator& sink);
+  // The windows of other graphs that read this one end at multiples of `grain`.
+  Graph(const kernel::Plan& plan, Operator& sink, Time grain = 0);
+
+  // Sends the result to `source` of another graph too, which must outlive the use of this one.
+  void share_with(Operator& source) const { operators_.back()->connect(source, 0); }
 
   // Returns the operator that receives the rows of a table, or null if the plan does not read it.
   [[nodiscard]] Operator* source(const std::string& table) const;

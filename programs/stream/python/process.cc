@@ -54,6 +54,7 @@ std::string description_of(const kernel::PythonFunction& function) {
          ",\"script\":" + json_text(as_text(function.script)) +
          ",\"line\":" + std::to_string(function.line) +
          ",\"skips\":" + (option_of(function, "on_error") == "skip" ? "true" : "false") +
+         ",\"is_step\":" + (function.options.contains("step") ? "true" : "false") +
          ",\"takes_lists\":" + (option_of(function, "batch") == "true" ? "true" : "false") + "}";
 }
 
@@ -64,6 +65,7 @@ Status PythonProcess::check(const kernel::PythonFunction& function) {
     uint32_t seconds = 0;
     const bool is_right = (name == "on_error" && (value == "fail" || value == "skip")) ||
                           (name == "batch" && (value == "true" || value == "false")) ||
+                          (name == "step" && is_utf8(value)) ||
                           (name == "timeout" && read_whole(value, seconds) && seconds > 0);
     if (!is_right) {
       return Status(Code::kInvalidArgument,
@@ -205,7 +207,9 @@ int PythonProcess::stop() {
 }
 
 Status PythonProcess::failure(Code code, const std::string& text) const {
-  return Status(code, "the function " + function_.name + " " + text);
+  const std::string step = option_of(function_, "step");
+  return Status(
+      code, (step.empty() ? "the function " + function_.name : "the step " + step) + " " + text);
 }
 
 }  // namespace quorate::stream

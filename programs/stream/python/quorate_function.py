@@ -205,8 +205,9 @@ def store_map(value):
 
 def decimals(size, width, scale):
     def store(value):
-        number = int(EXACT.to_integral_value(EXACT.scaleb(decimal.Decimal(str(value)), scale)))
-        if abs(number) >= 10 ** width:
+        scaled = EXACT.scaleb(decimal.Decimal(str(value)), scale)
+        number = int(scaled)
+        if number != scaled or abs(number) >= 10 ** width:
             raise OverflowError(f"{value} does not fit into DECIMAL({width}, {scale})")
         return number
     return Converted(WideNumbers(size), lambda number: EXACT.scaleb(number, -scale), store)
@@ -247,9 +248,10 @@ def column_of(kind):
 
 
 def shown(error):
-    """Returns the traceback, without the frames of this program."""
+    """Returns the traceback, without the frames of this program and of the job builder."""
     report = traceback.TracebackException.from_exception(error)
-    report.stack[:] = [frame for frame in report.stack if frame.filename != "<string>"]
+    report.stack[:] = [frame for frame in report.stack if frame.filename != "<string>"
+                       and not frame.name.startswith("_step_")]
     return "".join(report.format()).rstrip()[-TRACEBACK_CHARACTERS:]
 
 
@@ -261,6 +263,7 @@ class Function:
     def __init__(self, description):
         self.result, *self.parameters = map(column_of, description["signature"])
         self.skips, self.takes_lists = description["skips"], description["takes_lists"]
+        self.is_step = description["is_step"]
         self.failures, self.first_failure = 0, ""
         self.call = function = self.load(description)
         self.detach = self.result.detach
@@ -339,8 +342,9 @@ class Function:
             self.result.write([value])
             return value
         except Exception as error:
+            wanted = "columns of the step" if self.is_step else "type after RETURNS"
             return self.fail(lambda: f"its result {repr(value)[:ROW_CHARACTERS]} does not fit the "
-                                     f"type after RETURNS: {error}", columns, row)
+                                     f"{wanted}: {error}", columns, row)
 
     def fail(self, describe, columns, row):
         self.failures += 1
@@ -348,8 +352,9 @@ class Function:
             arguments = ", ".join(repr(column[row]) for column in columns)
             self.first_failure = f"{describe()}\nThe arguments were: {arguments[:ROW_CHARACTERS]}"
         if not self.skips:
-            raise Failed(self.first_failure + "\nTo get NULL for such rows, create the function "
-                         "WITH (on_error = 'skip')")
+            raise Failed(self.first_failure + (
+                '\nTo drop such rows, create the job with on_error="skip"' if self.is_step else
+                "\nTo get NULL for such rows, create the function WITH (on_error = 'skip')"))
 
 
 def confine():

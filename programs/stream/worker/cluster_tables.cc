@@ -11,10 +11,13 @@
 
 #include "base/codec.h"
 #include "base/text.h"
+#include "clients/cpp/reply.h"
 #include "programs/stream/connectors/csv.h"
 #include "programs/stream/connectors/names.h"
 #include "programs/stream/connectors/options.h"
+#include "programs/stream/worker/queue_claim.h"
 #include "programs/stream/worker/queue_source.h"
+#include "programs/stream/worker/redis_source.h"
 
 namespace quorate::stream {
 namespace {
@@ -34,6 +37,21 @@ constexpr auto kKeyedTimeout = std::chrono::seconds(5);
 // because a node is short of memory.
 bool is_full(Code code) { return code == Code::kResourceExhausted || code == Code::kQuotaExceeded; }
 
+template <class T>
+Status status_of(const Result<T>& result) {
+  return result.status();
+}
+
+// A transaction succeeds even if one of its commands fails.
+Status status_of(const Result<TxnDone>& result) {
+  for (size_t i = 0; result.ok() && i < result->answers.size(); ++i) {
+    if (result->answers[i].kind == Reply::Kind::kError) {
+      return wire::status_of_error(result->answers[i].text);
+    }
+  }
+  return result.status();
+}
+
 // Sends all items with `send` and waits for the responses. Items that are rejected because the
 // destination is full are retried until `timeout`, which slows the job down instead of failing it.
 template <class Item, class Send>
@@ -48,7 +66,7 @@ Status send_items(std::vector<Item> items, const Send& send, Clock::duration tim
     Status refusal;
     Status status;
     for (size_t i = 0; i < calls.size(); ++i) {
-      const Status result = calls[i].wait();
+      const Status result = status_of(calls[i].wait());
       if (is_full(result.code())) {
         refusal = result;
         refused.push_back(std::move(items[i]));
@@ -68,34 +86,46 @@ Status send_items(std::vector<Item> items, const Send& send, Clock::duration tim
   return Status::success();
 }
 
-// KeySink writes each row as a key of the cluster. Of the rows between two checkpoints, only the
-// last one for each key is written, so writing them again after a restart gives the same result.
+// Splits the text of a checkpoint into its rows.
+std::vector<std::string> rows_in(std::string_view text, bool is_csv) {
+  std::vector<std::string> rows;
+  for (size_t begin = 0; begin < text.size();) {
+    const size_t end = is_csv ? end_of_csv_row(text, begin) : text.find('\n', begin);
+    rows.emplace_back(text.substr(begin, end - begin));
+    begin = end + 1;
+  }
+  return rows;
+}
+
+uint64_t count_rows(std::string_view text, bool is_csv) {
+  uint64_t rows = 0;
+  for (size_t begin = 0; begin < text.size(); ++rows) {
+    begin = (is_csv ? end_of_csv_row(text, begin) : text.find('\n', begin)) + 1;
+  }
+  return rows;
+}
+
+// KeySink writes each row as a string, a hash or a member of a sorted set. Of the rows between two
+// checkpoints, only the last one for each key or member is written, so writing them again after a
+// restart gives the same result.
 class KeySink final : public Sink {
  public:
-  KeySink(Client& client, const Fence& fence, std::string table, kernel::Chain encode, Duration ttl)
-      : client_(client),
-        fence_(fence),
-        table_(std::move(table)),
-        encode_(std::move(encode)),
-        ttl_(ttl) {}
+  enum class Type : uint8_t { kString, kHash, kSortedSet };
+  // `encode` computes texts: the key, for a sorted set the member, and then the values. A member
+  // or value starts with a marker byte, which distinguishes the empty string from NULL. A row whose
+  // values are all NULL is a deletion. In a hash, each value follows the name of its field, because
+  // the rows of a checkpoint may be written by a later script that has other columns.
+  struct Layout {
+    Type type = Type::kString;
+    kernel::Chain encode = {};
+    Duration ttl = {};
+  };
+
+  KeySink(Client& client, const Fence& fence, std::string table, Layout layout)
+      : client_(client), fence_(fence), table_(std::move(table)), layout_(std::move(layout)) {}
 
   Status push(size_t, Batch& batch) override {
-    return encode_.push(batch, [this](Batch& rows) {
-      std::vector<std::string_view> keys;
-      rows.each_text(0, [&keys](std::string_view key) { keys.push_back(key); });
-      auto key = keys.begin();
-      Status status;
-      rows.each_text(1, [&](std::string_view value) {
-        if (key->empty()) {
-          status = Status(Code::kInvalidArgument, "the key of a row is NULL or empty");
-        } else {
-          bytes_ += key->size() + value.size();
-          rows_.insert_or_assign(std::string(*key), std::string(value));
-        }
-        ++key;
-      });
-      return status;
-    });
+    return layout_.encode.push(batch, [this](Batch& rows) { return add(rows); });
   }
 
   Status flush() override {
@@ -113,9 +143,9 @@ class KeySink final : public Sink {
   Result<std::string> seal() override {
     std::string sealed;
     Writer writer(sealed);
-    for (const auto& [key, value] : rows_) {
-      writer.bytes(key);
-      writer.bytes(value);
+    for (const auto& [name, values] : rows_) {
+      writer.bytes(name);
+      writer.bytes(values);
     }
     rows_.clear();
     bytes_ = 0;
@@ -124,10 +154,8 @@ class KeySink final : public Sink {
 
   Status absorb(std::string_view sealed) override {
     for (Reader reader(sealed); reader.left() > 0;) {
-      const std::string_view key = reader.bytes();
-      const std::string_view value = reader.bytes();
-      bytes_ += key.size() + value.size();
-      rows_.insert_or_assign(std::string(key), std::string(value));
+      const std::string_view name = reader.bytes();
+      keep_row(std::string(name), std::string(reader.bytes()));
     }
     return Status::success();
   }
@@ -135,8 +163,8 @@ class KeySink final : public Sink {
   Status put_out(std::string_view sealed) override {
     std::vector<Row> rows;
     for (Reader reader(sealed); reader.left() > 0;) {
-      const std::string_view key = reader.bytes();
-      rows.emplace_back(key, reader.bytes());
+      const std::string_view name = reader.bytes();
+      rows.emplace_back(name, reader.bytes());
       if (rows.size() == kWritesAtOnce) {
         RETURN_IF_ERROR(write(std::exchange(rows, {})));
       }
@@ -145,23 +173,89 @@ class KeySink final : public Sink {
   }
 
  private:
+  // The name and the values of a row. Both are sequences of length-prefixed texts.
   using Row = std::pair<std::string_view, std::string_view>;
+
+  Status add(Batch& texts) {
+    std::vector<std::pair<std::string, std::string>> rows(texts.rows());
+    const size_t names = layout_.type == Type::kSortedSet ? 2 : 1;
+    bool has_names = true;
+    for (size_t column = 0; column < texts.columns(); ++column) {
+      auto row = rows.begin();
+      texts.each_text(column, [&](std::string_view text) {
+        has_names = has_names && (column >= names || !text.empty());
+        Writer(column < names ? row->first : row->second).bytes(text);
+        ++row;
+      });
+    }
+    if (!has_names) {
+      return Status(Code::kInvalidArgument, std::string("the key of a row is NULL or empty") +
+                                                (names == 1 ? "" : ", or its member is NULL"));
+    }
+    for (auto& [name, values] : rows) {
+      keep_row(std::move(name), std::move(values));
+    }
+    return Status::success();
+  }
+
+  void keep_row(std::string name, std::string values) {
+    bytes_ += name.size() + values.size();
+    rows_.insert_or_assign(std::move(name), std::move(values));
+  }
+
+  [[nodiscard]] const Fence* fence() const { return fence_.token == 0 ? nullptr : &fence_; }
+
+  Pending<bool> write_string(const Row& row) const {
+    const std::string_view key = Reader(row.first).bytes();
+    const std::string_view value = Reader(row.second).bytes();
+    return value.empty()
+               ? client_.remove(key, fence())
+               : client_.set(key, value.substr(1), {.ttl = layout_.ttl, .fence = fence()});
+  }
+
+  // The hash is replaced as a whole, so that no reader sees fields of two rows.
+  Pending<TxnDone> write_hash(const Row& row) const {
+    const std::string key(Reader(row.first).bytes());
+    Txn::Command set = {"HSET", key};
+    for (Reader values(row.second); values.left() > 0;) {
+      const std::string field(values.bytes());
+      if (const std::string_view value = values.bytes(); !value.empty()) {
+        set.insert(set.end(), {field, std::string(value.substr(1))});
+      }
+    }
+    Txn txn;
+    txn.then.push_back({"DEL", key});
+    if (set.size() > 2) {
+      txn.then.push_back(std::move(set));
+    }
+    if (layout_.ttl != Duration()) {
+      txn.then.push_back({"PEXPIRE", key, std::to_string(layout_.ttl.millis())});
+    }
+    return client_.txn(txn, fence());
+  }
+
+  Pending<Reply> write_member(const Row& row) const {
+    Reader name(row.first);
+    const std::string key(name.bytes());
+    const std::string member(name.bytes().substr(1));
+    const std::string_view score = Reader(row.second).bytes();
+    return score.empty()
+               ? client_.write({"ZREM", key, member}, 1, fence())
+               : client_.write({"ZADD", key, std::string(score.substr(1)), member}, 1, fence());
+  }
 
   // Writes the rows. If the keyspace stays full, a job on a worker fails after kKeyedTimeout, and
   // its next attempt writes the rows again. A local job (no fence) is not restarted, so it waits
   // forever.
   Status write(std::vector<Row> rows) {
-    const Fence* const fence = fence_.token == 0 ? nullptr : &fence_;
-    const auto send = [&](const Row& row) {
-      const auto& [key, value] = row;
-      // The encoding prefixes each value with "=". An empty `value` therefore means NULL, which
-      // deletes the key, while "=" is the empty string.
-      return value.empty() ? client_.remove(key, fence)
-                           : client_.set(key, value.substr(1), {.ttl = ttl_, .fence = fence});
+    const auto send_by = [&](auto function) {
+      return send_items(
+          std::move(rows), [&](const Row& row) { return (this->*function)(row); },
+          fence() == nullptr ? Clock::duration::max() : Clock::duration(kKeyedTimeout));
     };
-    const Status status =
-        send_items(std::move(rows), send,
-                   fence == nullptr ? Clock::duration::max() : Clock::duration(kKeyedTimeout));
+    const Status status = layout_.type == Type::kString ? send_by(&KeySink::write_string)
+                          : layout_.type == Type::kHash ? send_by(&KeySink::write_hash)
+                                                        : send_by(&KeySink::write_member);
     return status.code() == Code::kQuotaExceeded
                ? status.saying("the keys of table " + table_ + " have no room: " +
                                status.message() + ". The job continues when there is room")
@@ -171,12 +265,46 @@ class KeySink final : public Sink {
   Client& client_;
   const Fence fence_;
   const std::string table_;
-  const kernel::Chain encode_;
-  const Duration ttl_;
+  const Layout layout_;
   std::map<std::string, std::string> rows_;  // since the last barrier
   size_t bytes_ = 0;
   bool is_held_ = false;
 };
+
+// Redis keeps a score as a DOUBLE, which holds whole numbers exactly only up to 2^53. It rejects
+// NaN, and a row that is rejected after its checkpoint would fail every later attempt too.
+std::string exact_score(const std::string& score) {
+  return "CASE WHEN isnan(" + score + "::DOUBLE) THEN error('a score must not be NaN') WHEN abs(" +
+         score + "::DOUBLE) >= 9007199254740992 AND typeof(" + score +
+         ") NOT IN ('DOUBLE', 'FLOAT') THEN error('the score ' || " + score +
+         " || ' is too large to be stored exactly') ELSE " + score + "::DOUBLE END";
+}
+
+// Sets the type of the layout, and returns the SQL list of its texts.
+std::string texts_of(const kernel::Table& table, const std::vector<kernel::Column>& columns,
+                     KeySink::Layout& layout) {
+  const auto marked = [](const std::string& value) { return ", '=' || (" + value + ")::VARCHAR"; };
+  const auto unless_deleted = [&](const std::string& value) {
+    return marked(columns.back().marks_deletion
+                      ? "CASE WHEN NOT " + std::string(kernel::kDeleted) + " THEN " + value + " END"
+                      : value);
+  };
+  const std::string connector = option(table, "connector");
+  if (connector == "sorted_set") {
+    layout.type = KeySink::Type::kSortedSet;
+    const SortedSet set = sorted_set_of(table);
+    return set.key + marked(set.member) + unless_deleted(exact_score(set.score));
+  }
+  std::string list = "(" + key_expression(table) + ")::VARCHAR";
+  if (connector == "keys") {
+    return list + marked(value_expression(table, columns));
+  }
+  layout.type = KeySink::Type::kHash;
+  for (const kernel::Column& column : table.columns) {
+    list += ", " + literal(column.name) + unless_deleted(field_text(column));
+  }
+  return list;
+}
 
 Result<std::unique_ptr<Sink>> open_keys(Client& client, const Fence& fence, kernel::Engine& engine,
                                         const kernel::Table& table,
@@ -187,12 +315,35 @@ Result<std::unique_ptr<Sink>> open_keys(Client& client, const Fence& fence, kern
     return Status(Code::kInvalidArgument,
                   "table " + table.name + ": the option ttl must be a number of seconds");
   }
+  KeySink::Layout layout{.ttl = Duration::seconds(seconds)};
   auto encode =
-      engine.compile(columns, "SELECT (" + key_expression(table) + ")::VARCHAR, '=' || (" +
-                                  value_expression(table, columns) + ")::VARCHAR FROM edge");
+      engine.compile(columns, "SELECT " + texts_of(table, columns, layout) + " FROM edge");
   RETURN_IF_ERROR(encode);
-  return std::unique_ptr<Sink>(std::make_unique<KeySink>(
-      client, fence, table.name, std::move(*encode), Duration::seconds(seconds)));
+  layout.encode = std::move(*encode);
+  return std::unique_ptr<Sink>(
+      std::make_unique<KeySink>(client, fence, table.name, std::move(layout)));
+}
+
+constexpr uint64_t kPlacesPerWriter = 1 << 24;
+constexpr uint64_t kPlacesAtOnce = 4'096;
+constexpr size_t kBatchBytes = 1 << 20;
+
+// Returns a random first sequence number ("place") for this process. Writer names are derived from
+// it, so this process's rows are not mistaken for duplicates of another process's rows.
+uint64_t begin_of_places() {
+  std::random_device random;
+  return ((uint64_t{random()} << 32) + random()) / kPlacesPerWriter * kPlacesPerWriter;
+}
+
+// Returns the end of the batch that starts with the row `begin`, which has this place. A batch
+// never has rows of two writers.
+size_t end_of_batch(const std::vector<std::string>& rows, size_t begin, uint64_t place) {
+  const uint64_t max = kPlacesAtOnce - place % kPlacesAtOnce;
+  size_t end = begin;
+  for (size_t bytes = 0; end < rows.size() && end - begin < max && bytes < kBatchBytes; ++end) {
+    bytes += rows[end].size();
+  }
+  return end;
 }
 
 // Sends rows to a queue. Each row has a sequence number, its "place", and the queue deduplicates by
@@ -212,7 +363,7 @@ class QueueWriter {
 
   // Sends rows without deduplication. After a failure, some may be delivered twice.
   Status send(std::string_view text) const {
-    std::vector<std::string> rows = rows_of(text);
+    std::vector<std::string> rows = rows_in(text, is_csv_);
     for (size_t begin = 0; begin < rows.size(); begin += kWritesAtOnce) {
       std::vector<std::vector<std::string>> commands;
       for (size_t row = begin; row < std::min(rows.size(), begin + kWritesAtOnce); ++row) {
@@ -227,7 +378,7 @@ class QueueWriter {
   }
 
   Status put(uint64_t place, std::string_view text) const {
-    const std::vector<std::string> rows = rows_of(text);
+    const std::vector<std::string> rows = rows_in(text, is_csv_);
     for (size_t begin = 0; begin < rows.size();) {
       const size_t end = end_of_batch(rows, begin, place + begin);
       RETURN_IF_ERROR(append(rows, begin, end, place + begin));
@@ -236,50 +387,8 @@ class QueueWriter {
     return Status::success();
   }
 
-  [[nodiscard]] uint64_t count(std::string_view text) const {
-    uint64_t rows = 0;
-    for (size_t begin = 0; begin < text.size(); begin = end_of(text, begin) + 1) {
-      ++rows;
-    }
-    return rows;
-  }
-
-  // Returns a random first sequence number ("place") for this process. Writer names are derived
-  // from it, so the queue does not mistake this process's rows for duplicates of another process's
-  // rows.
-  static uint64_t begin_of_places() {
-    std::random_device random;
-    return ((uint64_t{random()} << 32) + random()) / kPlacesPerWriter * kPlacesPerWriter;
-  }
-
  private:
-  static constexpr uint64_t kPlacesPerWriter = 1 << 24;
-  static constexpr uint64_t kPlacesAtOnce = 4'096;
   static constexpr uint64_t kWriterSlots = 64;
-  static constexpr size_t kBatchBytes = 1 << 20;
-
-  [[nodiscard]] std::vector<std::string> rows_of(std::string_view text) const {
-    std::vector<std::string> rows;
-    for (size_t begin = 0; begin < text.size();) {
-      const size_t end = end_of(text, begin);
-      rows.emplace_back(text.substr(begin, end - begin));
-      begin = end + 1;
-    }
-    return rows;
-  }
-
-  [[nodiscard]] size_t end_of(std::string_view text, size_t begin) const {
-    return is_csv_ ? end_of_csv_row(text, begin) : text.find('\n', begin);
-  }
-
-  static size_t end_of_batch(const std::vector<std::string>& rows, size_t begin, uint64_t place) {
-    const uint64_t max = kPlacesAtOnce - place % kPlacesAtOnce;
-    size_t end = begin;
-    for (size_t bytes = 0; end < rows.size() && end - begin < max && bytes < kBatchBytes; ++end) {
-      bytes += rows[end].size();
-    }
-    return end;
-  }
 
   static std::string writer_of(uint64_t place) {
     return "stream/" + std::to_string(place / kPlacesPerWriter) + "/" +
@@ -316,15 +425,100 @@ class QueueWriter {
 Result<std::unique_ptr<Sink>> open_queue(Client& client, kernel::Engine& engine,
                                          const kernel::Table& table,
                                          const std::vector<kernel::Column>& columns) {
-  const std::string queue = option(table, "queue").empty() ? table.name : option(table, "queue");
   const bool is_csv = option(table, "format") == "csv";
-  const QueueWriter writer(client, queue, is_csv);
+  const QueueWriter writer(client, name_in_cluster(table), is_csv);
   return make_line_sink(
       engine, columns, is_csv, false,
       {.write = [writer](std::string_view text) { return writer.send(text); },
        .put = [writer](uint64_t place, std::string_view text) { return writer.put(place, text); },
-       .begin = QueueWriter::begin_of_places(),
-       .count = [writer](std::string_view text) { return writer.count(text); }});
+       .begin = begin_of_places(),
+       .count = [is_csv](std::string_view text) { return count_rows(text, is_csv); }});
+}
+
+// Appends the entries whose places are not below the counter KEYS[2], and advances that counter.
+// The arguments are the first place, the limit of the length, and each entry as a JSON array.
+//
+// An error does not undo the earlier writes of a script, so the counter must be right on every
+// path. It is set once before the first entry, in case the worker has no right to write it.
+constexpr const char* kAppendScript = R"lua(
+local place, done = tonumber(ARGV[1]), tonumber(redis.call('GET', KEYS[2]) or 0)
+local function count() redis.call('SET', KEYS[2], math.max(place, done), 'EX', 7 * 24 * 3600) end
+count()
+for at = 3, #ARGV do
+  local id = place < done or redis.pcall('XADD', KEYS[1], '*', unpack(cjson.decode(ARGV[at])))
+  if type(id) == 'table' then count() return id end
+  place = place + 1
+end
+count()
+return ARGV[2] == '' or redis.call('XTRIM', KEYS[1], 'MAXLEN', ARGV[2])
+)lua";
+
+// Appends rows to a Redis stream. As for a queue, each row has a place. A key beside the stream
+// counts the rows of each writer for a week, so a row that is sent again is dropped, and other
+// programs may append to the same stream. No fence is needed: a stale attempt can only send rows of
+// a completed checkpoint, which its successor sends with the same places.
+class StreamWriter {
+ public:
+  StreamWriter(Client& client, const kernel::Table& table)
+      : client_(client), key_(name_in_cluster(table)), length_max_(option(table, "maxlen")) {}
+
+  // The counter must be in the same slot as the stream, so its name has the same hash tag.
+  [[nodiscard]] Result<std::string> counter_prefix() const {
+    const size_t open = key_.find('{');
+    const size_t close = key_.find('}', open);
+    if (close != std::string::npos && close > open + 1) {
+      return key_ + ":written:";
+    }
+    if (key_.find('}') != std::string::npos) {
+      return Status(Code::kInvalidArgument, "the name of a stream may have a } only in a hash tag");
+    }
+    return "{" + key_ + "}:written:";
+  }
+
+  Status put(uint64_t place, std::string_view text) const {
+    const auto prefix = counter_prefix();
+    RETURN_IF_ERROR(prefix);
+    const std::vector<std::string> rows = rows_in(text, false);
+    for (size_t row = 0; row < rows.size();) {
+      const uint64_t first = place + row;
+      std::vector<std::string> words = {"EVAL",
+                                        kAppendScript,
+                                        "2",
+                                        key_,
+                                        *prefix + std::to_string(first / kPlacesPerWriter),
+                                        std::to_string(first % kPlacesPerWriter),
+                                        length_max_};
+      for (const size_t end = end_of_batch(rows, row, first); row < end; ++row) {
+        words.push_back(rows[row]);
+      }
+      RETURN_IF_ERROR(send_items(
+          std::vector{&words}, [this](const auto* all) { return client_.write(*all, 3); },
+          Clock::duration::max()));
+    }
+    return Status::success();
+  }
+
+ private:
+  Client& client_;
+  const std::string key_;
+  const std::string length_max_;  // empty: no limit
+};
+
+Result<std::unique_ptr<Sink>> open_redis_stream(Client& client, kernel::Engine& engine,
+                                                const kernel::Table& table,
+                                                const std::vector<kernel::Column>& columns) {
+  const StreamWriter writer(client, table);
+  RETURN_IF_ERROR(writer.counter_prefix());
+  const uint64_t begin = begin_of_places();
+  return make_field_sink(
+      engine, columns,
+      {.write =
+           [writer, next = begin](std::string_view text) mutable {
+             return writer.put(std::exchange(next, next + count_rows(text, false)), text);
+           },
+       .put = [writer](uint64_t place, std::string_view text) { return writer.put(place, text); },
+       .begin = begin,
+       .count = [](std::string_view text) { return count_rows(text, false); }});
 }
 
 }  // namespace
@@ -351,7 +545,8 @@ Result<std::unique_ptr<Sink>> ClusterTables::open_sink(kernel::Engine& engine,
   }
   const auto client = client_of(option(table, "keyspace"));
   RETURN_IF_ERROR(client);
-  return open_keys(**client, fence_, engine, table, columns);
+  return has_named_rows(table) ? open_keys(**client, fence_, engine, table, columns)
+                               : open_redis_stream(**client, engine, table, columns);
 }
 
 // Returns the client for a keyspace, and connects on first use; a connection is bound to one
@@ -405,11 +600,13 @@ Result<kernel::Outside::Values> ClusterTables::look_up(const std::string& keyspa
 Result<std::unique_ptr<Source>> ClusterTables::open_source(kernel::Engine& engine,
                                                            const kernel::Table& table) {
   if (option(table, "connector") == "queue") {
-    return open_queue_source(client_, engine, table, assignment_);
+    const auto claim = std::make_shared<QueueClaim>(client_, name_in_cluster(table), assignment_);
+    return open_queue_source(client_, engine, table, assignment_,
+                             [claim](bool is_urgent) { return claim->keep(is_urgent); });
   }
-  return Status(Code::kInvalidArgument, "table " + table.name + " has the connector '" +
-                                            option(table, "connector") +
-                                            "', which cannot be used as a source");
+  const auto client = client_of(option(table, "keyspace"));
+  RETURN_IF_ERROR(client);
+  return open_redis_source(**client, engine, table);
 }
 
 }  // namespace quorate::stream

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// ClusterTables: the connectors for keys and queues of a Quorate cluster.
+// ClusterTables: the connectors for keys, hashes, sorted sets, streams and queues of a Quorate
+// cluster.
 #pragma once
 
 #include <map>

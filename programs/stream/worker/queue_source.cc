@@ -59,11 +59,12 @@ Message parts_of(const QueueMessage& source, size_t partition) {
 class QueueSource final : public Source {
  public:
   QueueSource(Client& client, kernel::Engine& engine, kernel::Table table,
-              const Assignment* assignment)
+              const Assignment* assignment, KeepClaim keep_claim)
       : client_(client),
         engine_(engine),
         table_(std::move(table)),
-        queue_(client, option(table_, "queue").empty() ? table_.name : option(table_, "queue")),
+        queue_(client, name_in_cluster(table_)),
+        keep_claim_(std::move(keep_claim)),
         assignment_(assignment),
         fence_(assignment == nullptr ? Fence() : fence_of(*assignment)),
         expects_returns_(assignment != nullptr && assignment->attempt > 1) {}
@@ -103,6 +104,7 @@ class QueueSource final : public Source {
       decoder_ = std::move(*decoder);
     }
     RETURN_IF_ERROR(check_job());
+    RETURN_IF_ERROR(keep_claim_(false));
     RETURN_IF_ERROR(extend());
     pass_empty_partitions();
     const Duration wait = is_ready() ? Duration() : kReceiveWait;
@@ -230,6 +232,8 @@ class QueueSource final : public Source {
       // out whether it is partitioned.
       RETURN_IF_ERROR(check_other_readers(messages->size()));
     }
+    // The queue may have been created since the claim was last renewed.
+    RETURN_IF_ERROR(has_read_ || messages->empty() ? Status::success() : keep_claim_(true));
     has_read_ = has_read_ || !messages->empty();
     return messages;
   }
@@ -341,6 +345,7 @@ class QueueSource final : public Source {
   kernel::Engine& engine_;
   const kernel::Table table_;
   Queue queue_;
+  const KeepClaim keep_claim_;
   const Assignment* const assignment_;
   const Fence fence_;
   bool is_divided_ = false;   // the queue has several partitions
@@ -375,8 +380,10 @@ class QueueSource final : public Source {
 
 Result<std::unique_ptr<Source>> open_queue_source(Client& client, kernel::Engine& engine,
                                                   const kernel::Table& table,
-                                                  const Assignment* assignment) {
-  auto source = std::make_unique<QueueSource>(client, engine, table, assignment);
+                                                  const Assignment* assignment,
+                                                  KeepClaim keep_claim) {
+  auto source =
+      std::make_unique<QueueSource>(client, engine, table, assignment, std::move(keep_claim));
   RETURN_IF_ERROR(source->check_other_readers(0));
   return std::unique_ptr<Source>(std::move(source));
 }

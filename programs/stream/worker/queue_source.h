@@ -12,6 +12,7 @@
 // the attempt asks the cluster a few times per second whether it still owns the job.
 #pragma once
 
+#include <functional>
 #include <memory>
 
 #include "programs/stream/connectors/source.h"
@@ -21,10 +22,13 @@
 namespace quorate::stream {
 
 // The client and the assignment must outlive the source. `assignment` is null if no worker has
-// started this process.
+// started this process. `keep_claim` is QueueClaim::keep(), which the source calls before it
+// receives.
+using KeepClaim = std::function<Status(bool is_urgent)>;
 [[nodiscard]] Result<std::unique_ptr<Source>> open_queue_source(Client& client,
                                                                 kernel::Engine& engine,
                                                                 const kernel::Table& table,
-                                                                const Assignment* assignment);
+                                                                const Assignment* assignment,
+                                                                KeepClaim keep_claim);
 
 }  // namespace quorate::stream

@@ -23,7 +23,8 @@ class Reading {
     const auto statements = engine_->read("job.sql",
                                           "CREATE TABLE clicks (seen TIMESTAMP) "
                                           "WITH (connector = 'queue', watermark = 'seen');");
-    source_ = open_queue_source(*client_, *engine_, statements.value().front().table, &assignment_)
+    source_ = open_queue_source(*client_, *engine_, statements.value().front().table, &assignment_,
+                                [](bool) { return Status::success(); })
                   .value();
   }
 

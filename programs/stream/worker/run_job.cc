@@ -6,6 +6,7 @@
 
 #include <algorithm>
 #include <cerrno>
+#include <cstring>
 #include <filesystem>
 #include <fstream>
 #include <iostream>
@@ -142,10 +143,15 @@ Status export_job(const WorkerOptions& cluster, const ExportOptions& options) {
   const auto checkpoint =
       read_checkpoint(state->number, std::string(state->place), std::string(state->state));
   RETURN_IF_ERROR(checkpoint);
+  RETURN_IF_ERROR(check_local(options.directory));
   std::error_code error;
   std::filesystem::create_directories(options.directory, error);
   const std::string script(status->script);
-  std::ofstream(options.directory + "/job.sql") << script;
+  const std::string path = options.directory + "/job.sql";
+  if (error || !(std::ofstream(path) << script << std::flush)) {
+    return Status(Code::kUnavailable,
+                  "cannot write " + path + ": " + (error ? error.message() : std::strerror(errno)));
+  }
   ClusterTables tables(**client, cluster);
   const auto job = Job::make({{options.job, script}}, Job::Output::kNowhere, &tables);
   RETURN_IF_ERROR(job);

@@ -23,6 +23,7 @@
 #include <vector>
 
 #include "base/text.h"
+#include "os/process.h"
 #include "programs/stream/checkpoints.h"
 
 namespace quorate::stream {
@@ -35,12 +36,6 @@ std::optional<uint64_t> read_memory_size(std::string_view text) {
   return shift > 0 && read_whole(text.substr(0, digits), number) && number > 0
              ? std::optional(uint64_t{number} << shift)
              : std::nullopt;
-}
-
-uint64_t machine_memory() {
-  const auto bytes = static_cast<uint64_t>(::sysconf(_SC_PHYS_PAGES) * ::sysconf(_SC_PAGESIZE));
-  uint64_t limit = 0;
-  return std::ifstream("/sys/fs/cgroup/memory.max") >> limit ? std::min(bytes, limit) : bytes;
 }
 
 uint64_t memory_of(int process) {
@@ -188,7 +183,7 @@ Status send_all(int socket, std::string_view bytes) {
 
 Result<std::unique_ptr<Worker>> Worker::make(WorkerOptions options) {
   if (options.memory_bytes == 0) {
-    options.memory_bytes = machine_memory() / 5 * 4 / options.slots;
+    options.memory_bytes = os::memory_for_process() / 5 * 4 / options.slots;
   }
   if (!options.python.empty()) {
     // Keep Python functions, which run as the same user, from reading our access token from /proc.

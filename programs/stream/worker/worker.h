@@ -30,9 +30,6 @@ namespace quorate::stream {
 // Parses a size such as 512MB or 2GiB. The units are powers of 1024, with or without the i.
 [[nodiscard]] std::optional<uint64_t> read_memory_size(std::string_view text);
 
-// Returns the memory of this machine, or the container's limit if that is lower.
-[[nodiscard]] uint64_t machine_memory();
-
 // Returns the resident memory of a process and its descendants, excluding mapped files.
 [[nodiscard]] uint64_t memory_of(int process);
 

@@ -1,0 +1,132 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/stream/worker/queue_claim.h"
+
+#include <random>
+#include <thread>
+#include <utility>
+
+#include "base/crc.h"
+
+namespace quorate::stream {
+namespace {
+
+// The name of an owner is that of its reader, a '#' and a checksum of the queue's name. A job in a
+// cluster is named like its fence: stream/POOL/JOB. Each queue has its own owner, because renewing
+// an owner renews all of its locks, even that of a queue which the job no longer reads.
+constexpr std::string_view kJobOwner = "stream/";
+// Longer than the longest pause between two attempts of a job.
+constexpr std::chrono::milliseconds kJobClaimLease = std::chrono::minutes(2);
+// The cluster cannot tell whether `quorate stream run` has ended, so its claim must expire soon.
+constexpr std::chrono::milliseconds kRunClaimLease = std::chrono::seconds(3);
+constexpr auto kRenewInterval = std::chrono::seconds(1);
+constexpr auto kAcquirePause = std::chrono::milliseconds(200);
+
+// Returns the value of a field in a reply that lists names and values, or a null reply.
+Reply field_in(const Reply& fields, std::string_view name) {
+  for (size_t i = 0; i + 1 < fields.items.size(); i += 2) {
+    if (fields.items[i].text == name) {
+      return fields.items[i + 1];
+    }
+  }
+  return {};
+}
+
+std::string name_of_reader(const Assignment* assignment) {
+  std::random_device random;
+  return assignment != nullptr ? fence_of(*assignment).lock
+                               : std::string(kJobOwner) + "run-" +
+                                     std::to_string((uint64_t{random()} << 32) + random());
+}
+
+}  // namespace
+
+QueueClaim::QueueClaim(Client& client, std::string queue, const Assignment* assignment)
+    : client_(client),
+      queue_(std::move(queue)),
+      lock_("stream/queue/" + queue_),
+      owner_(name_of_reader(assignment) + "#" + std::to_string(crc32c(queue_))),
+      lease_(assignment != nullptr ? kJobClaimLease : kRunClaimLease) {}
+
+Status QueueClaim::keep(bool is_urgent) {
+  if (!is_urgent && std::chrono::steady_clock::now() < renew_at_) {
+    return Status::success();
+  }
+  // An owner outlives the release of its lock, so a renewal alone does not prove the claim.
+  if (is_held_) {
+    const auto holder = read_holder();
+    is_held_ =
+        holder.ok() && *holder == owner_ && client_.command({"LOCK.RENEW", owner_}).wait().ok();
+  }
+  RETURN_IF_ERROR(is_held_ ? Status::success() : acquire());
+  is_held_ = true;
+  renew_at_ = std::chrono::steady_clock::now() + kRenewInterval;
+  return allow_all_deliveries();
+}
+
+// Waits long enough for the claim of a dead `quorate stream run` to expire.
+Status QueueClaim::acquire() {
+  const auto end = std::chrono::steady_clock::now() + 2 * kRunClaimLease;
+  const std::string lease = std::to_string(lease_.count());
+  while (true) {
+    const auto token =
+        client_.write({"LOCK.ACQUIRE", lock_, "EXCLUSIVE", owner_, "LEASE", lease}).wait();
+    if (!token.ok() || token->kind != Reply::Kind::kNull) {
+      return token.status();
+    }
+    const auto holder = read_holder();
+    RETURN_IF_ERROR(holder);
+    const std::string reader = holder->substr(0, holder->rfind('#'));
+    if (std::chrono::steady_clock::now() > end) {
+      return Status(Code::kAlreadyExists,
+                    "the queue " + queue_ + " is read by " + reader +
+                        ", and two readers would each get a part of its messages. Put the queries "
+                        "into one job, or use a Redis stream, which any number of jobs can read");
+    }
+    if (has_ended(reader)) {
+      (void)client_.write({"LOCK.RELEASE", lock_, *holder, "COUNT", "0"}).wait();
+    }
+    std::this_thread::sleep_for(kAcquirePause);
+  }
+}
+
+Result<std::string> QueueClaim::read_holder() {
+  const auto lock = client_.read({"LOCK.INFO", lock_}).wait();
+  RETURN_IF_ERROR(lock);
+  const Reply holders = field_in(*lock, "holders");
+  return holders.items.empty() ? std::string() : field_in(holders.items[0], "owner").text;
+}
+
+// The names of pools and jobs may contain slashes, so each way to split the name is tried.
+bool QueueClaim::has_ended(const std::string& reader) {
+  bool is_job = false;
+  for (size_t slash = reader.find('/', kJobOwner.size());
+       reader.starts_with(kJobOwner) && slash != std::string::npos;
+       slash = reader.find('/', slash + 1)) {
+    const std::string pool = reader.substr(kJobOwner.size(), slash - kJobOwner.size());
+    const std::string name = reader.substr(slash + 1);
+    const auto job = ask(client_, verbs::Info{name, pool}).wait();
+    if (job.ok() ? is_active(job->course.state) : job.status().code() != Code::kNotFound) {
+      return false;
+    }
+    is_job = true;
+  }
+  return is_job;
+}
+
+// A partitioned queue may fail to respond while one of its groups has no leader. That is no reason
+// to stop reading, and the next call tries again.
+Status QueueClaim::allow_all_deliveries() {
+  const auto queue = client_.read({"QUEUE.INFO", queue_}).wait();
+  if (!queue.ok() || field_in(*queue, "deliveries_max").integer == 0) {
+    return Status::success();
+  }
+  const Status status = client_.write({"QUEUE.SET", queue_, "DELIVERIES", "0"}).wait().status();
+  return status.code() != Code::kPermissionDenied
+             ? Status::success()
+             : status.saying(
+                   "restarts of the job would turn messages into dead letters, and it has no right "
+                   "to prevent that. Run: quorate queue set " +
+                   queue_ + " --deliveries-max 0");
+}
+
+}  // namespace quorate::stream

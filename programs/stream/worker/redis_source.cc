@@ -1,0 +1,228 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/stream/worker/redis_source.h"
+
+#include <algorithm>
+#include <chrono>
+#include <deque>
+#include <thread>
+#include <utility>
+#include <vector>
+
+#include "base/codec.h"
+#include "base/text.h"
+#include "programs/stream/connectors/decoder.h"
+#include "programs/stream/connectors/options.h"
+#include "programs/stream/connectors/table_query.h"
+
+namespace quorate::stream {
+namespace {
+
+// A stream without new entries is polled at this interval.
+constexpr auto kStreamPollInterval = std::chrono::milliseconds(20);
+
+// Returns the counters of the stream and the entries in a range of ids. A script reads both from
+// the same state, so a concurrent trim is never mistaken for a loss.
+constexpr const char* kReadScript = R"lua(
+if redis.call('EXISTS', KEYS[1]) == 0 then return {0, 0, '0-0', {}} end
+local reply, info = redis.call('XINFO', 'STREAM', KEYS[1]), {}
+for i = 1, #reply, 2 do info[reply[i]] = reply[i + 1] end
+return {info['entries-added'], info['length'], info['last-generated-id'],
+        redis.call('XRANGE', KEYS[1], '(' .. ARGV[1], ARGV[2], 'COUNT', ARGV[3])}
+)lua";
+
+struct StreamPage {
+  uint64_t added = 0;   // entries that were ever added to the stream
+  uint64_t length = 0;  // entries that it has now
+  std::string last_id;
+  std::vector<Reply> entries;  // each is an id and a list of fields and values
+};
+
+// Returns the value of a field as JSON for a column of this type. Redis has only strings.
+std::string json_of_field(const std::string& text, const std::string& type) {
+  std::deque<std::string> unescaped;
+  JsonScanner scanner(text, unescaped);
+  const bool is_json = type != "VARCHAR" && !type.starts_with("ENUM") && !text.empty() &&
+                       scanner.skip_value() && scanner.is_at_end();
+  return is_json ? text : json_text(text);
+}
+
+class RedisSource final : public Source {
+ public:
+  RedisSource(Client& client, kernel::Engine& engine, kernel::Table table)
+      : client_(client), engine_(engine), table_(std::move(table)), key_(name_in_cluster(table_)) {
+    for (const kernel::Column& column : read_table(table_).columns) {
+      names_.push_back(column.name);
+      types_.push_back(column.type);
+    }
+  }
+
+  // Sets the position for a job without a checkpoint.
+  Status open() {
+    const auto page = fetch(1);
+    RETURN_IF_ERROR(page);
+    const bool is_at_end = option(table_, "start") == "latest";
+    last_id_ = is_at_end ? page->last_id : "0-0";
+    passed_ = is_at_end ? page->added : page->added - page->length;
+    starts_at_oldest_ = !is_at_end;
+    if (option(table_, "stop") == "latest") {
+      stop_ = page->added;
+      stop_id_ = page->last_id;
+    }
+    return Status::success();
+  }
+
+  Result<bool> read(const kernel::Visit& visit) override {
+    if (!decoder_) {  // the used columns are only known once all queries are planned
+      auto decoder = Decoder::make(engine_, table_, "");
+      RETURN_IF_ERROR(decoder);
+      decoder_ = std::move(*decoder);
+    }
+    if (passed_ >= stop_) {
+      return false;
+    }
+    std::this_thread::sleep_until(ready_at_);
+    const auto page = fetch_next();
+    RETURN_IF_ERROR(page);
+    lag_ = page->added - passed_ - page->entries.size();
+    ready_at_ = std::chrono::steady_clock::now() + kStreamPollInterval * (lag_ == 0 ? 1 : 0);
+    RETURN_IF_ERROR(page->entries.empty() ? Status::success() : decode(page->entries, visit));
+    return true;
+  }
+
+  bool is_ready() const override { return std::chrono::steady_clock::now() >= ready_at_; }
+  uint64_t lag() const override { return lag_; }
+  std::vector<std::string> missing_columns() const override {
+    return decoder_ ? decoder_->missing_columns() : std::vector<std::string>();
+  }
+  std::vector<SkippedLine> take_skipped() override {
+    return decoder_ ? decoder_->take_skipped() : std::vector<SkippedLine>();
+  }
+  uint64_t skipped() const override {
+    return skipped_before_ + (decoder_ ? decoder_->skipped_lines() : 0);
+  }
+
+  Result<std::string> position() const override {
+    std::string bytes;
+    Writer writer(bytes);
+    writer.bytes(last_id_);
+    writer.varint(passed_);
+    writer.varint(stop_);
+    writer.bytes(stop_id_);
+    writer.varint(skipped());
+    return bytes;
+  }
+
+  Status resume(std::string_view position) override {
+    Reader reader(position);
+    last_id_ = reader.bytes();
+    passed_ = reader.varint();
+    stop_ = reader.varint();
+    stop_id_ = reader.bytes();
+    starts_at_oldest_ = false;
+    skipped_before_ = reader.varint();
+    return reader.done() ? Status::success()
+                         : Status(Code::kCorrupted, "the position in a stream is damaged");
+  }
+
+ private:
+  Result<StreamPage> fetch(uint64_t count) const {
+    auto reply =
+        client_
+            .read({"EVAL_RO", kReadScript, "1", key_, last_id_, stop_id_, std::to_string(count)}, 3)
+            .wait();
+    if (!reply.ok()) {
+      return reply.status().saying("the stream " + key_ + ": " + reply.status().message());
+    }
+    std::vector<Reply>& parts = reply->items;
+    if (parts.size() != 4) {
+      return Status(Code::kCorrupted, "the stream " + key_ + ": unexpected response");
+    }
+    return StreamPage{static_cast<uint64_t>(parts[0].integer),
+                      static_cast<uint64_t>(parts[1].integer), std::move(parts[2].text),
+                      std::move(parts[3].items)};
+  }
+
+  // Fails unless the stream still has every entry after the position.
+  Result<StreamPage> fetch_next() {
+    auto page = fetch(count_);
+    while (page.status().code() == Code::kTooLarge && count_ > 1) {
+      count_ /= 2;
+      page = fetch(count_);
+    }
+    RETURN_IF_ERROR(page);
+    // Producers may have trimmed the stream since open(). A new job has lost nothing by that.
+    if (std::exchange(starts_at_oldest_, false)) {
+      passed_ = page->added - page->length;
+    }
+    const uint64_t found = page->entries.size();
+    if (page->added < passed_ + found || page->length < page->added - passed_ ||
+        (found < count_ && passed_ + found < std::min(page->added, stop_))) {
+      return Status(Code::kNotFound,
+                    "entries of the stream " + key_ + " after " + last_id_ +
+                        " were trimmed or deleted before the job read them, or the stream was "
+                        "replaced. To accept the loss, give the table another name");
+    }
+    return page;
+  }
+
+  Status decode(const std::vector<Reply>& entries, const kernel::Visit& visit) {
+    std::vector<std::string> objects;
+    std::vector<Message> messages;
+    for (const Reply& entry : entries) {
+      const std::string_view id = entry.items.at(0).text;
+      objects.push_back(object_of(entry.items.at(1).items));
+      Message& message = messages.emplace_back();
+      message.key = id;
+      message.offset = static_cast<int64_t>(passed_++);
+      if (int64_t millis = 0;
+          read_whole(id.substr(0, id.find('-')), millis) && millis < kernel::kEndOfTime / 1'000) {
+        message.time = millis * 1'000;
+      }
+    }
+    last_id_ = entries.back().items[0].text;
+    const std::vector<std::string_view> lines(objects.begin(), objects.end());
+    return decoder_->push(lines, key_, 0, visit, messages);
+  }
+
+  // Converts an entry to a JSON object. Fields without a column are left out, so they may be
+  // binary.
+  [[nodiscard]] std::string object_of(const std::vector<Reply>& fields) const {
+    std::string object = "{";
+    for (size_t i = 0; i + 1 < fields.size(); i += 2) {
+      if (const size_t column = find_name(fields[i].text, names_).number;
+          column != FoundName::kNone) {
+        object += (object.size() == 1 ? "" : ",") + json_text(fields[i].text) + ":" +
+                  json_of_field(fields[i + 1].text, types_[column]);
+      }
+    }
+    return object + "}";
+  }
+
+  Client& client_;
+  kernel::Engine& engine_;
+  const kernel::Table table_;
+  const std::string key_;
+  std::vector<std::string> names_;  // of the columns that are read
+  std::vector<std::string> types_;
+  std::unique_ptr<Decoder> decoder_;
+  std::string last_id_ = "0-0";
+  uint64_t passed_ = 0;                     // the entries that were added up to last_id_
+  uint64_t stop_ = UINT64_MAX;              // the value of passed_ at which the source ends
+  std::string stop_id_ = "+";               // the id of the last entry before stop_
+  bool starts_at_oldest_ = false;           // the first read() begins with the oldest entry
+  uint64_t count_ = kernel::kBatchRowsMax;  // entries per request; lowered if they are too large
+  uint64_t lag_ = 0;
+  uint64_t skipped_before_ = 0;  // entries skipped before the restart
+  std::chrono::steady_clock::time_point ready_at_;
+};
+
+}  // namespace
+
+Result<std::unique_ptr<Source>> open_redis_source(Client& client, kernel::Engine& engine,
+                                                  const kernel::Table& table) {
+  auto source = std::make_unique<RedisSource>(client, engine, table);
+  RETURN_IF_ERROR(source->open());
+  return std::unique_ptr<Source>(std::move(source));
+}
+
+}  // namespace quorate::stream

@@ -1,0 +1,323 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Redis streams, hashes and sorted sets as sources and sinks, and the one reader of a queue."""
+import collections
+import itertools
+import json
+import signal
+import subprocess
+import sys
+
+import pytest
+import redis
+
+from cluster import BINARY, STEADY, Cluster
+from test_dangerous import ROOT, token_of
+from test_stream_cluster import Workers, pytestmark, quorate, status, wait_for, wait_until
+from test_stream_failures import processes_of, send
+from test_stream_jobs import submit
+
+assert pytestmark  # imported to skip under the same condition
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory):
+    with Cluster(tmp_path_factory.mktemp("redis") / "cluster", 1, settings=STEADY) as made:
+        yield made.start()
+
+
+@pytest.fixture
+def client(cluster):
+    with redis.Redis(port=cluster.running()[0].resp, decode_responses=True) as made:
+        yield made
+        for job in json.loads(quorate(cluster, "ls", "--json").stdout)["jobs"]:
+            quorate(cluster, "cancel", job["name"])
+        made.flushall()
+
+
+def run(cluster, directory, script, *options):
+    (directory / "job.sql").write_text(script)
+    return subprocess.run(
+        [BINARY, "stream", "run", "--cluster", f"127.0.0.1:{cluster.running()[0].resp}", *options,
+         "job.sql"], cwd=directory, capture_output=True, text=True, timeout=120, check=False)
+
+
+def add(client, stream, entries):
+    with client.pipeline(transaction=False) as pipeline:
+        for entry in entries:
+            pipeline.xadd(stream, entry)
+        return pipeline.execute()
+
+
+SCORES = "CREATE TABLE scores (player VARCHAR, points BIGINT) WITH (connector = 'stream');"
+BOARD = SCORES + """
+  CREATE MATERIALIZED VIEW board WITH (connector = 'sorted_set') AS
+    SELECT player, sum(points) AS total FROM scores GROUP BY player ORDER BY total DESC LIMIT 3;
+  CREATE MATERIALIZED VIEW players WITH (connector = 'hash') AS
+    SELECT player, count(*) AS games, sum(points) AS total FROM scores GROUP BY player;"""
+COPY = SCORES + "CREATE MATERIALIZED VIEW copy WITH (connector = 'stream') AS FROM scores;"
+
+
+@pytest.mark.parametrize("fault", ["kill", pytest.param("suspend", marks=pytest.mark.soak)])
+def test_two_jobs_read_a_stream_exactly_once_while_workers_fail(tmp_path, cluster, client, fault):
+    sent, suspended = [], []
+    with Workers(cluster, tmp_path) as workers:
+        submit(cluster, tmp_path, "board", BOARD, "--interval", "50ms")
+        submit(cluster, tmp_path, "copy", COPY, "--interval", "50ms", "--parallel", "2")
+        for turn in range(4):
+            workers.start("--slots", "2")
+            copied = client.xlen("copy")
+            for _ in range(2):  # the worker dies while the second half is on its way
+                points = range(len(sent), len(sent) + 1500)
+                sent += [{"player": f"p{n % 5 + turn}", "points": str(n)} for n in points]
+                add(client, "scores", sent[-1500:])
+                wait_until(lambda before=copied: client.xlen("copy") > before)
+            # Resume only the stale jobs. Their worker would kill them, so it stays suspended.
+            send(suspended[1:], signal.SIGCONT.value)
+            if turn < 3 and fault == "suspend":
+                suspended = processes_of(workers.running[-1])
+                send(suspended, signal.SIGSTOP.value)
+            elif turn < 3:
+                victim = workers.running.pop()
+                victim.kill()
+                victim.wait()
+        totals = collections.Counter()
+        for entry in sent:
+            totals[entry["player"]] += int(entry["points"])
+        wait_until(lambda: client.xlen("copy") >= len(sent)
+                   and client.zrevrange("board", 0, -1, withscores=True) == totals.most_common(3))
+        games = collections.Counter(entry["player"] for entry in sent)
+        wait_until(lambda: all(client.hgetall(f"players:{name}") == {
+            "player": name, "games": str(games[name]), "total": str(totals[name])}
+            for name in games))
+        assert [fields for _, fields in client.xrange("copy")] == sent
+
+
+def test_a_restart_does_not_repeat_the_entries_of_its_checkpoint(tmp_path, cluster, client):
+    add(client, "in", [{"n": n} for n in range(5)])
+    for turn in range(2):
+        done = run(cluster, tmp_path, """
+          CREATE TABLE t (n BIGINT) WITH (connector = 'stream', stream = 'in', stop = 'latest');
+          CREATE MATERIALIZED VIEW out WITH (connector = 'stream', maxlen = 6) AS FROM t;""",
+                   "--checkpoints", "state")
+        assert done.returncode == 0, done.stderr
+        client.xadd("out", {"n": f"other {turn}"})
+    assert [fields["n"] for _, fields in client.xrange("out")] == [*"01234", "other 0", "other 1"]
+
+
+@pytest.mark.parametrize("remove, is_lost", [
+    (lambda client, ids: client.xtrim("scores", minid=ids[3], approximate=False), False),
+    (lambda client, ids: client.xdel("scores", ids[1]), False),
+    (lambda client, ids: client.xtrim("scores", minid=ids[4], approximate=False), True),
+    (lambda client, ids: client.xdel("scores", ids[4]), True),
+    (lambda client, ids: client.delete("scores"), True)])
+def test_a_job_fails_if_unread_entries_are_gone(tmp_path, cluster, client, remove, is_lost):
+    """The job has read the first three entries when it stops."""
+    with Workers(cluster, tmp_path) as workers:
+        workers.start()
+        ids = add(client, "scores", [{"points": n} for n in range(3)])
+        submit(cluster, tmp_path, "copy", COPY)
+        wait_until(lambda: client.xlen("copy") == 3)
+        assert quorate(cluster, "cancel", "copy").returncode == 0
+        ids += add(client, "scores", [{"points": n} for n in range(3, 6)])
+        remove(client, ids)
+        assert quorate(cluster, "resume", "copy").returncode == 0
+        if is_lost:
+            assert "before the job read them" in wait_for(cluster, "copy", "failed")["error"]
+        else:
+            wait_until(lambda: client.xlen("copy") >= 6)
+        assert client.xlen("copy") == (3 if is_lost else 6)
+
+
+def test_a_later_entry_does_not_hide_a_deleted_one_before_the_stop(tmp_path, cluster, client):
+    """The function runs between the first page of entries and the second."""
+    ids = add(client, "in", [{"n": n} for n in range(20_000)])
+    done = run(cluster, tmp_path, f"""
+CREATE FUNCTION f(n BIGINT) RETURNS BIGINT LANGUAGE python AS $$
+import redis
+def f(n):
+    if n == 0:
+        with redis.Redis(port={cluster.running()[0].resp}) as client:
+            client.xdel("in", "{ids[-2]}")
+            client.xadd("in", {{"n": -1}})
+    return n
+$$;
+CREATE TABLE t (n BIGINT) WITH (connector = 'stream', stream = 'in', stop = 'latest');
+SELECT max(f(n)) FROM t;""")
+    assert done.returncode == 1 and "before the job read them" in done.stderr, done.stderr
+
+
+def test_a_new_job_begins_with_the_oldest_entry_of_a_capped_stream(tmp_path, cluster, client):
+    """The function trims the stream after the job has opened it, and before its first read."""
+    add(client, "z", [{"n": n} for n in range(5)])
+    done = run(cluster, tmp_path, f"""
+CREATE FUNCTION f(n BIGINT) RETURNS BIGINT LANGUAGE python AS $$
+import redis
+def f(n):
+    return redis.Redis(port={cluster.running()[0].resp}).xtrim("z", 2, approximate=False)
+$$;
+CREATE TABLE a (n BIGINT) WITH (connector = 'generator', values = 'n', rows = 1);
+CREATE TABLE z (n BIGINT) WITH (connector = 'stream', stop = 'latest');
+SELECT f(n) AS trimmed FROM a;
+FROM z;""")
+    assert done.stdout.split() == ['{"trimmed":3}', '{"n":3}', '{"n":4}'], done.stderr
+
+
+@pytest.mark.parametrize("connector", ["stream", "hash"])
+def test_the_rows_of_a_checkpoint_keep_their_fields(tmp_path, cluster, client, connector):
+    """A restart writes these rows again, even if the script has other columns by then."""
+    add(client, "in", [{"n": n} for n in range(2100)])  # the last checkpoint has the second page
+    for columns in ("n, 2 AS old", "n, 3 AS new, 4 AS more"):
+        done = run(cluster, tmp_path, f"""
+          CREATE TABLE t (n BIGINT) WITH (connector = 'stream', stream = 'in', stop = 'latest');
+          CREATE MATERIALIZED VIEW o WITH (connector = '{connector}') AS
+            SELECT {columns} FROM t;""",
+                   "--checkpoints", "state", "--interval", "3600000")
+        assert done.returncode == 0, done.stderr
+    last = client.hgetall("o:2099") or client.xrevrange("o", count=1)[0][1]
+    assert last == {"n": "2099", "old": "2"} and client.xlen("o") in (0, 2100)
+
+
+def test_values_keep_their_types_in_fields(tmp_path, cluster, client):
+    entry = {"id": "7", "text": 'a,"b"\n1', "digits": "007", "empty": "", "ok": "true", "x": "1.5",
+             "tags": '["a","b"]', "seen": "2026-01-01 10:00:00"}
+    client.xadd("in", {**entry, "unused": b"\xff"}, id="5000-1")
+    client.hset("h:7", "stale", 1)
+    done = run(cluster, tmp_path, """
+      CREATE TABLE t (id INT, text VARCHAR, digits VARCHAR, empty VARCHAR, ok BOOLEAN, x DOUBLE,
+                      tags VARCHAR[], seen TIMESTAMP, missing INT,
+                      entry AS (_key), added AS (_timestamp))
+        WITH (connector = 'stream', stream = 'in', stop = 'latest');
+      CREATE MATERIALIZED VIEW s WITH (connector = 'stream') AS FROM t;
+      CREATE MATERIALIZED VIEW h WITH (connector = 'hash', ttl = 1000) AS FROM t;
+      CREATE MATERIALIZED VIEW z
+        WITH (connector = 'sorted_set', key = 'concat(''z:'', id)', member = 'digits',
+              score = 'x') AS FROM t;""")
+    assert done.returncode == 0, done.stderr
+    entry.update(entry="5000-1", added="1970-01-01 00:00:05")
+    assert client.xrange("s")[0][1] == client.hgetall("h:7") == entry
+    assert client.ttl("h:7") > 0 and client.zrange("z:7", 0, -1, withscores=True) == [("007", 1.5)]
+
+
+def test_large_entries_are_read_in_smaller_pages(tmp_path, cluster, client):
+    add(client, "big", [{"text": "x" * 1_000_000}] * 20)
+    done = run(cluster, tmp_path, """
+      CREATE TABLE big (text VARCHAR) WITH (connector = 'stream', stop = 'latest');
+      SELECT length(text) AS n FROM big;""")
+    assert done.stdout == '{"n":1000000}\n' * 20, done.stderr
+
+
+@pytest.mark.parametrize("script, said", [
+    ("CREATE MATERIALIZED VIEW z WITH (connector = 'sorted_set') AS SELECT 'a', 9007199254740993",
+     "too large to be stored exactly"),
+    ("CREATE MATERIALIZED VIEW z WITH (connector = 'sorted_set') AS SELECT 'a', 'nan'::DOUBLE",
+     "must not be NaN"),
+    ("CREATE MATERIALIZED VIEW s WITH (connector = 'stream') AS SELECT NULL::INT", "needs a field"),
+    ("CREATE MATERIALIZED VIEW text WITH (connector = 'sorted_set') AS SELECT 'a', 1", "WRONGTYPE"),
+    ("CREATE MATERIALIZED VIEW text WITH (connector = 'stream') AS SELECT 1", "WRONGTYPE"),
+    ("CREATE TABLE text (n INT) WITH (connector = 'stream'); FROM text", "WRONGTYPE"),
+    ("CREATE TABLE h (n INT) WITH (connector = 'hash'); FROM h", "cannot be used as a source"),
+    ("CREATE TABLE a (n INT) WITH (connector = 'queue'); FROM a;"
+     "CREATE TABLE b (n INT) WITH (connector = 'queue', queue = 'a'); FROM b",
+     "reads the queue a")])
+def test_a_job_is_refused(tmp_path, cluster, client, script, said):
+    client.set("text", "x")
+    done = run(cluster, tmp_path, script)
+    assert done.returncode == 1 and said in done.stderr, done.stderr
+
+
+def counting(queue, result, value="n"):
+    return f"""CREATE TABLE e (n BIGINT) WITH (connector = 'queue', queue = '{queue}');
+               CREATE TABLE {result} (k VARCHAR, n BIGINT) WITH (connector = 'keys', value = 'n');
+               INSERT INTO {result} SELECT 'all', count({value}) FROM e;"""
+
+
+def test_a_queue_has_one_reading_job(tmp_path, cluster, client):
+    with Workers(cluster, tmp_path) as workers:
+        workers.start("--slots", "2")
+        submit(cluster, tmp_path, "a", counting("shared", "a"))
+        wait_until(lambda: client.get("a:all") == "0")
+        submit(cluster, tmp_path, "b", counting("shared", "b"))
+        for _ in range(20):
+            client.execute_command("QUEUE.PRODUCEMANY", "shared", *['{"n": 1}'] * 10)
+        assert "is read by stream/default/a" in wait_for(cluster, "b", "failed")["error"]
+        wait_until(lambda: client.get("a:all") == "200")
+        assert quorate(cluster, "cancel", "a").returncode == 0
+        submit(cluster, tmp_path, "c", counting("shared", "c"))
+        wait_until(lambda: client.get("c:all") == "0")
+        client.execute_command("QUEUE.PRODUCE", "shared", '{"n": 1}')
+        wait_until(lambda: client.get("c:all") == "1")
+
+
+def test_a_job_does_not_renew_its_claim_on_a_queue_that_it_has_left(tmp_path, cluster, client):
+    def holder(queue):
+        fields = client.execute_command("LOCK.INFO", f"stream/queue/{queue}") or []
+        return str(fields).partition("stream/default/moving")[2].partition("'")[0]
+    with Workers(cluster, tmp_path) as workers:
+        workers.start()
+        for queue in ("first", "second"):
+            submit(cluster, tmp_path, "moving", counting(queue, queue))
+            wait_until(lambda name=queue: client.get(f"{name}:all") == "0" and holder(name))
+            assert quorate(cluster, "cancel", "moving").returncode == 0
+        assert holder("first") != holder("second"), "one lease would cover both claims"
+
+
+def test_restarts_make_no_dead_letters(tmp_path, cluster, client):
+    client.execute_command("QUEUE.SET", "fragile", "DELIVERIES", 1)
+    client.execute_command("QUEUE.PRODUCEMANY", "fragile", *['{"n": 1}'] * 100)
+    with Workers(cluster, tmp_path) as workers:
+        workers.start("--python", sys.executable)
+        submit(cluster, tmp_path, "fragile", f"""
+CREATE FUNCTION f(n BIGINT) RETURNS BIGINT LANGUAGE python AS $$
+import os
+def f(n):
+    if not os.path.exists("{tmp_path}/crashed"):
+        os.mkdir("{tmp_path}/crashed")
+        os._exit(1)
+    return n
+$$;""" + counting("fragile", "f", "f(n)"))
+        wait_until(lambda: client.get("f:all") == "100", within=30)
+        assert status(cluster, "fragile")["attempt"] > 1
+
+
+def test_an_export_reports_that_it_cannot_write(tmp_path, cluster, client):
+    with Workers(cluster, tmp_path) as workers:
+        workers.start()
+        submit(cluster, tmp_path, "copy", COPY)
+        wait_until(lambda: status(cluster, "copy").get("checkpoint"))
+        (tmp_path / "state/job.sql").mkdir(parents=True)
+        done = subprocess.run([BINARY, "stream", "export", "copy", "--to", tmp_path / "state",
+                               "--cluster", workers.nodes],
+                              capture_output=True, text=True, check=False)
+    assert done.returncode == 1 and "cannot write" in done.stderr and client.ping()
+
+
+def test_a_job_has_only_the_rights_of_its_token(tmp_path, monkeypatch):
+    (tmp_path / "root.token").write_text(ROOT)
+    (tmp_path / "root.token").chmod(0o600)
+    settings = {"access.control": True, "access.root_token_file": str(tmp_path / "root.token")}
+    with Cluster(tmp_path / "cluster", 1, settings=settings) as secured:
+        node = secured.nodes[1]
+        node.start()
+        secured.wait(lambda: "" if node.ready() else "the node is not ready")
+        names = itertools.count()
+
+        def run_with(script, *grants):
+            monkeypatch.setenv("QUORATE_TOKEN", token_of(
+                node, f"job{next(names)}", *(f"--grant={grant}" for grant in grants)))
+            return run(secured, tmp_path, script)
+        copy = """
+          CREATE TABLE t (n INT) WITH (connector = 'stream', stream = 'in', stop = 'latest');
+          CREATE MATERIALIZED VIEW out WITH (connector = 'stream') AS FROM t;"""
+        with redis.Redis(port=node.resp, password=ROOT) as root:
+            root.xadd("in", {"n": 1})
+            grants = ["reader:kv:in", "writer:kv:out", "writer:kv:{out}"]
+            for lacking in (grants[1:], grants[::2], [*grants[:2], "reader:kv:{out}"]):
+                done = run_with(copy, *lacking)
+                assert done.returncode == 1 and root.xlen("out") == 0, done.stderr
+            done = run_with(copy, *grants)
+            assert done.returncode == 0 and root.xlen("out") == 1, done.stderr
+
+            root.execute_command("QUEUE.PRODUCE", "q", '{"n": 1}')
+            done = run_with("CREATE TABLE q (n INT) WITH (connector = 'queue'); FROM q LIMIT 1;",
+                            "writer:queue:q", "writer:lock:stream/")
+            assert "quorate queue set q --deliveries-max 0" in done.stderr

@@ -1,0 +1,113 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Materialized views that other queries read, the order of joins, and the functions of DuckDB."""
+import collections
+import json
+import subprocess
+
+import pytest
+
+from test_stream import ENGINE, pytestmark, rows, run
+
+assert pytestmark  # imported to skip under the same condition
+
+EVENTS = """CREATE TABLE e (n BIGINT, t TIMESTAMP) WITH (connector = 'generator', watermark = 't',
+              rows = 3000, rows_per_second = {}, values = 'n, make_timestamp(n * 10000)');"""
+QUERIES = """
+  CREATE {0} VIEW twice AS SELECT unnest([n, -n]) AS n, t FROM e WHERE n % 3 > 0;
+  CREATE {0} VIEW totals AS SELECT abs(n) % 7 AS k, count(*) AS c FROM twice GROUP BY k;
+  CREATE TABLE a (second BIGINT, n BIGINT) WITH (connector = 'file', path = 'a');
+  CREATE TABLE b (n BIGINT) WITH (connector = 'file', path = 'b');
+  CREATE TABLE c (c BIGINT, keys BIGINT) WITH (connector = 'file', path = 'c');
+  INSERT INTO a SELECT epoch(window_end), count(*) FROM tumble(twice, t, INTERVAL 1 SECOND)
+    GROUP BY window_end;
+  INSERT INTO b SELECT l.n FROM twice l JOIN twice r
+    ON l.n = r.n + 1 AND r.t BETWEEN l.t - INTERVAL 1 SECOND AND l.t;
+  INSERT INTO c SELECT c, count(*) FROM totals GROUP BY c;"""
+
+
+def results_in(directory):
+    counts = collections.Counter()
+    for name in "abc":
+        for row in map(json.loads, (directory / name).read_text().splitlines()):
+            counts[(name, *list(row.values())[:2])] += -1 if row.get("_deleted") else 1
+    return {row: count for row, count in counts.items() if count}
+
+
+@pytest.mark.parametrize("parallel", ["1", "2"])
+def test_a_materialized_view_gives_the_rows_of_a_view_despite_kills(tmp_path, parallel):
+    rows(run(tmp_path, EVENTS.format(0) + QUERIES.format("")))
+    expected = results_in(tmp_path)
+    (tmp_path / "job.sql").write_text(EVENTS.format(1500) + QUERIES.format("MATERIALIZED"))
+    command = [ENGINE, "run", "--checkpoints", "state", "--interval", "20", "--parallel", parallel,
+               "job.sql"]
+    for seconds in (0.5, 1, 120):
+        try:
+            done = subprocess.run(command, cwd=tmp_path, timeout=seconds, capture_output=True,
+                                  text=True, check=False)
+        except subprocess.TimeoutExpired:
+            continue
+        assert done.returncode == 0 and not done.stderr, done.stderr
+    assert results_in(tmp_path) == expected
+
+
+@pytest.mark.parametrize("old, new, said", [
+    ("n % 2 AS k", "(n % 2)::VARCHAR AS k", "the query into o has changed"),
+    ("'file', path = 'o'", "'stdout'", "the table o has another connector")])
+def test_a_checkpoint_does_not_fit_another_view_or_connector(tmp_path, old, new, said):
+    script = EVENTS.format(0) + """
+        CREATE MATERIALIZED VIEW v AS SELECT n % 2 AS k FROM e;
+        CREATE MATERIALIZED VIEW o WITH (connector = 'file', path = 'o') AS
+          SELECT k, count(*) AS n FROM v GROUP BY k;"""
+    for text, code in [(script, 0), (script, 0), (script.replace(old, new), 1)]:
+        (tmp_path / "job.sql").write_text(text)
+        done = subprocess.run([ENGINE, "run", "--checkpoints", "state", "job.sql"], cwd=tmp_path,
+                              capture_output=True, text=True, timeout=120, check=False)
+        assert done.returncode == code, done.stderr
+    assert said in done.stderr
+
+
+def test_a_materialized_view_is_computed_once(tmp_path):
+    done = run(tmp_path, EVENTS.format(0) + """
+        CREATE MATERIALIZED VIEW v AS SELECT uuid() AS id FROM e;
+        SELECT count(*) FROM v JOIN v AS w USING (id);""")
+    assert rows(done) == [(3000,)]
+
+
+@pytest.mark.parametrize("script, said", [
+    ("CREATE MATERIALIZED VIEW v AS FROM e;", "no query reads the materialized view v"),
+    ("CREATE MATERIALIZED VIEW v AS FROM e; INSERT INTO v FROM e;", "only its own query"),
+    ("CREATE OR REPLACE MATERIALIZED VIEW v AS FROM e;", "syntax error")])
+def test_a_materialized_view_is_refused(tmp_path, script, said):
+    done = run(tmp_path, EVENTS.format(0) + script)
+    assert done.returncode == 1 and said in done.stderr, done.stderr
+
+
+def test_inner_joins_are_ordered_to_avoid_a_cross_product(tmp_path):
+    tables = "".join(
+        f"CREATE TABLE {name} ({columns}) WITH (connector = 'generator', rows = 50, "
+        f"values = '{values}');"
+        for name, columns, values in [("users", "id INT", "n"), ("items", "id INT", "n * 2"),
+                                      ("orders", "u INT, i INT", "n, n")])
+    for joined in ("users u, items i, orders o WHERE",
+                   "users u CROSS JOIN items i JOIN orders o ON"):
+        query = f"SELECT * FROM {joined} o.u = u.id AND o.i = i.id AND u.id + i.id > 0;"
+        plan = run(tmp_path, tables + "EXPLAIN " + query).stdout
+        joins = [line for line in plan.splitlines() if "join" in line]
+        assert len(joins) == 2 and all(" = " in line for line in joins), plan
+        assert rows(run(tmp_path, tables + query)) == [(n,) * 4 for n in range(2, 50, 2)]
+
+
+@pytest.mark.parametrize("call, said", [("current_query()", "cannot call current_query()"),
+                                        ("bitstring_agg(n)", "BITSTRING_AGG(col, min, max)")])
+def test_a_function_that_cannot_run_on_a_stream_says_so(tmp_path, call, said):
+    done = run(tmp_path, EVENTS.format(0) + f"SELECT {call} FROM e")
+    assert done.returncode == 1 and said in done.stderr, done.stderr
+
+
+def test_functions_that_look_up_the_catalogue(tmp_path):
+    done = run(tmp_path, """CREATE TABLE e (l INT[]) WITH (connector = 'stdin');
+        SELECT list_sort(l), list_reverse_sort(l), list_grade_up(l) FROM e;
+        SELECT histogram(l[1])::VARCHAR FROM e;""", '{"l": [2, 3, 1]}')
+    assert done.returncode == 0, done.stderr
+    assert [list(json.loads(line).values()) for line in done.stdout.splitlines()] == [
+        [[1, 2, 3], [3, 2, 1], [3, 1, 2]], ["{2=1}"]]
