@@ -16,6 +16,7 @@
 #include "cli/client/http_client.h"
 #include "programs/stream/job.h"
 #include "programs/stream/worker/cluster_tables.h"
+#include "programs/stream/worker/flink_translate.h"
 #include "programs/stream/worker/run_job.h"
 #include "programs/stream/worker/worker.h"
 
@@ -280,7 +281,7 @@ int start(const Command& command, const Options& options) {
 
 // Validates scripts for `quorate stream submit`. The arguments are pairs of name and size, and the
 // texts are on standard input.
-int check_scripts(const std::vector<std::string>& words) {
+int check_scripts(const std::vector<std::string>& words, bool is_for_flink) {
   std::vector<quorate::stream::Script> scripts;
   for (size_t i = 0; i + 1 < words.size(); i += 2) {
     uint64_t size = 0;
@@ -297,7 +298,10 @@ int check_scripts(const std::vector<std::string>& words) {
   }
   (*engine)->only_check();
   const auto job = Job::make(scripts, Job::Output::kRefused, nullptr, std::move(*engine));
-  return job.ok() ? 0 : fail(job.status());
+  const quorate::Status status =
+      job.ok() && is_for_flink ? quorate::stream::flink::translate((*job)->statements()).status()
+                               : job.status();
+  return status.ok() ? 0 : fail(status);
 }
 
 }  // namespace
@@ -309,8 +313,8 @@ int main(int count, char** words) {
     return quorate::stream::run_assigned_job();
   }
   const std::vector<std::string> arguments(words + 1, words + count);
-  if (!arguments.empty() && arguments[0] == "check-scripts") {
-    return check_scripts({arguments.begin() + 1, arguments.end()});
+  if (!arguments.empty() && (arguments[0] == "check-scripts" || arguments[0] == "check-flink")) {
+    return check_scripts({arguments.begin() + 1, arguments.end()}, arguments[0] == "check-flink");
   }
   Options options;
   if (const char* const authority = std::getenv("QUORATE_TLS_AUTHORITY"); authority != nullptr) {

@@ -188,10 +188,10 @@ def test_a_job_that_is_far_behind_needs_no_place_for_its_rows(tmp_path, director
 FLINK = """
 CREATE TABLE visits (page VARCHAR, price DOUBLE, seen TIMESTAMP)
   WITH (connector = 'kafka', brokers = 'kafka:9092', watermark = 'seen - INTERVAL 2 SECOND');
-CREATE TABLE pages (page VARCHAR, price BIGINT, n BIGINT, seen TIMESTAMP)
+CREATE TABLE pages (page VARCHAR, price DOUBLE, n BIGINT, seen TIMESTAMP)
   WITH (connector = 'kafka', brokers = 'kafka:9092', key = 'page');
 -- The windows of Flink have another form.
-INSERT INTO pages SELECT page, sum(price)::BIGINT, count(*), window_end
+INSERT INTO pages SELECT page, sum(price)::DOUBLE, count(*), window_end
   FROM hop(visits, seen, INTERVAL 5 SECOND, INTERVAL '10 seconds') GROUP BY page, window_end;
 """
 
@@ -234,7 +234,8 @@ def test_flink_runs_a_job_and_the_cluster_follows_it(tmp_path, directory, keep):
         assert "WATERMARK FOR `seen` AS seen - INTERVAL '2' SECOND" in source
         assert "'properties.bootstrap.servers' = 'kafka:9092'" in source
         assert "'key.fields' = 'page'" in sink and "'key.format' = 'raw'" in sink
-        assert ("SELECT page, CAST(sum(price) AS BIGINT), count(*), window_end "
+        assert ("SELECT page, CAST(sum((price) * CAST(1 AS BIGINT)) AS DOUBLE), count(*), "
+                "window_end "
                 "FROM TABLE(hop(TABLE visits, DESCRIPTOR(seen), INTERVAL '5' SECOND, "
                 "INTERVAL '10' second)) "
                 "GROUP BY page, window_end, window_start") in " ".join(query.split())
@@ -279,7 +280,7 @@ def test_flink_runs_a_job_and_the_cluster_follows_it(tmp_path, directory, keep):
         assert quorate(cluster, "cancel", "pages").returncode == 0
 
         submit(cluster, tmp_path, "pages", FLINK.replace(", window_end;", ";").replace(
-            "window_end", "max(seen)"), "--runner", f"flink={flink.url}")
+            "window_end", "max(seen)"), "--runner", f"flink={flink.url}", "--no-check")
         wait_until(lambda: status(cluster, "pages")["state"] == "failed")
         assert "the rows of this query change" in status(cluster, "pages")["error"]
 
@@ -310,6 +311,37 @@ def test_jobs_in_flink_outlive_an_outage_of_the_gateway(tmp_path, directory, kee
         for job in ("first", "second"):
             wait_for(cluster, job, "finished")
         assert len(flink.jobs) == 2
+        keep(cluster)
+
+
+def test_flink_gets_all_of_a_job_or_nothing(tmp_path, directory, keep):
+    refused = [("watermark =", "keep = '1 hour', watermark =", "the option keep"),
+               ("watermark =", "settings = 'a=b', watermark =", "the option settings"),
+               ("watermark =", "on_error = 'skip', watermark =", "the option on_error"),
+               ("::DOUBLE", "::BIGINT", "a cast to BIGINT"), ("count(*)", "count(*) // 2", "//"),
+               ("sum(price)", "max(epoch_ms(seen))", "epoch_ms()"),
+               ("GROUP BY page, window_end", "GROUP BY ALL", "GROUP BY ALL"),
+               ("-- The", "CREATE MACRO m(a) AS a; --", "the statement CREATE MACRO m")]
+    with Gateway() as flink, Cluster(directory, count=1) as cluster, \
+            Workers(cluster.start(), tmp_path) as workers:
+        runner = ("--runner", f"flink={flink.url}")
+        for old, new, said in refused:
+            (tmp_path / "job.sql").write_text(FLINK.replace(old, new))
+            done = quorate(cluster, "submit", str(tmp_path / "job.sql"), *runner)
+            assert done.returncode == 1 and f"does not support {said}" in done.stderr, done.stderr
+        workers.start()
+        submit(cluster, tmp_path, "pages", FLINK.replace("watermark =", "idle = 9, watermark =")
+               .replace("sum(price)::DOUBLE", "avg(price) + count(*) / 2"),
+               *runner, "--parallel", "8")
+        wait_until(lambda: flink.jobs)
+        source, _, query = flink.statements
+        assert flink.settings["parallelism.default"] == "8"
+        assert "'scan.watermark.idle-timeout' = '9 s'" in source
+        assert "avg((price) * 1E0) + count(*) * 1E0 / 2" in query
+        assert "cannot be rescaled" in quorate(cluster, "rescale", "pages", "2").stderr
+        done = quorate(cluster, "submit", str(tmp_path / "pages.sql"), "--name", "other", "--from",
+                       "pages")
+        assert "into or out of Flink" in done.stderr
         keep(cluster)
 
 

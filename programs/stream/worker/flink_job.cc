@@ -10,6 +10,7 @@
 #include <atomic>
 #include <chrono>
 #include <csignal>
+#include <cstdlib>
 #include <map>
 #include <memory>
 #include <string>
@@ -19,8 +20,7 @@
 #include "base/status.h"
 #include "base/text.h"
 #include "cli/client/http_client.h"
-#include "programs/stream/job_functions.h"
-#include "programs/stream/kernel/engine.h"
+#include "programs/stream/job.h"
 #include "programs/stream/worker/cluster_checkpoints.h"
 #include "programs/stream/worker/flink_translate.h"
 
@@ -236,6 +236,8 @@ OpenGateway open(const Assignment& assignment) {
   return flink::Gateway::open(
       assignment.runner.substr(kFlink.size()),
       {{"pipeline.name", name_of(assignment)},
+       {"parallelism.default", std::to_string(assignment.parallel)},
+       {"table.local-time-zone", "UTC"},
        {"execution.checkpointing.interval",
         std::to_string(std::max(assignment.interval_ms, kIntervalMillisMin)) + " ms"}});
 }
@@ -256,15 +258,14 @@ Result<std::string> start(flink::Gateway& gateway, const Assignment& assignment)
       RETURN_IF_ERROR(gateway.stop(job.id));
     }
   }
-  // With this, a script that uses Python or get_key() can be parsed, so that translate() can reject
-  // it with a clear message.
-  JobFunctions functions("", nullptr);
-  const auto engine = kernel::Engine::open();
-  RETURN_IF_ERROR(engine);
-  RETURN_IF_ERROR((*engine)->connect(functions));
-  const auto statements = (*engine)->read(assignment.job, assignment.script);
-  RETURN_IF_ERROR(statements);
-  const auto translated = flink::translate(*statements);
+  if (std::getenv("QUORATE_KAFKA_SETTINGS") != nullptr) {
+    return Status(
+        Code::kInvalidArgument,
+        "the runner for Flink does not support QUORATE_KAFKA_SETTINGS, which this worker has");
+  }
+  const auto job = Job::make({{assignment.job, assignment.script}}, Job::Output::kRefused);
+  RETURN_IF_ERROR(job);
+  const auto translated = flink::translate((*job)->statements());
   RETURN_IF_ERROR(translated);
   return gateway.submit(*translated);
 }

@@ -8,6 +8,7 @@
 #include <span>
 #include <utility>
 
+#include "programs/stream/connectors/csv.h"
 #include "programs/stream/connectors/options.h"
 
 namespace quorate::stream::flink {
@@ -68,7 +69,8 @@ bool Word::is(std::string_view word) const {
 }
 
 Result<Words> words_of(std::string_view sql) {
-  constexpr std::string_view kLongSigns[] = {"::", "<=", ">=", "<>", "!=", "||", "//"};
+  constexpr std::string_view kLongSigns[] = {"::", "<=", ">=", "<>", "!=", "||",
+                                             "//", "**", "->", "<<", ">>"};
   Words words;
   size_t at = 0;
   while (true) {
@@ -123,7 +125,32 @@ using Span = std::span<const Word>;
 using Options = std::map<std::string, std::string>;
 
 Status no_counterpart(const std::string& what) {
-  return Status(Code::kInvalidArgument, "Flink has no equivalent of " + what);
+  return Status(Code::kInvalidArgument, "the runner for Flink does not support " + what);
+}
+
+bool is_among(const Word& word, std::initializer_list<std::string_view> words) {
+  return std::ranges::any_of(words, [&word](std::string_view one) { return word.is(one); });
+}
+
+// Fails unless the word means the same in Flink. `is_call` is true if a parenthesis follows.
+Status check_word(const Word& word, bool is_call) {
+  const bool is_function = is_among(word, {"abs", "ceil", "coalesce", "count", "floor", "lower",
+                                           "max", "min", "nullif", "upper"});
+  const bool is_keyword =
+      is_among(word, {"all",    "and",  "as",     "between", "by",   "case", "distinct", "else",
+                      "filter", "from", "having", "in",      "join", "not",  "on",       "or",
+                      "select", "then", "union",  "using",   "when", "where"});
+  if (is_call && word.kind != Word::Kind::kSign && !is_function && !is_keyword) {
+    return no_counterpart(word.text + "()");
+  }
+  const bool is_sign = is_among(
+      word, {"(", ")", ",", ".", "*", "+", "-", "%", "=", "<", ">", "<=", ">=", "<>", "||"});
+  if (word.kind == Word::Kind::kSign ? !is_sign
+                                     : is_among(word, {"asof", "collate", "glob", "ilike", "limit",
+                                                       "order", "qualify", "similar"})) {
+    return no_counterpart(word.text);
+  }
+  return Status::success();
 }
 
 Word sign(std::string text, bool is_behind_space = false) {
@@ -190,19 +217,34 @@ class Query {
     if (word.is("DISTINCT") && at + 1 < words.size() && words[at + 1].is("ON")) {
       return no_counterpart("DISTINCT ON");
     }
-    if (is_call && word.is("get_key")) {
-      return no_counterpart("get_key()");
+    if (is_call && (word.is("avg") || word.is("sum"))) {
+      return aggregate(words, at, result);
     }
-    if (is_call && word.is("unnest")) {
-      return no_counterpart("unnest, because this runner has no columns with lists");
+    if (word.is("/") || word.is("!=")) {  // Flink would divide two integers without a fraction
+      result.push_back(sign(word.is("/") ? "* 1E0 /" : "<>", true));
+      return size_t{1};
     }
-    for (const std::string_view name : {"QUALIFY", "ASOF"}) {
-      if (word.is(name)) {
-        return no_counterpart(std::string(name));
-      }
-    }
+    const bool is_target = at > 0 && words[at - 1].is("INTO");
+    RETURN_IF_ERROR(check_word(word, is_call && !is_target));
     result.push_back(word);
     return size_t{1};
+  }
+
+  // In Flink, the sum and the average of integers have the type of their argument. A product with a
+  // wider 1 avoids the overflow of the sum, and keeps the fraction of the average.
+  Result<size_t> aggregate(Span words, size_t at, Words& result) {
+    const size_t end = end_of_bracket(words, at + 1);
+    const size_t begin = at + (words[at + 2].is("DISTINCT") ? 3 : 2);
+    const auto argument = translate(words.subspan(begin, end - begin - 1));
+    RETURN_IF_ERROR(argument);
+    const Span head = words.subspan(at, begin - at);
+    result.insert(result.end(), head.begin(), head.end());
+    result.push_back(sign("("));
+    result.insert(result.end(), argument->begin(), argument->end());
+    result.push_back(sign(")"));
+    result.push_back(sign(words[at].is("avg") ? "* 1E0" : "* CAST(1 AS BIGINT)", true));
+    result.push_back(sign(")"));
+    return end - at;
   }
 
   // Rewrites INTERVAL 10 SECOND and INTERVAL '10 seconds' as INTERVAL '10' SECOND.
@@ -309,9 +351,11 @@ class Query {
     }
     const bool is_behind_space = std::exchange(result[begin].is_behind_space, false);
     result.insert(result.begin() + static_cast<ptrdiff_t>(begin), sign("CAST(", is_behind_space));
-    const auto type = type_of(words[at + 1].text);
-    RETURN_IF_ERROR(type);
-    result.push_back(sign("AS " + *type + ")", true));
+    // Flink truncates a fraction where DuckDB rounds it, and formats numbers and times differently.
+    if (!words[at + 1].is("DOUBLE")) {
+      return no_counterpart("a cast to " + words[at + 1].text);
+    }
+    result.push_back(sign("AS DOUBLE)", true));
     return size_t{2};
   }
 
@@ -319,11 +363,17 @@ class Query {
   // Maps a type name of DuckDB to that of Flink.
   static Result<std::string> type_of(const std::string& type) {
     constexpr std::pair<std::string_view, std::string_view> kTypes[] = {
-        {"BOOLEAN", "BOOLEAN"}, {"TINYINT", "TINYINT"}, {"SMALLINT", "SMALLINT"},
-        {"INTEGER", "INT"},     {"INT", "INT"},         {"BIGINT", "BIGINT"},
-        {"FLOAT", "FLOAT"},     {"DOUBLE", "DOUBLE"},   {"VARCHAR", "STRING"},
-        {"TEXT", "STRING"},     {"DATE", "DATE"},       {"TIMESTAMP", "TIMESTAMP(3)"},
-        {"BLOB", "BYTES"}};
+        {"BOOLEAN", "BOOLEAN"},
+        {"TINYINT", "TINYINT"},
+        {"SMALLINT", "SMALLINT"},
+        {"INTEGER", "INT"},
+        {"INT", "INT"},
+        {"BIGINT", "BIGINT"},
+        {"DOUBLE", "DOUBLE"},
+        {"VARCHAR", "STRING"},
+        {"TEXT", "STRING"},
+        {"DATE", "DATE"},
+        {"TIMESTAMP", "TIMESTAMP(3)"}};
     if (type.starts_with("DECIMAL")) {
       return type;
     }
@@ -345,21 +395,24 @@ class Query {
 };
 
 Result<Options> kafka_options(const kernel::Table& table) {
-  if (!option(table, "value").empty()) {
-    return no_counterpart("the option value");
-  }
   const std::string topic = option(table, "topic");
-  Options options = {{"connector", "kafka"},
-                     {"topic", topic.empty() ? table.name : topic},
-                     {"properties.bootstrap.servers", option(table, "brokers")},
-                     {"scan.startup.mode",
-                      option(table, "start") == "latest" ? "latest-offset" : "earliest-offset"},
-                     {"sink.delivery-guarantee", "exactly-once"},
-                     {"sink.transactional-id-prefix", "quorate-" + table.name},
-                     // The timeout of Flink's Kafka transactions must be longer than a checkpoint
-                     // takes, but must not exceed the maximum that the brokers allow.
-                     {"properties.transaction.timeout.ms", "600000"},
-                     {"properties.isolation.level", "read_committed"}};
+  Options options = {
+      {"connector", "kafka"},
+      {"topic", topic.empty() ? table.name : topic},
+      {"properties.bootstrap.servers", option(table, "brokers")},
+      {"scan.startup.mode",
+       option(table, "start") == "latest" ? "latest-offset" : "earliest-offset"},
+      {"sink.delivery-guarantee",
+       option(table, "delivery") == "at_least_once" ? "at-least-once" : "exactly-once"},
+      {"sink.transactional-id-prefix", "quorate-" + table.name},
+      // The timeout of Flink's Kafka transactions must be longer than a checkpoint takes, but must
+      // not exceed the maximum that the brokers allow.
+      {"properties.transaction.timeout.ms", "600000"},
+      {"properties.isolation.level", "read_committed"}};
+  if (!table.event_time.empty()) {
+    const std::string idle = option(table, "idle");
+    options["scan.watermark.idle-timeout"] = (idle.empty() ? "5" : idle) + " s";
+  }
   if (option(table, "stop") == "latest") {
     options["scan.bounded.mode"] = "latest-offset";
   }
@@ -380,39 +433,76 @@ Result<Options> kafka_options(const kernel::Table& table) {
 Result<Options> options_of(const kernel::Table& table) {
   const std::string connector = option(table, "connector");
   const std::string format = option(table, "format") == "csv" ? "csv" : "json";
-  if (const std::string unit = option(table, "timestamps"); !unit.empty() && unit != "text") {
-    return no_counterpart("the option timestamps");
+  static const std::set<std::string> kCarried = {"brokers", "connector", "delivery", "format",
+                                                 "header",  "idle",      "key",      "path",
+                                                 "start",   "stop",      "topic",    "watermark"};
+  for (const auto& [name, value] : table.options) {
+    if (!kCarried.contains(name)) {
+      return no_counterpart("the option " + name + " of table " + table.name);
+    }
+  }
+  if (has_header(table)) {
+    return no_counterpart("the header of a CSV file: set header = 'false' for table " + table.name);
   }
   if (!table.key.empty() && !table.is_changing) {
     return no_counterpart("the PRIMARY KEY of table " + table.name + ": use the option key");
   }
-  if (table.state_ttl > 0) {
-    return no_counterpart("the option state_ttl, which goes by event time");
-  }
   if (!table.computed.empty() || !table.arrival.empty()) {
     return no_counterpart("a computed column of table " + table.name);
   }
-  if (table.is_changing || table.rotate > 0) {
-    return no_counterpart("table " + table.name +
-                          (table.is_changing ? ", whose rows change," : ", whose files rotate,"));
+  if (table.is_changing) {
+    return no_counterpart("table " + table.name + ", whose rows change");
   }
   Result<Options> options = Options();
   if (connector == "kafka") {
     options = kafka_options(table);
   } else if (connector == "file") {
     options = Options{{"connector", "filesystem"}, {"path", option(table, "path")}};
-  } else if (connector == "stdout") {
-    return Options{{"connector", "print"}};
   } else {
     return no_counterpart("the connector " + connector + " of table " + table.name +
                           "; it can read and write kafka and file");
   }
   RETURN_IF_ERROR(options);
   (*options)["format"] = format;
-  if (option(table, "on_error") == "skip") {
-    (*options)[format + ".ignore-parse-errors"] = "true";
-  }
   return options;
+}
+
+// Fails if the statement needs anything besides streams, windows and joins with final rows.
+Status check_statement(const kernel::Statement& statement, const std::set<std::string>& tables) {
+  using enum kernel::Node::Kind;
+  if (statement.kind == kernel::Statement::Kind::kFunction) {
+    return no_counterpart("a function in Python");
+  }
+  const auto words = words_of(statement.text);
+  RETURN_IF_ERROR(words);
+  const bool is_view = words->size() > 1 && (*words)[0].is("CREATE") && (*words)[1].is("VIEW");
+  if (words->empty()) {  // only the table of a materialized view has no text of its own
+    return no_counterpart("a materialized view");
+  }
+  if (statement.kind == kernel::Statement::Kind::kOther && !is_view) {
+    const auto end = words->begin() + std::min<ptrdiff_t>(std::ssize(*words), 3);
+    return no_counterpart("the statement " + text_of({words->begin(), end}));
+  }
+  if (statement.plan.is_updating()) {
+    return Status(Code::kInvalidArgument,
+                  "the rows of this query change, and the runner for Flink writes only final ones. "
+                  "Group by a window, or use a worker");
+  }
+  if (!statement.plan.obstacle.empty()) {
+    return no_counterpart("a query that waits for the end of its input");
+  }
+  for (const kernel::Node& node : statement.plan.nodes) {
+    if (node.kind == kSource && !tables.contains(node.table)) {
+      // A source that the script has not declared is a T_late or T_skipped table.
+      return no_counterpart("the table " + node.table);
+    }
+    constexpr kernel::Node::Kind kKnown[] = {kSource, kMap,     kAggregate, kExpand, kUnion,
+                                             kTimed,  kSession, kJoin,      kQuery};
+    if (std::ranges::count(kKnown, node.kind) == 0) {
+      return no_counterpart("the step '" + node.text.substr(0, node.text.find('\n')) + "'");
+    }
+  }
+  return Status::success();
 }
 
 }  // namespace
@@ -455,29 +545,18 @@ Result<std::vector<std::string>> translate(const std::vector<kernel::Statement>&
   std::string queries;
   std::set<std::string> tables;
   for (const kernel::Statement& statement : statements) {
-    if (statement.kind == kernel::Statement::Kind::kFunction) {
-      return no_counterpart("a function in Python");
-    }
-    for (const kernel::Node& node : statement.plan.nodes) {
-      if (node.kind == kernel::Node::Kind::kSource && !tables.contains(node.table)) {
-        // A source that the script has not declared is a T_late or T_skipped table.
-        return no_counterpart("the table " + node.table);
-      }
+    if (const Status known = check_statement(statement, tables); !known.ok()) {
+      return statement.place.empty() ? known : kernel::error_at(statement.place, known);
     }
     tables.insert(statement.table.name);
     const auto text = statement.kind == kernel::Statement::Kind::kTable ? translate(statement.table)
                                                                         : translate(statement.text);
-    RETURN_IF_ERROR(text);
+    RETURN_IF_ERROR(kernel::error_at(statement.place, text.status()));
     if (statement.kind != kernel::Statement::Kind::kQuery) {
       result.push_back(*text);
     } else if (statement.target.empty()) {
       return Status(Code::kInvalidArgument,
                     "a job in Flink has no standard output: use INSERT INTO a table");
-    } else if (statement.plan.is_updating()) {
-      return Status(Code::kInvalidArgument,
-                    statement.place +
-                        ": the rows of this query change, and the runner for Flink "
-                        "writes only final ones. Group by a window, or use a worker");
     } else {
       queries += *text + ";\n";
     }

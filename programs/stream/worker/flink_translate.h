@@ -4,10 +4,11 @@
 //   WITH (watermark = 'seen - INTERVAL 2 SECOND')   WATERMARK FOR `seen` AS seen - INTERVAL '2' ...
 //   tumble(visits, seen, INTERVAL 10 SECOND)        TABLE(tumble(TABLE visits, DESCRIPTOR(seen), ..
 //   GROUP BY page, window_end                       GROUP BY page, window_end, window_start
-//   price::BIGINT                                   CAST(price AS BIGINT)
+//   price::DOUBLE                                   CAST(price AS DOUBLE)
+//   total / n                                       total * 1E0 / n
 //
-// Constructs that have no equivalent in Flink are rejected here. Function calls are passed through,
-// and Flink rejects those that it does not know.
+// Only the options, operators, functions and signs that are listed as having the same meaning in
+// Flink are accepted. Any other is rejected by name.
 #pragma once
 
 #include <string>

@@ -45,9 +45,10 @@ struct Script {
 
 // Runs quorate-stream to check the scripts; it prints any errors. Returns false only if it found
 // errors. If the check cannot run, for example because the program is not installed, returns true.
-bool are_right(const std::vector<Script>& scripts) {
+bool are_right(const std::vector<Script>& scripts, bool is_for_flink) {
   const File input(std::tmpfile());
-  std::vector<std::string> words = {std::string(kEngine.name), "check-scripts"};
+  std::vector<std::string> words = {std::string(kEngine.name),
+                                    is_for_flink ? "check-flink" : "check-scripts"};
   for (const Script& script : scripts) {
     words.insert(words.end(), {script.name, std::to_string(script.text.size())});
     if (input == nullptr ||
@@ -92,8 +93,7 @@ Exit submit(Session& session) {
     scripts.push_back({path, *text});
     script += *text + "\n";
   }
-  // A job for Flink (--runner) is not checked, because it may use functions that our engine lacks.
-  if (!arguments.has("--no-check") && !arguments.value("--runner") && !are_right(scripts)) {
+  if (!arguments.has("--no-check") && !are_right(scripts, arguments.has("--runner"))) {
     session.io().error("Nothing was submitted. To submit it without this check: --no-check\n");
     return Exit::kRefused;
   }
