@@ -12,8 +12,10 @@ import statistics
 import subprocess
 import sys
 import urllib.parse
+import uuid
 
 import pytest
+import redis
 
 from cluster import BINARY, STEADY, Cluster
 from test_stream import ENGINE, ROOT, rows, run
@@ -231,6 +233,52 @@ def test_a_key_that_is_no_text_needs_its_kind(tmp_path):
     assert counts(kind="JSON") == [{"key": [1, "a"], "n": 2}]
 
 
+@pytest.mark.parametrize("parallel", [1, 2])
+def test_a_step_runs_once_for_all_of_its_readers(tmp_path, parallel):
+    job = streams.Job("shared")
+    named = source(job, tmp_path, "in", range(300)).map(lambda row: {"id": uuid.uuid4().hex},
+                                                        {"id": str})
+    results = {"a": named, "b": named.map(lambda row: row), "c": named.join(named, on="id"),
+               "d": named.window(streams.tumble(100)).aggregate(id=streams.max("id"))}
+    for name, stream in results.items():
+        stream.sink(name, connector="file", path=tmp_path / name)
+    job.run(parallel=parallel, program=BINARY)
+    a, b, c, d = ([row[-1] for row in read_lines(tmp_path / name)] for name in results)
+    assert len(set(a)) == 300 and a == b == c and len(d) == 3 and set(d) < set(a)
+
+
+def test_streams_are_united_and_reduced(tmp_path):
+    job = streams.Job("reduced")
+    both = source(job, tmp_path, "a", range(0, 20, 2)).union(
+        source(job, tmp_path, "b", range(1, 20, 2)))
+    reduced = both.key_by("k").window(streams.tumble(10)).reduce(
+        lambda left, right: {**right, "v": left["v"] * 100 + right["v"]})
+    assert sorted((row["k"], row["v"]) for row in reduced.collect(program=BINARY)) == [
+        (0, 30609), (0, 121518), (1, 10407), (1, 10131619), (2, 20508), (2, 111417)]
+
+
+def invert(row):
+    divisor = row["v"]
+    return {**row, "v": 1 // divisor}
+
+
+def test_errors_name_the_step_and_its_line(tmp_path):
+    stream = source(streams.Job("wrong"), tmp_path, "a", [0])
+    with pytest.raises(streams.JobFailed) as failed:
+        stream.map(invert).collect(program=BINARY)
+    said = str(failed.value)
+    assert f"the step map invert (test_stream_python.py:{failed.tb.tb_lineno})" in said
+    line = invert.__code__.co_firstlineno + 2
+    assert f'{__file__}", line {line}, in invert\n    return {{' in said
+    assert "_step" not in said and "RETURNS" not in said and 'on_error="skip"' in said
+
+
+def test_a_decimal_that_python_returns_is_not_rounded(tmp_path):
+    done = run(tmp_path, NUMBERS.format(1) + function("f(x BIGINT) RETURNS DECIMAL(4, 1)",
+                                                      "return 1.25") + "SELECT f(n) FROM t")
+    assert done.returncode == 1 and "does not fit" in done.stderr
+
+
 DIGITS = re.compile(r"\d")
 
 
@@ -293,6 +341,29 @@ def submit(cluster, directory, name, body, *options):
 
 def test_a_job_of_the_builder_runs_in_a_cluster(tmp_path, fleet):
     run_example(tmp_path, "latency", f"127.0.0.1:{fleet[0].running()[0].http}")
+
+
+def test_the_builder_checks_a_job_and_knows_its_keys_and_steps(fleet):
+    node = fleet[0].running()[0]
+    nodes = f"127.0.0.1:{node.http}"
+
+    def sums(**options):
+        job = streams.Job("sums")
+        numbers = job.source("numbers", {"n": int}, connector="generator", values="n",
+                             rows_per_second=100)
+        pairs = numbers.map(lambda row: {"a": row["n"] % 2, "b": 7}, {"a": int, "b": int})
+        pairs.key_by("a", "b").aggregate(n=streams.count()).sink("sums", **options)
+        return job
+    with pytest.raises(streams.JobFailed, match="has no option path"):
+        sums(connector="keys", path="x").submit(nodes, program=BINARY)
+    with sums(connector="keys").submit(nodes, interval=0.05, program=BINARY) as job, \
+            redis.Redis(port=node.resp) as client:
+        wait_until(lambda: client.get("sums:1:7"))
+        text = wait_until(lambda: "STEP" in (said := quorate(fleet[0], "status", "sums").stdout)
+                          and said)
+        assert "map (test_stream_python.py:" in text and "_made" not in text, text
+        assert job.status()["interval_ms"] == 50
+        job.cancel()
 
 
 def test_a_job_begins_with_a_savepoint_that_the_client_has_made(fleet):

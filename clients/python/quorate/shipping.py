@@ -18,6 +18,37 @@ from typing import Any, Dict, Iterator, List, Set, Tuple, Union
 
 Definition = Union[ast.FunctionDef, ast.Lambda]
 
+# Evaluates the result of source_of(). Each statement of a function gets its original file, line and
+# text back, so that a traceback points into the user's program.
+LOADER = """\
+def _step_load(name, *lines):
+    import ast, linecache
+    def define(source, file, places):
+        tree = ast.parse(source)
+        shown = linecache.cache.setdefault(file, (0, None, [], file))[2]
+        statements = [node for node in ast.walk(tree) if isinstance(node, ast.stmt)]
+        for statement, (line, text) in zip(statements, places):
+            shown += [""] * (line - len(shown))
+            shown[line - 1] = text
+            for node in ast.walk(statement):
+                if hasattr(node, "lineno"):
+                    node.lineno = node.end_lineno = line
+                    node.col_offset = node.end_col_offset = -1
+        exec(compile(tree, file, "exec"), space)
+    space = {"__name__": __name__, "_step_define": define}
+    exec("\\n".join(lines), space)
+    return space[name]
+"""
+
+
+def source_of(function: Any) -> str:
+    """Returns an expression that evaluates to a copy of the function, in a module with LOADER."""
+    is_named = isinstance(function, types.FunctionType) and function.__name__.isidentifier()
+    name = function.__name__ if is_named else "_function"
+    module = Module()
+    module.add(name, function)
+    return f"_step_load({name!r},\n" + "".join(f"    {line!r},\n" for line in module.lines) + ")"
+
 
 def _codes(code: types.CodeType) -> Iterator[types.CodeType]:
     yield code
@@ -77,7 +108,7 @@ class Module:
     contents."""
 
     def __init__(self) -> None:
-        self._lines: List[str] = []
+        self.lines: List[str] = []
         self._values: Dict[str, Any] = {}
         self._homes: Set[str] = {"__main__"}
 
@@ -86,23 +117,20 @@ class Module:
             self._homes.add(function.__module__)
         self._bind(name, function)
 
-    def text(self) -> str:
-        return "".join(line + "\n" for line in self._lines)
-
     def _bind(self, name: str, value: Any) -> None:
         if name in self._values:
             if self._values[name] is not value:
-                raise ValueError(f"the functions of one step use the name {name} for different "
+                raise ValueError(f"the functions of a step use the name {name} for different "
                                  "values; rename one of them")
             return
         self._values[name] = value
         if isinstance(value, types.ModuleType):
-            self._lines.append(f"import {value.__name__} as {name}")
+            self.lines.append(f"import {value.__name__} as {name}")
         elif isinstance(value, types.FunctionType) and (
                 value.__globals__.get("__name__") in self._homes or "<" in value.__qualname__):
             self._define(name, value)
         else:
-            self._lines.append(f"{name} = {self._expression(name, value)}")
+            self.lines.append(f"{name} = {self._expression(name, value)}")
 
     def _define(self, name: str, function: types.FunctionType) -> None:
         node, code = _definition_of(function), function.__code__
@@ -120,11 +148,14 @@ class Module:
         self._import_parts(node, used)
         if isinstance(node, ast.FunctionDef):
             node.name, node.returns = name, None
-        self._lines.append(("" if isinstance(node, ast.FunctionDef) else f"{name} = ")
-                           + ast.unparse(node))
+        source = ("" if isinstance(node, ast.FunctionDef) else f"{name} = ") + ast.unparse(node)
+        numbers = [one.lineno for one in ast.walk(node) if isinstance(one, ast.stmt)]
+        places = [(line, linecache.getline(code.co_filename, line))
+                  for line in numbers or [node.lineno]]
+        self.lines.append(f"_step_define({source!r}, {code.co_filename!r}, {places!r})")
         for defaults in ("__defaults__", "__kwdefaults__"):
             if value := getattr(function, defaults):
-                self._lines.append(f"{name}.{defaults} = {self._expression(name, value)}")
+                self.lines.append(f"{name}.{defaults} = {self._expression(name, value)}")
 
     def _import_parts(self, node: Definition, used: Dict[str, Any]) -> None:
         """Imports the submodules that the function uses, because importing a package such as urllib
@@ -135,7 +166,7 @@ class Module:
                 if inspect.ismodule(used.get(first)):
                     module = f"{used[first].__name__}.{rest}"
                     if module in sys.modules:
-                        self._lines.append(f"__import__({module!r})")
+                        self.lines.append(f"__import__({module!r})")
 
     def _expression(self, name: str, value: Any) -> str:
         try:

@@ -1,16 +1,21 @@
 # SPDX-License-Identifier: Apache-2.0
 """Jobs over streams of events, written in Python (docs/guide/streams-python.md).
 
-A job is compiled to an SQL script. Consecutive Python steps are fused into one SQL function.
+A job is a graph of nodes, which is compiled to an SQL script. Consecutive Python steps are fused
+into one SQL function. A node that calls Python and has several readers becomes a materialized view,
+so that it runs once for each row.
 """
 from __future__ import annotations
 
 import collections
 import datetime
+import inspect
+import itertools
 import json
 import os
 import pathlib
 import re
+import shutil
 import subprocess
 import sys
 import tempfile
@@ -21,7 +26,7 @@ from typing import (IO, TYPE_CHECKING, Any, Callable, Dict, Iterable, List, Mapp
 from .jobs import JobFailed, SubmittedJob
 from .keys import Options
 from .nodes import Nodes
-from .shipping import Module
+from .shipping import LOADER, source_of
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
@@ -43,7 +48,12 @@ _STEPS = {"map": ["row = {}(row)", _NO_ROW], "filter": ["if not {}(row): {skip}"
           "flat_map": ["for row in {}(row):"], "key": ["row = dict(row, key={}(row))"],
           "text_key": ["row = dict(row, key=_step_key({}(row)))"]}
 # Helpers for the generated code. A step may modify its row, so each step gets its own copy.
-_HELPERS = """\
+_HELPERS = LOADER + """\
+def _step_reduce(function, rows):
+    import functools
+    row = functools.reduce(function, rows)
+    if row is None: raise TypeError('reduce() needs a row, and got None')
+    return row
 def _step_copy(value, _nested=(dict, list, tuple, set, bytearray),
                _plain=frozenset((str, int, float, bool, bytes, None.__class__))):
     if value.__class__ is dict:
@@ -102,6 +112,10 @@ def _with(options: Mapping[str, Any]) -> str:
              for name, value in options.items()}
     return "WITH (" + ", ".join(name + " = '" + text.replace("'", "''") + "'"
                                 for name, text in texts.items()) + ")"
+
+
+def _seconds(length: Length) -> float:
+    return length.total_seconds() if isinstance(length, datetime.timedelta) else length
 
 
 def _interval(length: Length) -> str:
@@ -164,6 +178,108 @@ def apply(function: Callable[[List[Row]], Any], returns: Kind) -> Aggregate:
     return Aggregate(function, kind=_type_of(returns))
 
 
+@dataclass(frozen=True)
+class _Code:
+    """A copy of a user's function, and the step that calls it."""
+    step: str  # map, filter, and so on
+    source: str
+    label: str  # names the step in errors and in the status: "map parse (sales.py:12)"
+
+
+def _code_of(step: str, function: Any) -> _Code:
+    if not callable(function):
+        raise TypeError(f"{step}() needs a function, not {function!r}")
+    frame = inspect.currentframe()
+    while frame is not None and frame.f_code.co_filename == __file__:
+        frame = frame.f_back
+    place = f"{os.path.basename(frame.f_code.co_filename)}:{frame.f_lineno}" if frame else ""
+    name = getattr(function, "__name__", "")
+    label = ("key_by" if "key" in step else step) + (f" {name}" if name.isidentifier() else "")
+    return _Code(step, source_of(function), f"{label} ({place})".replace("'", ""))
+
+
+@dataclass(frozen=True, eq=False)
+class _Node:
+    """Rows that the script computes: by a Python step over its only input, or by a query."""
+    number: int  # unique in the job, and independent of the nodes that are added later
+    columns: Mapping[str, str]
+    has_time: bool
+    inputs: Tuple[_Node, ...] = ()
+    code: Optional[_Code] = None
+    query: Callable[..., str] = str  # gets the names of the inputs
+    needs: Tuple[str, ...] = ()  # the statements that create its table or its functions
+
+    def calls_python(self) -> bool:
+        return (self.code is not None
+                or any(one.startswith("CREATE FUNCTION") for one in self.needs)
+                or any(one.calls_python() for one in self.inputs))
+
+
+class _Script:
+    """Writes the statements that compute some nodes."""
+
+    def __init__(self, job: Job, results: Iterable[_Node]) -> None:
+        self.statements: List[str] = []
+        self._job = job
+        self._names: Dict[_Node, str] = {}
+        self._readers: Dict[_Node, int] = collections.Counter()
+        for node in results:
+            self._count(node)
+
+    def select(self, node: _Node) -> str:
+        return f"SELECT {_listed(node.columns)} FROM {self._view(node)}"
+
+    def _count(self, node: _Node) -> None:
+        self._readers[node] += 1
+        for one in node.inputs if self._readers[node] == 1 else ():
+            self._count(one)
+
+    def _view(self, node: _Node) -> str:
+        if node not in self._names:
+            query = self._steps(node) if node.code else node.query(*map(self._view, node.inputs))
+            is_shared = self._readers[node] > 1 and node.calls_python()
+            kind = "MATERIALIZED VIEW" if is_shared else "VIEW"
+            self._names[node] = f"step_{node.number}"
+            self.statements += [*node.needs, f"CREATE {kind} {self._names[node]} AS {query};"]
+        return self._names[node]
+
+    def _steps(self, last: _Node) -> str:
+        """Returns a query that runs this step, and those before it that nothing else reads, in one
+        call of Python."""
+        codes: List[_Code] = []
+        given = last
+        while given.code is not None and (given is last or self._readers[given] == 1):
+            codes.insert(0, given.code)
+            given = given.inputs[0]
+        table = self._view(given)
+        is_list = any(code.step == "flat_map" for code in codes)
+        body, depth = [], 0
+        for number, code in enumerate(codes):
+            body += ["    " * depth + line.format(f"_call_{number}",
+                                                  skip="continue" if depth else "return")
+                     for line in _STEPS[code.step]]
+            depth += code.step == "flat_map"
+            if code.step in ("map", "flat_map") and number + 1 < len(codes):
+                body.append("    " * depth + "row = _step_copy(row)")
+        body.append("    " * depth + ("yield dict.copy(row)" if is_list else "return row"))
+        name = f"_step_{last.number}"
+        self.statements.append(self._job._function(
+            name, f"(given STRUCT({_declared(given.columns)})) "
+            f"RETURNS STRUCT({_declared(last.columns)}){'[]' if is_list else ''}", body, codes))
+        call = f"{name}({_packed(given.columns)})"
+        time = f", {_TIME}" if last.has_time else ""
+        values = ", ".join(f"_made.{_quoted(name)} AS {_quoted(name)}" for name in last.columns)
+        return (f"SELECT {values}{time} FROM (SELECT {f'unnest({call})' if is_list else call} "
+                f"AS _made{time} FROM {table}) WHERE _made IS NOT NULL")
+
+
+class SubmitOptions(Options, total=False):
+    """The options of Job.submit(), besides those of the connection."""
+    interval: Length  # the time between checkpoints
+    check: bool  # False submits the job without a check
+    program: str  # the stream engine is looked for beside this program
+
+
 class Job:
     """A stream job. With `on_error="fail"`, an exception in a function ends the job; with "skip",
     the row is dropped. `timeout` is the number of seconds that a step may take for a batch of up to
@@ -172,7 +288,8 @@ class Job:
     def __init__(self, name: str, *, on_error: str = "fail", timeout: int = 60) -> None:
         self.name = name
         self._options = {"on_error": on_error, "timeout": timeout}
-        self._statements: List[str] = []
+        self._numbers = itertools.count(1)
+        self._results: List[Tuple[_Node, str]] = []  # each with the SQL in front of its query
 
     def source(self, name: str, columns: Columns, *, time: Optional[str] = None,
                delay: Length = 0, **options: Any) -> Stream:
@@ -182,34 +299,64 @@ class Job:
         typed = _typed(columns)
         if time is not None:
             options["watermark"] = f"{_quoted(time)} - {_interval(delay)}"
-        self._statements.append(
-            f"CREATE TABLE {_quoted(name)} ({_declared(typed)}) {_with(options)};")
         stamp = "" if time is None else f", {_quoted(time)} AS {_TIME}"
         plain = {one: re.split(r"(?i)\sAS\s*\(", kind)[0] for one, kind in typed.items()}
-        view = self._view(f"SELECT *{stamp} FROM {_quoted(name)}")
-        return Stream(self, view, plain, plain, has_time=time is not None)
+        return Stream(self, _Node(
+            next(self._numbers), plain, time is not None,
+            query=lambda: f"SELECT *{stamp} FROM {_quoted(name)}",
+            needs=(f"CREATE TABLE {_quoted(name)} ({_declared(typed)}) {_with(options)};",)))
 
     def sql(self) -> str:
         """The script, which `quorate stream` can explain, validate, run or submit."""
-        return "\n".join(self._statements) + "\n"
+        return self._script(self._results)
 
-    def run(self, *, checkpoints: Union[str, os.PathLike[str], None] = None, parallel: int = 1,
-            cluster: Optional[str] = None, program: str = "quorate") -> None:
+    def run(self, *, checkpoints: Union[str, os.PathLike[str], None] = None,
+            interval: Optional[Length] = None, parallel: int = 1, cluster: Optional[str] = None,
+            program: str = "quorate") -> None:
         """Runs the job on this machine until its sources end, and raises JobFailed if it fails.
-        `cluster` has the Redis addresses of the cluster with its keys and queues."""
-        given = {"checkpoints": checkpoints, "parallel": parallel, "cluster": cluster}
+        `interval` is the time between checkpoints. `cluster` has the Redis addresses of the cluster
+        with its keys and queues."""
+        given = {"checkpoints": checkpoints, "parallel": parallel, "cluster": cluster,
+                 "interval": None if interval is None else round(_seconds(interval) * 1000)}
         words = [str(word) for name, value in given.items() if value is not None
                  for word in (f"--{name}", value)]
         self._execute(self.sql(), program, words, None)
 
     def submit(self, nodes: Nodes = "127.0.0.1:8001", *, pool: str = "default", parallel: int = 1,
                state_of: Optional[str] = None, savepoint: Optional[int] = None,
-               **options: Unpack[Options]) -> SubmittedJob:
+               **options: Unpack[SubmitOptions]) -> SubmittedJob:
         """Submits the job to a cluster, whose workers must allow Python. It starts from the newest
-        checkpoint or the given `savepoint` of the job `state_of`, if that is set."""
-        job = SubmittedJob(self.name, nodes, pool=pool, **options)
-        job.submit(self.sql(), parallel=parallel, state_of=state_of, savepoint=savepoint)
+        checkpoint or the given `savepoint` of the job `state_of`, if that is set.
+
+        If the stream engine is installed, it checks the job first, and an invalid job raises
+        JobFailed."""
+        script = self.sql()
+        interval, program = options.pop("interval", None), options.pop("program", "quorate")
+        if options.pop("check", True):
+            self._check(script, program)
+        connection: Options = options
+        job = SubmittedJob(self.name, nodes, pool=pool, **connection)
+        job.submit(script, parallel=parallel, state_of=state_of, savepoint=savepoint,
+                   interval=None if interval is None else _seconds(interval))
         return job
+
+    def _script(self, results: Sequence[Tuple[_Node, str]]) -> str:
+        script = _Script(self, [node for node, _ in results])
+        for node, head in results:
+            query = script.select(node)
+            script.statements.append(f"{head}{query};")
+        return "\n".join(script.statements) + "\n"
+
+    def _check(self, script: str, program: str) -> None:
+        found = shutil.which(program)
+        beside = os.path.dirname(os.path.realpath(found)) if found else None
+        engine = shutil.which("quorate-stream", path=beside) or shutil.which("quorate-stream")
+        if engine is not None:
+            text = script.encode()
+            done = subprocess.run([engine, "check-scripts", self.name, str(len(text))], input=text,
+                                  capture_output=True, check=False)
+            if done.returncode == 1:
+                raise JobFailed(done.stderr.decode(errors="replace").strip())
 
     def _execute(self, script: str, program: str, words: List[str],
                  output: Optional[IO[bytes]]) -> None:
@@ -231,36 +378,34 @@ class Job:
         if run.returncode != 0:
             raise JobFailed("".join(last).strip() or f"exit code {run.returncode}")
 
-    def _view(self, query: str) -> str:
-        name = f"step_{len(self._statements)}"
-        self._statements.append(f"CREATE VIEW {name} AS {query};")
-        return name
-
-    def _function(self, signature: str, body: List[str], functions: Mapping[str, Any]) -> str:
-        """`body` gets its argument as `row`, and calls the functions by their names."""
-        name = f"python_{len(self._statements)}"
-        module = Module()
-        for called, function in functions.items():
-            module.add(called, function)
-        source = (module.text() + _HELPERS + f"def {name}(row):\n"
-                  + "".join(f"    {one}\n" for one in body))
+    def _function(self, name: str, signature: str, body: List[str], codes: List[_Code]) -> str:
+        """Returns the statement that creates a function. `body` gets its argument as `row`, and
+        calls the codes as _call_0, _call_1 and so on."""
+        calls = "".join(f"_call_{number} = {code.source}\n" for number, code in enumerate(codes))
+        source = _HELPERS + calls + f"def {name}(row):\n" + "".join(f"    {one}\n" for one in body)
         quote = "$python$"
         while quote in source:
             quote = quote[:-1] + "_$"
-        self._statements.append(f"CREATE FUNCTION {name}{signature} LANGUAGE python "
-                                f"{_with(self._options)} AS {quote}\n{source}{quote};")
-        return name
+        options = {**self._options, "step": ", ".join(code.label for code in codes)}
+        return (f"CREATE FUNCTION {name}{signature} LANGUAGE python {_with(options)} "
+                f"AS {quote}\n{source}{quote};")
 
 
 @dataclass(frozen=True)
 class Stream:
     """A stream of rows, each a dict with the same columns. Transformations return a new stream."""
     _job: Job
-    _table: str
-    _given: Mapping[str, str]  # the columns of the table
-    columns: Mapping[str, str]  # the columns after the steps, with their SQL types
-    has_time: bool
-    _steps: Tuple[Tuple[str, Callable[[Row], Any]], ...] = ()
+    _node: _Node
+    _keys: Tuple[str, ...] = ()  # the columns by which the rows were grouped
+
+    @property
+    def columns(self) -> Mapping[str, str]:
+        """The names of the columns, with their SQL types."""
+        return self._node.columns
+
+    @property
+    def has_time(self) -> bool:
+        return self._node.has_time
 
     def map(self, function: Callable[[Row], Row], columns: Optional[Columns] = None) -> Stream:
         """Transforms each row. Pass `columns` if the result has different columns."""
@@ -276,8 +421,8 @@ class Stream:
         faster."""
         if not isinstance(condition, str):
             return self._then("filter", condition, None)
-        return self._of(f"SELECT * FROM {self._view()} WHERE {condition}", self.columns,
-                        self.has_time)
+        return replace(self._of(lambda rows: f"SELECT * FROM {rows} WHERE {condition}",
+                                self.columns, self.has_time), _keys=self._keys)
 
     def key_by(self, *keys: Union[str, Callable[[Row], Any]], kind: Kind = str) -> KeyedStream:
         """Groups by columns, or by a function. The function's result has the type `kind`, and
@@ -290,6 +435,19 @@ class Stream:
     def window(self, window: Window) -> KeyedStream:
         """Groups all rows of each window."""
         return self.key_by().window(window)
+
+    def union(self, *others: Stream) -> Stream:
+        """Yields the rows of all these streams, which must have the same columns. The result has
+        an event time if all of them have one."""
+        for other in others:
+            if other._job is not self._job or dict(other.columns) != dict(self.columns):
+                raise ValueError("a union needs streams of the same job with the columns "
+                                 f"{dict(self.columns)}, and got {dict(other.columns)}")
+        has_time = all(one.has_time for one in (self, *others))
+        values = _listed(self.columns) + (f", {_TIME}" if has_time else "")
+        return self._of(
+            lambda *tables: " UNION ALL ".join(f"SELECT {values} FROM {one}" for one in tables),
+            self.columns, has_time, others)
 
     def join(self, other: Stream, on: Union[str, Sequence[str]], *,
              within: Optional[Length] = None, suffix: str = "_right") -> Stream:
@@ -315,41 +473,43 @@ class Stream:
                 columns[renamed] = kind
                 values.append(f"r.{_quoted(name)} AS {_quoted(renamed)}")
         values += [f"l.{_TIME}"] if self.has_time else []
-        return self._of(f"SELECT {', '.join(values)} FROM {self._view()} AS l JOIN "
-                        f"{other._view()} AS r ON {' AND '.join(conditions)}", columns,
-                        self.has_time)
+        return self._of(lambda left, right: f"SELECT {', '.join(values)} FROM {left} AS l JOIN "
+                        f"{right} AS r ON {' AND '.join(conditions)}", columns, self.has_time,
+                        [other])
 
     def sink(self, name: str, **options: Any) -> None:
-        """Writes the rows to a table with these options, for example connector="keys"."""
-        query = self._query()
-        self._job._statements += [
-            f"CREATE TABLE {_quoted(name)} ({_declared(self.columns)}) {_with(options)};",
-            f"INSERT INTO {_quoted(name)} {query};"]
+        """Writes the rows to a table with these options, for example connector="keys". In keys,
+        hashes and sorted sets, the result of an aggregate is named by its keys."""
+        is_named = options.get("connector") in ("keys", "hash", "sorted_set")
+        key = f", PRIMARY KEY ({_listed(self._keys)})" if is_named and self._keys else ""
+        self._job._results.append((
+            self._node, f"CREATE TABLE {_quoted(name)} ({_declared(self.columns)}{key}) "
+                        f"{_with(options)};\nINSERT INTO {_quoted(name)} "))
 
     def print(self) -> None:
         """Writes the rows to standard output when the job runs on this machine."""
-        query = self._query()
-        self._job._statements.append(query + ";")
+        self._job._results.append((self._node, ""))
 
     def collect(self, *, program: str = "quorate") -> List[Row]:
         """Runs only this stream, on this machine, and returns its rows as decoded JSON: times,
         dates and bytes are strings."""
-        query = self._query()
-        script = [one for one in self._job._statements if one.startswith("CREATE")]
         with tempfile.TemporaryFile() as output:
-            self._job._execute("\n".join([*script, query]), program, [], output)
+            self._job._execute(self._job._script([(self._node, "")]), program, [], output)
             output.seek(0)
             return [json.loads(line) for line in output]
 
     def _then(self, step: str, function: Callable[[Row], Any],
               columns: Optional[Columns]) -> Stream:
-        if not callable(function):
-            raise TypeError(f"{step}() needs a function, not {function!r}")
-        return replace(self, columns=self.columns if columns is None else _typed(columns),
-                       _steps=(*self._steps, (step, function)))
+        node = _Node(next(self._job._numbers), self.columns if columns is None else _typed(columns),
+                     self.has_time, (self._node,), _code_of(step, function))
+        has_keys = step != "flat_map" and all(key in node.columns for key in self._keys)
+        return Stream(self._job, node, self._keys if has_keys else ())
 
-    def _of(self, query: str, columns: Mapping[str, str], has_time: bool) -> Stream:
-        return Stream(self._job, self._job._view(query), columns, columns, has_time)
+    def _of(self, query: Callable[..., str], columns: Mapping[str, str], has_time: bool,
+            others: Iterable[Stream] = ()) -> Stream:
+        inputs = tuple(one._node for one in (self, *others))
+        return Stream(self._job,
+                      _Node(next(self._job._numbers), columns, has_time, inputs, query=query))
 
     def _column(self, name: object) -> str:
         if not isinstance(name, str) or name not in self.columns:
@@ -359,34 +519,6 @@ class Stream:
     def _need_time(self, what: str) -> None:
         if not self.has_time:
             raise ValueError(f"{what} needs an event time: a source with time=, and no aggregate")
-
-    def _query(self) -> str:
-        return f"SELECT {_listed(self.columns)} FROM {self._view()}"
-
-    def _view(self) -> str:
-        """The name of a view with these rows. All steps so far run in one call of Python."""
-        if not self._steps:
-            return self._table
-        is_list = any(step == "flat_map" for step, _ in self._steps)
-        body, functions, depth = [], {}, 0
-        for number, (step, function) in enumerate(self._steps, 1):
-            name = f"_{step}_{number}"
-            functions[name] = function
-            body += ["    " * depth + line.format(name, skip="continue" if depth else "return")
-                     for line in _STEPS[step]]
-            depth += step == "flat_map"
-            if step in ("map", "flat_map") and number < len(self._steps):
-                body.append("    " * depth + "row = _step_copy(row)")
-        body.append("    " * depth + ("yield dict.copy(row)" if is_list else "return row"))
-        called = self._job._function(
-            f"(given STRUCT({_declared(self._given)})) "
-            f"RETURNS STRUCT({_declared(self.columns)}){'[]' if is_list else ''}", body, functions)
-        call = f"{called}({_packed(self._given)})"
-        time = f", {_TIME}" if self.has_time else ""
-        values = ", ".join(f"made.{_quoted(name)} AS {_quoted(name)}" for name in self.columns)
-        return self._job._view(
-            f"SELECT {values}{time} FROM (SELECT {f'unnest({call})' if is_list else call} AS made"
-            f"{time} FROM {self._table}) WHERE made IS NOT NULL")
 
 
 @dataclass(frozen=True)
@@ -405,32 +537,64 @@ class KeyedStream:
     def aggregate(self, **aggregates: Aggregate) -> Stream:
         """A row for each group: its keys, window_start and window_end, and these columns. Without
         a window, the row of a key is updated as events come."""
-        rows, table = self._rows, self._rows._view()
+        needs: List[str] = []
+        values = {name: self._value_of(one, needs) for name, one in aggregates.items()}
+        return self._group(values, needs)
+
+    def reduce(self, function: Callable[[Row, Row], Row]) -> Stream:
+        """A row for each group, which results from combining its rows pairwise in event-time order.
+        The job keeps all rows of a group until its window closes, as for apply()."""
+        needs: List[str] = []
+        kind = f"STRUCT({_declared(self._rows.columns)})"
+        call = self._call(_code_of("reduce", function), "_step_reduce(_call_0, row)", kind, needs)
+        groups = self._group({"_made": (call, kind)}, needs)
+        columns = {**groups.columns, **self._rows.columns}
+        del columns["_made"]
+        values = ", ".join(
+            _quoted(name) if name in groups.columns else f"_made.{_quoted(name)} AS {_quoted(name)}"
+            for name in columns)
+        reduced = groups._of(lambda rows: f"SELECT {values} FROM {rows} WHERE _made IS NOT NULL",
+                             columns, False)
+        return replace(reduced, _keys=self._keys)
+
+    def _group(self, aggregates: Mapping[str, Tuple[str, str]], needs: List[str]) -> Stream:
+        """`aggregates` has an expression and a type for each column that is computed."""
+        rows, window = self._rows, self._window
         columns = {key: rows.columns[key] for key in self._keys}
-        if self._window is not None:
+        before, after = "", ""  # the name of the input
+        if window is not None:
             columns.update(window_start="TIMESTAMP", window_end="TIMESTAMP")
-            arguments = [table, _TIME, *map(_interval, self._window.lengths)]
-            if self._window.function == "session":
+            arguments = [_TIME, *map(_interval, window.lengths)]
+            if window.function == "session":
                 arguments.append(_packed(self._keys) if self._keys[1:] else _listed(self._keys))
-            table = f"{self._window.function}({', '.join(arguments)})"
+            before, after = f"{window.function}(", f", {', '.join(arguments)})"
         values = [_quoted(name) for name in columns]
-        groups = f" GROUP BY {', '.join(values)}" if values else ""
-        for name, aggregate in aggregates.items():
+        after += f" GROUP BY {', '.join(values)}" if values else ""
+        for name, (value, kind) in aggregates.items():
             if name in columns:
                 raise ValueError(f"the result has a column {name} already")
-            value, columns[name] = self._value_of(aggregate)
-            values.append(f"CAST({value} AS {columns[name]}) AS {_quoted(name)}")
-        return rows._of(f"SELECT {', '.join(values)} FROM {table}{groups}", columns, False)
+            columns[name] = kind
+            values.append(f"CAST({value} AS {kind}) AS {_quoted(name)}")
+        groups = rows._of(lambda table: f"SELECT {', '.join(values)} FROM {before}{table}{after}",
+                          columns, False)
+        return Stream(rows._job, replace(groups._node, needs=tuple(needs)), self._keys)
 
-    def _value_of(self, aggregate: Aggregate) -> Tuple[str, str]:
+    def _call(self, code: _Code, expression: str, kind: str, needs: List[str]) -> str:
+        """Adds a function over all rows of a group to `needs`, and returns its call."""
+        rows = self._rows
+        name = f"_step_{next(rows._job._numbers)}"
+        needs.append(rows._job._function(
+            name, f"(given STRUCT({_declared(rows.columns)})[]) RETURNS {kind}",
+            [f"return {expression}"], [code]))
+        order = f" ORDER BY {_TIME}" if rows.has_time else ""
+        return f"{name}(list({_packed(rows.columns)}{order}))"
+
+    def _value_of(self, aggregate: Aggregate, needs: List[str]) -> Tuple[str, str]:
         """An expression and its type."""
         rows = self._rows
         if not isinstance(aggregate.function, str):
-            called = rows._job._function(
-                f"(given STRUCT({_declared(rows.columns)})[]) RETURNS {aggregate.kind}",
-                ["return _apply(row)"], {"_apply": aggregate.function})
-            order = f" ORDER BY {_TIME}" if rows.has_time else ""
-            return f"{called}(list({_packed(rows.columns)}{order}))", str(aggregate.kind)
+            kind, code = str(aggregate.kind), _code_of("apply", aggregate.function)
+            return self._call(code, "_call_0(row)", kind, needs), kind
         if aggregate.column is None:
             return f"{aggregate.function}(*)", str(aggregate.kind)
         kind = aggregate.kind or rows.columns[rows._column(aggregate.column)]
