@@ -200,6 +200,11 @@ Status write_cluster_files(const NewCluster& cluster) {
 }
 
 void print_next_steps(const NewCluster& cluster) {
+  if (cluster.machines.size() < 3) {
+    std::cerr
+        << "Warning: with fewer than three nodes, the loss of one stops the cluster. Separate "
+           "the hosts of different nodes by spaces, not by commas.\n";
+  }
   std::cerr << "Copy each folder to its machine, and run its script 'install' there as root:\n";
   for (size_t index = 0; index < cluster.machines.size(); ++index) {
     std::cerr << "  " << cluster.directory << "/node-" << index + 1 << "  to  "

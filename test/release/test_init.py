@@ -120,6 +120,14 @@ def test_hosts_that_cannot_work_are_refused_before_anything_is_written(tmp_path,
     assert "See: quorate help init" in done.stderr
 
 
+def test_no_certificate_can_pose_as_another_node(tmp_path):
+    for words in (["init", "node-2", "node-3", "node-1"], ["certs", "client", "node-1"],
+                  ["certs", "node", "1", "--hosts", "NODE-2"]):
+        done = quorate(*words, cwd=tmp_path)
+        assert done.returncode != 0 and "pose as that node" in done.stderr
+    assert quorate("init", "node-1", "node-2", "node-3", cwd=tmp_path).returncode == 0
+
+
 def test_an_existing_cluster_is_never_overwritten(tmp_path):
     assert quorate("init", "db1", cwd=tmp_path).returncode == 0
     key = (tmp_path / "quorate-cluster/ca.key").read_text()
@@ -130,7 +138,7 @@ def test_an_existing_cluster_is_never_overwritten(tmp_path):
 
 def test_a_certificate_for_a_host_with_a_port_is_refused(tmp_path):
     done = quorate("certs", "node", "1", "--hosts", "db1:7001", cwd=tmp_path)
-    assert done.returncode == 1 and "must not have a port" in done.stderr
+    assert done.returncode == 1 and "without a port" in done.stderr
 
 
 def test_a_node_loads_renewed_certificates_without_a_signal(directory, tmp_path):

@@ -8,6 +8,7 @@
 #include <openssl/pem.h>
 #include <openssl/rand.h>
 #include <openssl/x509v3.h>
+#include <strings.h>
 #include <sys/stat.h>
 #include <unistd.h>
 
@@ -134,6 +135,19 @@ std::string alternatives(const CertificateRequest& request) {
   return text;
 }
 
+// Nodes identify each other by the name "node-N", so no other certificate may contain such a name.
+Status check_names_no_other_node(const std::string& name, const CertificateRequest& request) {
+  constexpr std::string_view kPrefix = "node-";
+  const bool is_node = name.size() > kPrefix.size() &&
+                       ::strncasecmp(name.c_str(), kPrefix.data(), kPrefix.size()) == 0 &&
+                       name.find_first_not_of("0123456789", kPrefix.size()) == name.npos;
+  if (is_node && !(request.server && ::strcasecmp(name.c_str(), request.name.c_str()) == 0)) {
+    return {Code::kInvalidArgument, "the certificate " + request.file + " must not name '" + name +
+                                        "', because its owner could then pose as that node"};
+  }
+  return Status::success();
+}
+
 std::string hosts_of(X509* certificate) {
   auto* names = static_cast<GENERAL_NAMES*>(
       X509_get_ext_d2i(certificate, NID_subject_alt_name, nullptr, nullptr));
@@ -172,7 +186,7 @@ Status check_host(const std::string& host) {
     return Status::success();
   }
   return {Code::kInvalidArgument,
-          "'" + host + "' is not a valid host name or address; it must not have a port"};
+          "'" + host + "' is not a valid host name or IP address without a port"};
 }
 
 Status ensure_authority(const std::string& directory) {
@@ -204,7 +218,9 @@ Status ensure_authority(const std::string& directory) {
 Status make_certificate(const std::string& directory, const CertificateRequest& request) {
   for (const std::string& host : request.hosts) {
     RETURN_IF_ERROR(check_host(host));
+    RETURN_IF_ERROR(check_names_no_other_node(host, request));
   }
+  RETURN_IF_ERROR(check_names_no_other_node(request.name, request));
   const std::string stem = directory + "/" + request.file;
   if (exists(stem + ".pem")) {
     return {Code::kAlreadyExists, stem + ".pem exists: remove it first, if you want a new one"};
