@@ -11,9 +11,10 @@ namespace {
 void fill_tree(const Reply& reply, boost::json::value& tree) {
   if (reply.kind == Reply::Kind::kArray) {
     boost::json::array& items = tree.emplace_array();
-    items.resize(reply.items.size());
-    for (size_t at = 0; at < items.size(); ++at) {
-      fill_tree(reply.items[at], items[at]);
+    // resize(0) would write to the empty storage that all arrays share, which is a data race.
+    items.reserve(reply.items.size());
+    for (const Reply& item : reply.items) {
+      fill_tree(item, items.emplace_back(nullptr));
     }
   } else if (reply.kind == Reply::Kind::kInteger) {
     tree.emplace_int64() = reply.integer;
