@@ -53,8 +53,8 @@ constexpr std::array<ReasonRow, 14> kReasons = {{
     {Reason::kNotUnique, "not_unique", Code::kAlreadyExists,
      "another key has this value, and the index is unique"},
     {Reason::kShortOfMemory, "short_of_memory", Code::kResourceExhausted,
-     "this node is short of memory or disk space, and refuses writes that need more; delete data, "
-     "or try later"},
+     "a node is short of memory or disk space, so writes that need more are refused; the log of "
+     "each node says which"},
     {Reason::kOverloaded, "overloaded", Code::kResourceExhausted,
      "the group is overloaded with writes; try again"},
     {Reason::kSettingsChanged, "settings_changed", Code::kUnavailable,

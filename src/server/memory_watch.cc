@@ -20,8 +20,8 @@ constexpr uint64_t kReturnedBytesMin = 32 * 1024 * 1024;
 // A poll visits every group, so the pause between polls grows with the number of groups.
 constexpr Duration kPausePerGroup = Duration::micros(250);
 
-// Scripts that drain queues may exceed the limit by this fraction of it, but at least by the writes
-// that may be accepted between two polls.
+// Commands that drain queues may exceed the limit by this fraction of it, but at least by the
+// writes that may be accepted between two polls.
 constexpr uint64_t kDrainReserveParts = 8;
 constexpr uint64_t kDrainReserveBytesMin = 32 * 1024 * 1024;
 
@@ -29,6 +29,9 @@ constexpr uint64_t kDrainReserveBytesMin = 32 * 1024 * 1024;
 // limit again.
 constexpr uint64_t kShrinkStepBytes = 256 * 1024 * 1024;
 constexpr Duration kShrinkTimeout = Duration::seconds(2);
+constexpr Duration kConfirmationLifetime = Duration::seconds(1);
+// The time in which the other nodes notice a new limit and report their state again.
+constexpr Duration kLimitSpreadTime = Duration::millis(500);
 constexpr Duration kEvictionLogInterval = Duration::seconds(60);
 
 // The name of the catalogue object that holds the limit as a decimal number.
@@ -55,6 +58,7 @@ void MemoryWatch::poll(Instant now) {
   if (now < next_check_at_) {
     return;
   }
+  now_ = now;
   const std::vector<GroupId> groups = parts_.node.group_ids();
   next_check_at_ =
       now + std::min(kPausePerGroup * static_cast<int64_t>(groups.size()), Duration::seconds(1));
@@ -119,10 +123,14 @@ void MemoryWatch::update_limit() {
   }
   const uint64_t wanted = cluster_limit_ > 0 ? cluster_limit_ : limits_.configured;
   const uint64_t limit = std::min(wanted, limits_.highest);
-  if (std::exchange(bytes_max_, limit) == limit) {
+  const uint64_t before = std::exchange(bytes_max_, limit);
+  if (before == limit) {
     return;
   }
-  const char* const source = cluster_limit_ > 0 ? "CONFIG SET maxmemory" : "memory.state_max";
+  if (before != 0 && limit > before) {
+    peers_are_stale_until_ = now_ + kLimitSpreadTime;
+  }
+  const char* const source = cluster_limit_ > 0 ? "CONFIG SET maxmemory" : "configuration";
   if (limit == wanted) {
     parts_.log.info("memory", {{"limit", limit}, {"source", source}});
   } else {
@@ -132,6 +140,35 @@ void MemoryWatch::update_limit() {
                                    "the limit was lowered to three quarters of the memory of the "
                                    "machine or control group"}});
   }
+}
+
+// Returns true if a linearizable read has recently returned the limit, and starts the next read
+// when one is needed. The local catalogue is not good enough for evicting: after a restart or a
+// partition it may have an earlier, lower limit.
+bool MemoryWatch::confirm_limit() {
+  if (now_ + kConfirmationLifetime / 2 >= confirmed_until_ &&
+      !std::exchange(is_confirming_, true)) {
+    meta_.query(meta::GetObject{state::ServiceId::kNode, kLimitObject}, {},
+                [this, alive = std::weak_ptr(shrinking_), asked_at = now_](
+                    const meta::Answer& found, const state::Origin& origin) {
+                  if (alive.expired()) {
+                    return;
+                  }
+                  is_confirming_ = false;
+                  const auto* const stored =
+                      found.ok() ? std::get_if<meta::ObjectFound>(&*found) : nullptr;
+                  cannot_confirm_ = stored == nullptr && found.status().code() != Code::kNotFound;
+                  if (stored != nullptr && origin.index >= cluster_limit_index_ &&
+                      read_whole(stored->object.options, cluster_limit_)) {
+                    cluster_limit_index_ = origin.index;
+                  }
+                  if (!cannot_confirm_) {
+                    confirmed_until_ = asked_at + kConfirmationLifetime;
+                  }
+                });
+    update_limit();  // the callback may have run already
+  }
+  return now_ < confirmed_until_;
 }
 
 // ---- enforcing it -------------------------------------------------------------------------------
@@ -164,11 +201,15 @@ MemoryWatch::Usage MemoryWatch::measure(const std::vector<GroupId>& groups) cons
 
 // Each group contributes in proportion to its evictable keys. A follower asks too, because its node
 // may have less memory than the leader's. A node that is still replaying its log does not, because
-// its state and its limit may both be out of date.
+// its state is out of date.
 void MemoryWatch::evict(const std::vector<GroupId>& groups) {
   const bool is_replaying = parts_.node.peers().report_of(parts_.node.id()).is_behind &&
                             parts_.node.replicas().halted().empty();
   if (usage_.used <= bytes_max_ || usage_.evictable == 0 || is_replaying) {
+    return;
+  }
+  // The confirmation may raise the limit.
+  if (!confirm_limit() || usage_.used <= bytes_max_) {
     return;
   }
   const uint64_t excess = std::min(usage_.used - bytes_max_, kShrinkStepBytes);
@@ -194,7 +235,7 @@ void MemoryWatch::evict(const std::vector<GroupId>& groups) {
 
 // While eviction can restore the limit, the groups delay writers instead of rejecting them.
 node::NodeReport::Memory MemoryWatch::own_shortage() const {
-  const uint64_t kept = usage_.used - usage_.evictable;
+  const uint64_t kept = usage_.used - (cannot_confirm_ ? 0 : usage_.evictable);
   const uint64_t reserve = std::max(bytes_max_ / kDrainReserveParts, kDrainReserveBytesMin);
   node::Node::ServiceSet services;
   for (size_t number = 0; kept > bytes_max_ && number < services.size(); ++number) {
@@ -211,7 +252,7 @@ void MemoryWatch::refuse_growth() {
   NodeId full = parts_.node.id();
   for (const NodeId peer : peers.all()) {
     const node::NodeReport::Memory other = peers.report_of(peer).memory;
-    if (other.short_services != 0 && peers.is_alive(peer)) {
+    if (other.short_services != 0 && peers.is_alive(peer) && now_ >= peers_are_stale_until_) {
       full = shortage.short_services == 0 ? peer : full;
       shortage.short_services |= other.short_services;
       shortage.has_reserve = shortage.has_reserve && other.has_reserve;

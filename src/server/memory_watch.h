@@ -71,6 +71,7 @@ class MemoryWatch {
 
   void check(const std::vector<GroupId>& groups);
   void update_limit();
+  [[nodiscard]] bool confirm_limit();
   [[nodiscard]] Usage measure(const std::vector<GroupId>& groups) const;
   void evict(const std::vector<GroupId>& groups);
   [[nodiscard]] node::NodeReport::Memory own_shortage() const;
@@ -84,6 +85,11 @@ class MemoryWatch {
   const bool returns_memory_;
   uint64_t cluster_limit_ = 0;  // from the catalogue; zero if it has none
   Index cluster_limit_index_;   // the local catalogue is stale until it has applied this entry
+  Instant now_;                 // the time of the last poll
+  Instant confirmed_until_;     // see confirm_limit()
+  bool is_confirming_ = false;
+  bool cannot_confirm_ = false;    // the last attempt has failed, so this node does not evict
+  Instant peers_are_stale_until_;  // their reports may still refer to a lower limit
   uint64_t bytes_max_ = 0;
   Usage usage_;
   node::Node::ServiceSet refused_;
