@@ -252,8 +252,9 @@ class Api {
   template <class V, class F>
   void propose(GroupId group, Checked<V> checked, const WriteOptions& options, F&& done) {
     const V& command = *checked;
-    if (proposer_.is_short_of_memory(ServiceId::kKv) && may_grow(command) &&
-        !shrinks(group, checked)) {
+    if (proposer_.is_short_of_memory(ServiceId::kKv) &&
+        ((may_grow(command) && !shrinks(group, checked)) ||
+         (!proposer_.has_memory_reserve() && (uses_reserve(command) || !options.fence.none())))) {
       return done(Result<typename V::Answer>(Status(Reason::kShortOfMemory)), Origin{});
     }
     // Take the buffer out of the member, because a callback may reenter this function.
@@ -278,6 +279,11 @@ class Api {
   // write is allowed even while the node is short of memory.
   [[nodiscard]] bool shrinks(GroupId group, Checked<Put> command);
   [[nodiscard]] static bool shrinks(GroupId, const auto&) { return false; }
+  // True for the commands that add a little data, and are still allowed at the memory limit. So is
+  // a command with a fence, whose token is stored. They end when the node's reserve is used up.
+  [[nodiscard]] static bool uses_reserve(const Run& command) { return command.uses_reserve(); }
+  [[nodiscard]] static bool uses_reserve(const RateLimit&) { return true; }
+  [[nodiscard]] static bool uses_reserve(const auto&) { return false; }
   [[nodiscard]] bool is_current_here(GroupId group, const Routing& routing);
   struct Encoded {
     std::string_view bytes;

@@ -137,6 +137,15 @@ bool Run::may_grow() const {
          (!all_commands(commands, is_harmless) || !all_commands(otherwise, is_harmless));
 }
 
+bool Run::uses_reserve() const {
+  const auto needs_none = [](redis::Arguments words) {
+    std::string error;
+    const redis::Command* const command = redis::find_command(words, error);
+    return command == nullptr || !command->keys.uses_reserve;
+  };
+  return !all_commands(commands, needs_none) || !all_commands(otherwise, needs_none);
+}
+
 FieldError Txn::error() const {
   const size_t size = compares.size() + then.size() + otherwise.size();
   if (size == 0) {

@@ -325,8 +325,8 @@ Answer take_tokens(Keys& keys, const RateLimit& command, Stamp at) {
   RETURN_IF_ERROR(keys.spaces().check_room(command.keyspace, 0, 0));
   const TableKey key(command.keyspace, RecordKind::kBucket, command.name);
   const Table::Place place = keys.table().locate(key.view());
-  if (!place.found() && nominal_bytes(keys.table()) > kNominalBytesMax) {
-    return group_is_full();
+  if (!place.found()) {
+    RETURN_IF_ERROR(keys.spaces().check_room_for_bucket(key.view()));
   }
   const Bucket before = place.found() ? bucket_of(keys.table().record(place)) : Bucket{};
   Bucket bucket = before;

@@ -257,6 +257,9 @@ void Keys::touch(KeyHandle& handle, Stamp expires) {
 void Keys::put_expiring(const Table::Place& place, std::string_view record, Stamp before,
                         Stamp after) {
   set_due(place.key(), before, after);
+  if (!place.found()) {
+    count_if_bucket(place.key(), 1);
+  }
   table_.put(place, {record, {}});
 }
 
@@ -271,7 +274,14 @@ void Keys::erase(std::string_view table_key, Change::Kind kind) {
   const Table::Place place = table_.locate(table_key);
   ASSERT(place.found());
   set_due(table_key, expiry_of(table_key, table_.record(place)), Stamp::never());
+  count_if_bucket(table_key, -1);
   table_.erase(place);
+}
+
+void Keys::count_if_bucket(std::string_view table_key, int64_t sign) {
+  if (parts_of(table_key).kind == RecordKind::kBucket) {
+    spaces_.count_bucket(table_key, sign);
+  }
 }
 
 void Keys::expire_first() {
@@ -281,6 +291,7 @@ void Keys::expire_first() {
     return;
   }
   due_.remove_first();
+  count_if_bucket(key, -1);
   const bool was_there = table_.erase(key);
   ASSERT(was_there);
 }
@@ -322,6 +333,7 @@ bool Keys::derive(std::string_view key, std::string_view record, int64_t sign) {
       return false;
     }
     derive_end(bucket.end);
+    spaces_.count_bucket(key, sign);
     return true;
   }
   if (is_mark(parts)) {

@@ -150,6 +150,7 @@ class Keys {
   void make_room(KeyspaceId keyspace, Stamp at);
   [[nodiscard]] bool packs(KeyspaceId keyspace, std::string_view value);
   [[nodiscard]] bool plan_entries(KeyHandle& handle, std::string_view value);
+  void count_if_bucket(std::string_view table_key, int64_t sign);
   void set_due(std::string_view table_key, Stamp before, Stamp after);
 
   Table& table_;

@@ -268,6 +268,31 @@ TEST_F(KvRedis, a_shrink_evicts_only_keys_that_the_policy_allows_and_ends_after_
   state().check_invariants();
 }
 
+TEST_F(KvRedis, the_buckets_of_rate_limits_are_bounded_by_the_quota) {
+  rig_.apply(bytes_of(SetKeyspace{.revision = 1, .bytes_max = 2'500}));
+  const auto take = [this](char letter) {
+    const std::string name(1'000, letter);
+    return code_of(rig_.apply(bytes_of(RateLimit{.name = name, .burst = 5})));
+  };
+  EXPECT_EQ(take('a'), Code::kOk);
+  EXPECT_EQ(take('b'), Code::kOk);
+  EXPECT_EQ(take('c'), Code::kQuotaExceeded);
+  EXPECT_EQ(take('a'), Code::kOk);
+  EXPECT_EQ(restored_digest(), state().digest());
+  rig_.now = rig_.now + Duration::seconds(600);
+  tidy();
+  EXPECT_EQ(take('c'), Code::kOk);
+  state().check_invariants();
+}
+
+TEST_F(KvRedis, a_reader_cannot_fill_the_memory_with_cached_scripts) {
+  rig_.access = {.user = "reader", .is_limited = true, .grants = {{"public", rights::kRead}}};
+  for (char letter = 'a'; letter < 'u'; ++letter) {
+    EXPECT_EQ(rig_.run({"eval_ro", "return 1 --" + std::string(1 << 20, letter), "0"}), ":1\r\n");
+  }
+  EXPECT_LT(state().memory().used_bytes, 14u << 20);
+}
+
 TEST_F(KvRedis, a_shrink_sweeps_garbage_before_it_evicts) {
   rig_("_set maxmemory-policy allkeys-lru");
   rig_("set kept v");

@@ -99,6 +99,8 @@ struct Run {
 
   [[nodiscard]] FieldError error() const;
   [[nodiscard]] bool may_grow() const;
+  // True if one of the commands has redis::Keys::uses_reserve.
+  [[nodiscard]] bool uses_reserve() const;
   static void fields(auto& self, auto& io) {
     io("is_tried", self.is_speculative);
     io("kind", self.kind);
@@ -116,8 +118,6 @@ struct Run {
     io("access", self.access);
     if (self.is_speculative) {
       io("growth", self.growth);
-    }
-    if (self.is_speculative) {
       io("client", self.client);
       io("user", self.user);
     }

@@ -25,6 +25,9 @@ uint64_t nominal_size(int64_t keys, int64_t bytes) {
   return static_cast<uint64_t>(keys) * kNominalOverheadBytes + static_cast<uint64_t>(bytes);
 }
 
+// The record of a bucket has four numbers.
+uint64_t bucket_size(std::string_view table_key) { return table_key.size() + 32; }
+
 Usage usage_of(const Amount& used) {
   Usage usage;
   usage.keys = static_cast<uint64_t>(used.keys);
@@ -49,6 +52,29 @@ void Spaces::count(KeyspaceId keyspace, const Amount& grown) {
       spaces_.erase(keyspace);
     }
   }
+}
+
+void Spaces::count_bucket(std::string_view table_key, int64_t sign) {
+  const KeyspaceId parent = parent_keyspace(parts_of(table_key).keyspace);
+  uint64_t& sum = bucket_bytes_[parent];
+  sum += static_cast<uint64_t>(sign) * bucket_size(table_key);
+  if (sum == 0) {
+    bucket_bytes_.erase(parent);
+  }
+}
+
+Status Spaces::check_room_for_bucket(std::string_view table_key) const {
+  if (nominal_bytes(table_) > kNominalBytesMax) {
+    return group_is_full();
+  }
+  const KeyspaceId parent = parent_keyspace(parts_of(table_key).keyspace);
+  const auto found = bucket_bytes_.find(parent);
+  const uint64_t sum = bucket_size(table_key) + (found == bucket_bytes_.end() ? 0 : found->second);
+  if (const uint64_t bytes_max = record(parent).bytes_max; bytes_max > 0 && sum > bytes_max) {
+    return Status(Code::kQuotaExceeded,
+                  "the rate limits of the keyspace have reached its quota of bytes");
+  }
+  return Status::success();
 }
 
 void Spaces::put(KeyspaceId keyspace, const SpaceRecord& record) {
@@ -80,6 +106,7 @@ void Spaces::set_record(KeyspaceId keyspace, const SpaceRecord& record) {
 
 void Spaces::clear() {
   spaces_.clear();
+  bucket_bytes_.clear();
   has_any_quota_ = false;
 }
 
@@ -225,6 +252,13 @@ void Spaces::check_invariants(const std::map<KeyspaceId, Amount>& counted) const
     has_limited = has_limited || is_limited(space.record);
   }
   ASSERT(has_limited == has_any_quota_);
+  std::map<KeyspaceId, uint64_t> bucket_bytes;
+  for (Table::Cursor at = table_.first(); at.valid(); at.next()) {
+    if (const TableKeyParts parts = parts_of(at.key()); parts.kind == RecordKind::kBucket) {
+      bucket_bytes[parent_keyspace(parts.keyspace)] += bucket_size(at.key());
+    }
+  }
+  ASSERT(bucket_bytes == bucket_bytes_);
 }
 
 }  // namespace quorate::kv

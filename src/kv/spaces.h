@@ -45,6 +45,8 @@ class Spaces {
   Spaces(Table& table, const Eviction& eviction) : table_(table), eviction_(eviction) {}
 
   void count(KeyspaceId keyspace, const Amount& grown);
+  // Counts the bucket of a rate limit that is added (`sign` is 1) or removed (-1).
+  void count_bucket(std::string_view table_key, int64_t sign);
   void put(KeyspaceId keyspace, const SpaceRecord& record);
   // Loads a record from a snapshot. Returns false if it is malformed.
   [[nodiscard]] bool restore(KeyspaceId keyspace, std::string_view record);
@@ -67,6 +69,9 @@ class Spaces {
                                   bool has_grown = false) const;
   // The keys and bytes that count against the quota of a keyspace.
   [[nodiscard]] Amount against_quota(KeyspaceId keyspace) const;
+  // Buckets cannot be evicted or flushed, so they do not share the quota of bytes with the keys.
+  // They have an allowance of the same size. Checks that it has room for this new bucket.
+  [[nodiscard]] Status check_room_for_bucket(std::string_view table_key) const;
   [[nodiscard]] bool is_over_quota(KeyspaceId keyspace, const Amount& used) const;
   // The nominal size of the keys that the policy of a keyspace allows to evict; the same for all
   // keyspaces; and the nominal size of all keys. None includes the overhead of rows.
@@ -98,6 +103,7 @@ class Spaces {
   Table& table_;
   const Eviction& eviction_;
   std::map<KeyspaceId, Space> spaces_;
+  std::map<KeyspaceId, uint64_t> bucket_bytes_;  // by parent keyspace
   bool has_any_quota_ = false;
 };
 

@@ -117,10 +117,15 @@ struct Keys {
   // must fail.
   void (*find)(Arguments arguments, KeyUses& uses) = nullptr;
   Copied copied = nullptr;  // null: see Command::copied()
-  bool is_move = false;     // the command only moves an element from one key to another
+  // Set for a command that moves or delivers existing data, but can add a little, such as the name
+  // of a new key or consumer. At the memory limit it runs until the node's reserve is used up.
+  bool uses_reserve = false;
 
   [[nodiscard]] constexpr Keys with(Copied estimate) const {
-    return {first, last, step, find, estimate, is_move};
+    return {first, last, step, find, estimate, uses_reserve};
+  }
+  [[nodiscard]] constexpr Keys using_reserve() const {
+    return {first, last, step, find, copied, true};
   }
 };
 inline constexpr Keys kNoKey = {};
@@ -154,7 +159,7 @@ struct Command {
 // A node that is short of memory refuses such commands. Unlike Redis, it accepts LMOVE and its
 // relatives, because workers need them to drain a queue.
 [[nodiscard]] constexpr bool may_grow(const Command& command) {
-  if (command.keys.is_move) {
+  if (command.keys.uses_reserve) {
     return false;
   }
   constexpr uint32_t kScript = kSpeculative | kMayReplicate;

@@ -173,12 +173,20 @@ void run_invocation(Call& call, Interpreter::Invocation invocation, std::optiona
   call.session.db = db;
 }
 
+// A user who may not write all keys must not fill the node's memory with cached scripts. A script
+// that is not cached still runs, and clients send it again when EVALSHA fails.
+bool may_cache(Call& call, std::string_view source) {
+  return call.session.access.may(rights::kWrite, {}) ||
+         read_big_endian(Rows(call, MetaRows::kScripts).find("b").value_or("")) + source.size() <=
+             kUserBytesMax;
+}
+
 void eval(Call& call) {
   Interpreter::Invocation invocation = invocation_of(call);
   const std::string hash = interpreter_of(call).hash_of(call[1]);
   invocation.source = {hash, call[1]};
   const std::optional<uint8_t> flags = take_flags(invocation.source.code);
-  if (!Rows(call, MetaRows::kScripts, "s").find(hash).has_value()) {
+  if (!Rows(call, MetaRows::kScripts, "s").find(hash).has_value() && may_cache(call, call[1])) {
     interpreter_of(call).compile(call, invocation.source);
     change(call, {"_script", hash, call[1], "eval"});
     call.session.limit = {};  // the script runs even if there is no room to cache it

@@ -276,6 +276,7 @@ class Victim {
       answer.clear();
     }
     const state::ApplyContext context{.at = kNow, .index = ++index_, .yielder = &yielder};
+    const int64_t bytes_before = data_bytes();
     machine_.begin_speculation();
     if (yielder.is_speculating) {
       state::SpeculationResult result;
@@ -284,6 +285,7 @@ class Victim {
     } else {
       ASSERT(machine_.apply(body, context, &answer));
     }
+    grown_bytes = data_bytes() - bytes_before;
     machine_.end_speculation(&yielder);
     yielder.maybe_yield();
     seconds = yielder.seconds();
@@ -301,10 +303,14 @@ class Victim {
   double seconds = 0;
   double blocked_seconds = 0;
   double share_of_largest_request = 0;
+  int64_t grown_bytes = 0;  // of the keys and values, before the attack was undone
 
  private:
   static constexpr Stamp kNow = Stamp::from_millis(1'700'000'000'000);
 
+  [[nodiscard]] int64_t data_bytes() const {
+    return static_cast<int64_t>(state::typed<kv::State>(&machine_)->usage().bytes);
+  }
   [[nodiscard]] std::string member_at(size_t number) const {
     const std::string digits = std::to_string(number);
     return std::string(shape_.member_bytes - digits.size(), 'a') + digits;
@@ -438,6 +444,25 @@ TEST(attacks, every_row_has_an_example_that_succeeds) {
     for (const redis::Command& row :
          command->subcommands.empty() ? std::span(command, 1) : command->subcommands) {
       EXPECT_TRUE(rows.contains(&row)) << command->name << " " << row.name;
+    }
+  }
+}
+
+// A command that is always allowed at the memory limit must not store a long argument.
+TEST(attacks, every_row_that_can_add_data_says_so) {
+  const std::string name(4'000, 'n');
+  Victim victim({300, 8});
+  for (size_t example = 0; example < examples().size(); ++example) {
+    const Words& words = examples()[example];
+    if (const redis::Command& row = row_of(words); redis::may_grow(row) || row.keys.uses_reserve) {
+      continue;
+    }
+    for (size_t position = 1; position < words.size(); ++position) {
+      if (!Attack::is_bracket(words[position])) {
+        const Attack attack{.example = example, .position = position, .replacement = &name};
+        victim.run(attack);
+        EXPECT_LT(victim.grown_bytes, 1'000) << words[0] << ", argument " << position;
+      }
     }
   }
 }

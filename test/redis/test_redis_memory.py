@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Tests the memory limit: maxmemory, eviction, and the commands that still work at the limit."""
 import re
+import time
 
 import pytest
 import redis
@@ -174,3 +175,47 @@ def test_scripts_cannot_use_more_than_the_reserve(directory):
             for number in range(200):
                 client.eval(script, 1, number, "v" * MIB)
         assert client.dbsize() > 20
+
+
+@pytest.mark.parametrize("line", [
+    "LMOVE jobs NAME LEFT LEFT", "ONCE ID LMOVE jobs NAME LEFT LEFT", "KV.LIMIT NAME 9 1 1000000",
+    "XAUTOCLAIM stream group NAME 0 0 JUSTID"])
+def test_commands_that_add_names_cannot_use_more_than_the_reserve(directory, line):
+    with Cluster(directory, count=1, settings=ONE_PARTITION) as cluster:
+        client = connect(cluster.start().nodes[1].resp)
+        client.execute_command("RPUSH", "jobs", *range(30_000))
+        for setup in ("XADD stream 1-1 a b", "XGROUP CREATE stream group 0",
+                      "XREADGROUP GROUP group first STREAMS stream >", "CONFIG SET maxmemory 1"):
+            client.execute_command(*setup.split())
+        with pytest.raises(redis.OutOfMemoryError):
+            for number in range(25_000):
+                words = line.replace("NAME", f"{number:04000}").replace("ID ", f"id{number} ", 1)
+                client.execute_command(*words.split())
+        assert number > 2_000
+        assert reply_to(client, "LPOP", "jobs") != "OOM"
+
+
+def test_a_restart_does_not_evict_for_an_earlier_limit(directory):
+    with Cluster(directory, settings=ONE_PARTITION) as cluster:
+        client = connect(cluster.start().nodes[1].resp)
+        client.execute_command("CONFIG", "SET", "maxmemory-policy", "allkeys-lru")
+        for limit in ("10mb", "100mb"):
+            client.execute_command("CONFIG", "SET", "maxmemory", limit)
+            time.sleep(1.5)  # the earlier goal of the eviction ends
+            write_mebibytes(client, limit, 20)
+        keys = client.dbsize()
+        for node in cluster.running():
+            node.kill()
+        cluster.start()
+        time.sleep(1.5)
+        assert connect(cluster.nodes[1].resp).dbsize() == keys
+
+
+def test_a_write_succeeds_at_once_after_the_limit_was_raised(directory):
+    with Cluster(directory, settings=ONE_PARTITION) as cluster:
+        client = connect(cluster.start().nodes[1].resp)
+        write_mebibytes(client, "key", 2)
+        client.execute_command("CONFIG", "SET", "maxmemory", "1mb")
+        time.sleep(0.5)  # all nodes report their shortage
+        client.execute_command("CONFIG", "SET", "maxmemory", "100mb")
+        assert reply_to(client, "SET", "new", "value") == b"OK"

@@ -242,7 +242,7 @@ constexpr Keys kSourceAndTarget = {.first = 1,
                                    .last = 2,
                                    .step = 1,
                                    .find = two_keys<kReadWrite, rights::kWrite>,
-                                   .is_move = true};
+                                   .uses_reserve = true};
 constexpr uint32_t kWaits = kWrite | kNoScript | kBlocking;
 
 constexpr Command kListCommands[] = {

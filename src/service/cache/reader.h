@@ -102,6 +102,7 @@ class Reader final : public Proposer {
     return cluster_.read_if_leader(group, service);
   }
   [[nodiscard]] Duration round_trip() const override { return cluster_.round_trip(); }
+  [[nodiscard]] bool has_memory_reserve() const override { return cluster_.has_memory_reserve(); }
   [[nodiscard]] bool is_short_of_memory(ServiceId service) const override {
     return cluster_.is_short_of_memory(service);
   }
