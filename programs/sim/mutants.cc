@@ -171,7 +171,7 @@ constexpr MutantRow kTable[] = {
     {"task_overloads_workers", "tasks", 20, "a worker gets more than it has room for"},
     {"task_forgets_the_order", "tasks", 20, "tasks do not wait for others"},
     {"task_ignores_heartbeats", "tasks", 20, "a worker is lost though it was heard"},
-    {"task_frees_what_still_runs", "tasks", 40, "a cancelled task loses its locks at once"},
+    {"task_frees_what_still_runs", "tasks", 200, "a cancelled task loses its locks at once"},
     {"task_forgets_held", "tasks", 40, "tasks whose lease was not heard of are never given back"},
     {"lost_call_is_called_failed", "crashes", 60, "a broken link passes for a command not done"},
 };

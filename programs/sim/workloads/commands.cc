@@ -14,7 +14,7 @@ enum class Shape : uint8_t { kList, kHash, kSet };
 constexpr uint32_t kShapes = 3;
 constexpr uint32_t kNumberKeys = 2 * kShapes;
 constexpr int64_t kListStep = 100;
-constexpr int64_t kSetMembers = 70;
+constexpr int64_t kSetMembers = 140;  // too many for the compact encoding, so the set has rows
 constexpr int64_t kPipelineCommandsMax = 48;
 constexpr Duration kAuditEvery = Duration::seconds(1);
 
