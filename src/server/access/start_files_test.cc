@@ -67,7 +67,8 @@ TEST_F(Files, a_certificate_of_another_node_or_authority_is_refused) {
   files.authority = folder_ + "/other/ca.pem";
   EXPECT_NE(check_files(files).message().find("it does not verify against the authority"),
             std::string::npos);
-  ASSERT_TRUE(make_certificate(folder_, {"client", "node-1", {}, false}).ok());
+  EXPECT_FALSE(make_certificate(folder_, {"client", "node-1", {}, false}).ok());
+  ASSERT_TRUE(make_certificate(folder_, {"client", "ann", {}, false}).ok());
   files = whole();
   files.certificate = folder_ + "/client.pem";
   files.key = folder_ + "/client.key";
