@@ -108,7 +108,8 @@ def test_each_node_gets_valid_settings_and_only_its_own_secrets(tmp_path):
     (folder / "node-3.key").unlink()
     checked = quorate("config", "check", *flags_for(folder))
     assert checked.returncode == 2
-    assert "root.token is accessible to other users" in checked.stderr and "node-3.key" in checked.stderr
+    assert "root.token is accessible to other users" in checked.stderr
+    assert "node-3.key" in checked.stderr
 
 
 @pytest.mark.parametrize("words", [
