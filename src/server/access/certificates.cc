@@ -141,8 +141,9 @@ Status check_names_no_other_node(const std::string& name, const CertificateReque
   const bool is_node = name.size() > kPrefix.size() &&
                        ::strncasecmp(name.c_str(), kPrefix.data(), kPrefix.size()) == 0 &&
                        name.find_first_not_of("0123456789", kPrefix.size()) == name.npos;
-  if (is_node && !(request.server && ::strcasecmp(name.c_str(), request.name.c_str()) == 0)) {
-    return {Code::kInvalidArgument, "the certificate " + request.file + " must not name '" + name +
+  const std::string stem = request.file.substr(request.file.rfind('/') + 1);
+  if (is_node && ::strcasecmp(name.c_str(), stem.c_str()) != 0) {
+    return {Code::kInvalidArgument, "the certificate " + stem + " must not name '" + name +
                                         "', because its owner could then pose as that node"};
   }
   return Status::success();

@@ -68,10 +68,10 @@ TEST_F(Files, a_certificate_of_another_node_or_authority_is_refused) {
   EXPECT_NE(check_files(files).message().find("it does not verify against the authority"),
             std::string::npos);
   EXPECT_FALSE(make_certificate(folder_, {"client", "node-1", {}, false}).ok());
-  ASSERT_TRUE(make_certificate(folder_, {"client", "ann", {}, false}).ok());
+  ASSERT_TRUE(make_certificate(folder_, {"other/node-1", "node-1", {}, false}).ok());
   files = whole();
-  files.certificate = folder_ + "/client.pem";
-  files.key = folder_ + "/client.key";
+  files.certificate = folder_ + "/other/node-1.pem";
+  files.key = folder_ + "/other/node-1.key";
   EXPECT_NE(check_files(files).message().find("purpose"), std::string::npos);
 }
 
