@@ -11,7 +11,7 @@ from .connected import Connected
 from .errors import TimedOut
 from .keys import Options, json_of
 from .nodes import Nodes
-from .types import deadline_of
+from .types import deadline_of, duration
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
@@ -36,7 +36,7 @@ class SubmittedJob(Connected):
         is the number of seconds between checkpoints. The job starts from the newest checkpoint or
         the given `savepoint` of the job `state_of`, if that is set."""
         body = {"script": script, "parallel": parallel, "from": state_of, "savepoint": savepoint,
-                "interval": None if interval is None else f"{round(interval * 1000)}ms"}
+                "interval": None if interval is None else duration(interval)}
         self._post("submit", {name: value for name, value in body.items() if value is not None})
 
     def status(self) -> Dict[str, Any]:
