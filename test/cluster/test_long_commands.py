@@ -16,6 +16,8 @@ ONE_PARTITION = {**STEADY, "cluster.partitions": 1}
 # Long enough for a node to report the command, and for the test to react.
 SECONDS = 1.2
 MEMBERS = 500
+# A union of about 6,100 copies exceeds the budget, which a fast machine uses up in one second.
+COPIES_MAX = 5_800
 STARTED = " long_command group=1 command=zunionstore "
 ENDED = " long_command_ended group=1 command=zunionstore "
 
@@ -42,7 +44,7 @@ def long_command(node, seconds=SECONDS):
         # As a transaction, the probe has another name in the log.
         client.pipeline().zunionstore("probe", ["z"] * copies).execute()
         took = processor_seconds(node) - begun
-    copies = int(copies * seconds / took)
+    copies = min(int(copies * seconds / took), COPIES_MAX)
     words = ["ZUNIONSTORE", "union", copies] + ["z"] * copies
     return b"".join(redis.Connection().pack_command(*words))
 

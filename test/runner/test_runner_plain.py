@@ -46,7 +46,7 @@ def test_the_run_fails_as_pytest_does(project, files, said):  # noqa: F811
     for name, text in {"test_a.py": PASSING, **files}.items():
         project.write(name, text)
     assert subprocess.run([sys.executable, "-m", "pytest"], cwd=project.folder, check=False,
-                          capture_output=True).returncode != 0
+                          env=project.environment, capture_output=True).returncode != 0
     done = project.call(*PYTEST, "-n2")
     assert done.returncode == 1 and said in done.stderr, done.stdout + done.stderr
     assert "cannot run in parallel" not in done.stdout

@@ -16,6 +16,9 @@ class Project:
         self.folder = folder
         self.last = None  # the process of the last run()
         self.environment = {**os.environ, "XDG_CACHE_HOME": str(folder / "cache")}
+        # The project's pytest must not appear to be a worker of the pytest that runs this test.
+        for name in [name for name in self.environment if name.startswith("PYTEST_XDIST_")]:
+            del self.environment[name]
 
     def write(self, name, text):
         path = self.folder / name
