@@ -110,6 +110,18 @@ std::string round_trip_of(const json::object& node) {
              : std::to_string(tenths / 10) + "." + std::to_string(tenths % 10) + " ms";
 }
 
+std::string upgrade_note(const json::object& status) {
+  const std::string state = text_at(status, "upgrade");
+  const std::string text = "format level " + text_at(status, "format_level") + " is active";
+  if (state == "in_progress") {
+    return text + "; an upgrade is in progress, and any node can still go back\n";
+  }
+  if (state == "ready") {
+    return text + "; all nodes are upgraded: run 'quorate cluster upgrade finalize'\n";
+  }
+  return text + "\n";
+}
+
 std::string layout_notes(const json::object& status) {
   std::string text;
   for (const json::value& zone : get_list(status, "leader_zones")) {
@@ -125,7 +137,7 @@ std::string layout_notes(const json::object& status) {
 std::string nodes_table(const json::object& status) {
   std::vector<std::vector<std::string>> rows = {{"NODE", "STATE", "ALIVE", "READY", "MAY STOP",
                                                  "LEADS", "HOLDS", "HTTP", "RAFT", "ZONE", "HOST",
-                                                 "ROUND TRIP"}};
+                                                 "ROUND TRIP", "VERSION", "LEVEL"}};
   std::string reasons;
   for (const json::object& node : objects_at(status, "nodes")) {
     if (text_at(node, "state") == "removed") {
@@ -145,7 +157,7 @@ std::string nodes_table(const json::object& status) {
                     text_at(node, "alive"), text_at(node, "ready"), text_at(node, "may_stop"),
                     text_at(node, "leaders"), text_at(node, "replicas"), text_at(node, "http"),
                     text_at(node, "raft"), text_at(node, "zone"), text_at(node, "host"),
-                    round_trip_of(node)});
+                    round_trip_of(node), text_at(node, "version"), text_at(node, "format_level")});
   }
   return table(rows) + "(* leads the meta group, which manages the cluster)\n" + reasons;
 }
@@ -188,7 +200,8 @@ Exit status(Session& session) {
   if (session.json()) {
     session.print(answer->body);
   } else {
-    session.print(summary(status) + layout_notes(status) + "\n" + nodes_table(status));
+    session.print(summary(status) + upgrade_note(status) + layout_notes(status) + "\n" +
+                  nodes_table(status));
     session.print(session.arguments().has("--groups") ? "\n" + groups_table(status) : "");
   }
   return are_all_led(status) ? Exit::kDone : Exit::kUnavailable;
@@ -315,6 +328,17 @@ Exit rebalance(Session& session) {
   return change(session, {.method = "POST", .target = "/cluster/rebalance"}, "balanced");
 }
 
+Exit upgrade(Session& session) {
+  if (session.arguments().words[0] != "finalize") {
+    return session.usage_error("the only action is 'finalize'");
+  }
+  const Result<Answer> answer =
+      session.call({.method = "POST", .target = "/cluster/upgrade/finalize", .idempotent = true});
+  return show(session, answer, [](const json::object& said) {
+    return "finalized: format level " + text_at(said, "format_level") + " is active\n";
+  });
+}
+
 Exit replication(Session& session) {
   const Result<uint64_t> replicas = number_of(session.arguments().words[0]);
   if (!replicas.ok()) {
@@ -359,6 +383,16 @@ const Command kCommands[] = {
      "A node remembers the last 1,000 events since it started. Example:\n"
      "  quorate cluster events --limit 100",
      kEventsFlags, 0, 0, events},
+    {"upgrade",
+     "finalize",
+     "Turn on the features of the release that all nodes run.",
+     "Until then, any node can go back to the previous release; afterwards none can. Fails if a\n"
+     "node runs an older release or does not respond. Example:\n"
+     "  quorate cluster upgrade finalize",
+     {},
+     1,
+     1,
+     upgrade},
     {"add", "HOST:PORT", "Reserve a number for a new node, before it starts.",
      "HOST:PORT is its Raft address. You need this command only for 'replace': a node that you\n"
      "start with cluster.join adds itself. Example:\n"

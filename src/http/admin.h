@@ -38,6 +38,8 @@ struct NodeStatus {
   // The reason why this node must not be stopped now. It is empty if every group would keep a
   // majority of ready nodes without this node and the other nodes on its host.
   std::string must_run = {};
+  std::string version = {};           // of its release; empty if it is unknown
+  std::optional<uint8_t> level = {};  // the format level of its release, if it is alive
 };
 
 struct PeerStatus {
@@ -84,11 +86,15 @@ struct ClusterStatus {
   std::string ready_why = {};  // the reason if it is not ready
   // The number of damaged places that the node found on its disk at startup.
   uint64_t start_damages = 0;
+  uint8_t active_level = 0;  // the format level that the cluster uses
   std::vector<std::string> leader_zones = {};
   std::vector<std::string> warnings = {};  // about the layout of the cluster, one sentence each
   std::vector<NodeStatus> nodes;
   std::vector<GroupStatus> groups;
 };
+// Returns "finalized" if no live node has a release above the active level, "ready" if all nodes
+// have the same such release, and otherwise "in_progress".
+[[nodiscard]] std::string_view upgrade_state(const ClusterStatus& status);
 // The other nodes that are alive.
 [[nodiscard]] inline std::vector<NodeId> live_peers(const ClusterStatus& status) {
   std::vector<NodeId> peers;
@@ -149,6 +155,8 @@ class Admin {
   virtual void replace_node(NodeId source, NodeId target, Done done) = 0;
   virtual void transfer_leadership(GroupId group, NodeId target, Done done) = 0;
   virtual void rebalance(Done done) = 0;
+  // Activates the format level of the nodes' release. Older releases cannot run afterwards.
+  virtual void finalize_upgrade(Done done) = 0;
   // Sets the number of replicas of each group. It is reached only if there are enough nodes.
   virtual void set_replication(uint32_t replicas, Done done) = 0;
   // Sets the preferred zones for leaders. The leadership of each group moves to the first of these

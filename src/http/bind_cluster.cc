@@ -23,7 +23,10 @@ void write_node(const NodeStatus& node, JsonWriter& json) {
   if (node.round_trip.has_value()) {
     json.field("round_trip_us", node.round_trip->micros());
   }
-  json.field("evicted", node.evicted);
+  json.field("evicted", node.evicted).field("version", node.version);
+  if (node.level.has_value()) {
+    json.field("format_level", uint32_t{*node.level});
+  }
   json.field("replicas", node.replicas).field("leaders", node.leaders);
   json.field("ready", node.ready).field("ready_why", node.ready_why);
   json.field("may_stop", node.must_run.empty()).field("may_stop_why", node.must_run).end_object();
@@ -86,6 +89,7 @@ void write_status(const ClusterStatus& status, JsonWriter& json) {
   json.field("partitions", status.partitions);
   json.field("uptime_seconds", status.uptime.millis() / 1000).field("ready", status.ready);
   json.field("ready_why", status.ready_why).field("start_damages", status.start_damages);
+  json.field("format_level", uint32_t{status.active_level}).field("upgrade", upgrade_state(status));
   write_texts("leader_zones", status.leader_zones, json);
   write_texts("warnings", status.warnings, json);
   json.key("nodes").begin_array();
@@ -322,6 +326,18 @@ Status rebalance(Admin& admin, const Request&, const Responder& responder) {
   return Status::success();
 }
 
+Status finalize_upgrade(Admin& admin, const Request&, const Responder& responder) {
+  admin.finalize_upgrade([&admin, responder](Result<Changed> changed) {
+    if (!changed.ok()) {
+      return responder.fail(changed.status());
+    }
+    send_object(responder, [&admin](JsonWriter& json) {
+      json.field("format_level", uint32_t{admin.status().active_level});
+    });
+  });
+  return Status::success();
+}
+
 Status set_replication(Admin& admin, const Request& request, const Responder& responder) {
   Reading read;
   const boost::json::object body = read(read_body(request, {"replicas"}));
@@ -449,6 +465,14 @@ constexpr RouteRow<Admin> kClusterRoutes[] = {
       .access = Access::kAdmin},
      rebalance},
     {{.method = Method::kPost,
+      .pattern = "/cluster/upgrade/finalize",
+      .group = "Cluster",
+      .summary = "Turn on the features of the release that all nodes run. Afterwards no node can "
+                 "go back to an older release.",
+      .answer_example = R"({"format_level":1})",
+      .access = Access::kAdmin},
+     finalize_upgrade},
+    {{.method = Method::kPost,
       .pattern = "/cluster/backups",
       .group = "Cluster",
       .summary = "Record that a backup has just completed, for the metric with the time of the "
@@ -479,6 +503,20 @@ constexpr RouteRow<Admin> kClusterRoutes[] = {
 };
 
 }  // namespace
+
+std::string_view upgrade_state(const ClusterStatus& status) {
+  uint8_t highest = status.active_level;
+  for (const NodeStatus& node : status.nodes) {
+    highest = std::max(highest, node.level.value_or(0));
+  }
+  const auto is_upgraded = [highest](const NodeStatus& node) {
+    return node.state == "removed" || node.level == highest;
+  };
+  if (highest == status.active_level) {
+    return "finalized";
+  }
+  return std::ranges::all_of(status.nodes, is_upgraded) ? "ready" : "in_progress";
+}
 
 void bind_cluster(Admin& admin, Router& router) { add_routes(kClusterRoutes, &admin, router); }
 

@@ -65,6 +65,10 @@ class RecordingAdmin final : public Admin {
     said = "replicas " + std::to_string(replicas);
     done(Changed());
   }
+  void finalize_upgrade(Done done) override {
+    said = "finalize";
+    done(Changed());
+  }
   void set_leader_zones(std::vector<std::string> zones, Done done) override {
     said = "leaders " + std::to_string(zones.size());
     done(Changed());
@@ -112,6 +116,7 @@ TEST(cluster, each_verb_reads_its_arguments_and_refuses_others) {
       {Method::kPost, "/cluster/transfer", R"({"group":0,"to":2})", 200, "transfer 0 2"},
       {Method::kPost, "/cluster/transfer", R"({"to":2})", 400, ""},
       {Method::kPost, "/cluster/rebalance", "", 200, "rebalance"},
+      {Method::kPost, "/cluster/upgrade/finalize", "", 200, "finalize"},
       {Method::kPost, "/cluster/leaders", R"({"zones":["a","b"]})", 200, "leaders 2"},
       {Method::kPost, "/cluster/leaders", R"({"zones":["a",1]})", 400, ""},
       {Method::kPost, "/cluster/leaders", R"({"zones":"a"})", 400, ""},

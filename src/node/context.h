@@ -100,6 +100,7 @@ struct Context {
   // The time at which the current event began to be handled. It is too stale for lease checks,
   // which must read the clock.
   Instant now;
+  uint8_t active_level = 0;  // see Proposer::active_level()
   Counters counters;
   Retries retries;
   // Scratch memory for the group that is being processed, so that thousands of groups need none of

@@ -39,7 +39,7 @@ bool Expiry::check(Stamp time, Instant now) {
 void Expiry::make_command(Stamp time, Instant now, uint8_t level) {
   state::BatchWriter batch;
   const Duration pause = state_.machine().add_due_commands(time, HeardAt(leases_, now), batch);
-  if (batch.level() > level) {  // a member with an older release would halt
+  if (batch.level() > level) {  // the upgrade has not been finalized
     again_ = now + kUpgradePause;
   } else if (batch.empty()) {
     again_ = now + pause;

@@ -32,8 +32,8 @@ class Expiry {
   // True if something is due at the leader's `time`, and there is no command for it yet.
   [[nodiscard]] bool check(Stamp time, Instant now);
   // Creates the expiry command. If client heartbeats have renewed everything that was due, it
-  // instead sets a time before which no check is needed. `level` is the highest format level (see
-  // state::kFormatLevel) that all members of the group support.
+  // instead sets a time before which no check is needed. `level` is the active format level of
+  // the cluster (see state::kFormatLevel).
   void make_command(Stamp time, Instant now, uint8_t level);
   // Empty unless a command waits to be proposed.
   [[nodiscard]] const Buffer& command() const { return command_; }

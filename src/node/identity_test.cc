@@ -14,7 +14,7 @@
 namespace quorate::node {
 namespace {
 
-const Identity kIdentity{77, NodeId(3), 12, 5, true, {GroupId(0), GroupId(700)}};
+const Identity kIdentity{77, NodeId(3), 12, 5, true, {GroupId(0), GroupId(700)}, 2};
 
 TEST(identity, survives_and_every_damaged_byte_is_noticed) {
   const std::string bytes = encode(kIdentity);

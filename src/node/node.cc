@@ -5,6 +5,7 @@
 
 #include "base/hash.h"
 #include "base/limits.h"
+#include "base/mutant.h"
 #include "base/prng.h"
 #include "node/replicas.h"
 
@@ -87,6 +88,22 @@ void Node::shut_down() {
   replicas_.for_each([](Group& each) { each.abandon(); });
 }
 
+// The level is checked at the client's node and not by the leader, whose replica of the meta group
+// may not show the finalization yet.
+void Node::propose(const state::Command& command, state::Done done) {
+  if (command.level > context_.active_level && !MUTANT(newer_commands_need_one_node)) {
+    return done(
+        Status(Code::kPreconditionFailed, state::not_finalized("the request", command.level)), {},
+        {command.group, {}, {}, id()});
+  }
+  requests_.propose(command, std::move(done));
+}
+
+uint8_t Node::meta_level() const {
+  const Group* const meta = group(GroupId());
+  return meta == nullptr || meta->state().is_rebuilding() ? 0 : meta->machine().level();
+}
+
 // ---- replicas -----------------------------------------------------------------------------------
 
 std::unique_ptr<Group> Node::make_group(GroupId id, uint64_t birth, const raft::Options& options,
@@ -131,6 +148,7 @@ void Node::turn() {
   if (!failure().ok()) {
     return;
   }
+  activate_level(meta_level());
   send_and_flush();
   turns_.release_held();
   listeners_.notify(
@@ -248,6 +266,11 @@ void Node::beat() {
   replicas_.retry_halted();
   replicas_.send_state_marks();
   storage_.save_time();
+  if (const uint8_t level = meta_level(); level > identity().level) {
+    if (const Status stored = storage_.set_level(level); !stored.ok()) {
+      note_retry("upgrade", stored);
+    }
+  }
   caching_.renew_leases();
   replicas_.trust_recovered();
   for (const NodeId lost : peers_.take_lost()) {

@@ -54,9 +54,7 @@ class Node final : public state::Proposer,
   void shut_down();
 
   // ---- state::Proposer ------------------------------------------------------------------------
-  void propose(const state::Command& command, state::Done done) override {
-    requests_.propose(command, std::move(done));
-  }
+  void propose(const state::Command& command, state::Done done) override;
   void query(const state::Query& query, state::Done done) override {
     requests_.query(query, std::move(done));
   }
@@ -73,6 +71,7 @@ class Node final : public state::Proposer,
     return requests_.read_here(id, service, mode);
   }
   [[nodiscard]] state::LocalRead read_if_leader(GroupId id, state::ServiceId service) override;
+  [[nodiscard]] uint8_t active_level() const override { return context_.active_level; }
   [[nodiscard]] Duration round_trip() const override { return peers_.distances().farthest(); }
   [[nodiscard]] bool is_short_of_memory(state::ServiceId service) const override {
     return (short_of_memory_ | short_of_disk_)[static_cast<size_t>(service)];
@@ -82,6 +81,12 @@ class Node final : public state::Proposer,
   }
   [[nodiscard]] uint32_t groups() const override { return identity().groups; }
   [[nodiscard]] GroupId group_of_slot(uint16_t slot) const override;
+
+  // Tells the node that the cluster has reached this format level, before the local replica of the
+  // meta group shows it.
+  void activate_level(uint8_t level) {
+    context_.active_level = std::max(context_.active_level, level);
+  }
 
   // These set the services that must reject commands that would make their state larger, because
   // memory or disk space is short.
@@ -149,6 +154,7 @@ class Node final : public state::Proposer,
   void beat();
   void on_item(NodeId from, const rpc::Item& item);
   void on_resized();
+  [[nodiscard]] uint8_t meta_level() const;
 
   env::Net& net_;
   const Options options_;

@@ -154,7 +154,7 @@ TEST_F(OneNode, a_start_with_the_records_of_another_version_names_it_and_leaves_
   EXPECT_EQ(get("key"), std::string(1'000, 'v'));
 }
 
-TEST_F(OneNode, a_command_that_the_release_of_a_member_does_not_know_is_refused_by_the_leader) {
+TEST_F(OneNode, a_command_above_the_active_level_is_refused) {
   ASSERT_TRUE(start().ok());
   ASSERT_TRUE(
       run_until(Duration::seconds(2), [this] { return leads(kGroup) && leads(GroupId(2)); }));
@@ -177,7 +177,7 @@ class Alarm : public kv::State {
   static uint8_t level_of(std::string_view) { return state::kFormatLevel + 1; }
 };
 
-TEST_F(OneNode, what_is_due_by_a_new_command_waits_until_every_member_knows_it) {
+TEST_F(OneNode, a_due_command_waits_until_its_level_is_active) {
   const auto run_release = [this](uint8_t level) {
     registry_ = state::Registry(level);
     registry_.add(state::ServiceId::kMeta, [] { return state::host<meta::State>(); });

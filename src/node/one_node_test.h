@@ -63,6 +63,7 @@ class OneNode : public ::testing::Test {
         Node::open({*clock_, *timer_, *disk_, *net_, registry_}, options_);
     RETURN_IF_ERROR(opened);
     node_ = std::move(*opened);
+    node_->activate_level(registry_.level());  // there is no Placement that could finalize
     kv_ = std::make_unique<kv::Api>(*node_);
     return Status::success();
   }

@@ -185,16 +185,6 @@ bool Peers::is_partner(NodeId peer, bool has_lived) const {
          (partner != partners_.end() && context_.now < partner->second);
 }
 
-uint8_t Peers::level_of(const raft::Config& members) const {
-  uint8_t level = level_;
-  for (const NodeId node : raft::members(members)) {
-    if (node != context_.options.id) {
-      level = std::min(level, liveness_.level_of(node));
-    }
-  }
-  return level;
-}
-
 // A voter's "loyalty" is the time for which it refuses to vote after it has heard from the leader.
 // The leader's lease must not be longer than the loyalty of any voter. A peer reports its loyalty
 // before its first Raft response, so no lease depends on a voter whose value is unknown. That makes

@@ -166,8 +166,10 @@ class Peers {
   [[nodiscard]] uint64_t write_rate_max(const raft::Config& members) const {
     return is_any_rate_limited_ ? lowest_write_rate(members) : 0;
   }
-  // The highest format level that all members of a group support, according to their heartbeats.
-  [[nodiscard]] uint8_t level_of(const raft::Config& members) const;
+  // The format level of a node's release, according to its last heartbeat; 0 if there was none.
+  [[nodiscard]] uint8_t level_of(NodeId node) const {
+    return node == context_.options.id ? level_ : liveness_.level_of(node);
+  }
   [[nodiscard]] raft::Timing timing_of(const raft::Config& members, bool leads) const;
 
  private:

@@ -48,9 +48,8 @@ TEST_F(PeersTest, a_peer_that_appears_restarts_or_falls_silent_is_reported_once)
   EXPECT_TRUE(hear(peer, 7));
   EXPECT_FALSE(hear(peer, 7));
   EXPECT_TRUE(hear(peer, 8));
-  raft::Config members;
-  members.voters = {NodeId(1), peer};
-  EXPECT_EQ(peers_.level_of(members), 1);
+  EXPECT_EQ(peers_.level_of(peer), 1);
+  EXPECT_EQ(peers_.level_of(NodeId(1)), 2);
   pass(options_.raft.election_timeout_max * 2);
   EXPECT_EQ(peers_.take_lost(), std::vector{peer});
   EXPECT_TRUE(peers_.take_lost().empty());

@@ -61,7 +61,6 @@ static_assert(static_cast<int>(meta::MemberKind::kRemove) ==
 
 Placement::Placement(Node& node, env::Clock& clock, env::Timer& timer, PlacementOptions options)
     : node_(node),
-      api_(node),
       clock_(clock),
       timer_(timer),
       options_(std::move(options)),
@@ -453,12 +452,25 @@ void Placement::send_reports() {
 
 // ---- as the leader of group 0 ------------------------------------------------------------------
 
+// A new cluster starts at the format level that all its founders support. The leader must have
+// applied the entries of earlier terms, because they may contain a Bootstrap with a lower level.
+// Repeating that at the higher level would finalize an upgrade.
 void Placement::found_cluster() {
-  if (!leads(meta::kMetaGroup)) {
+  const Group* const here = node_.group(meta::kMetaGroup);
+  if (!leads(meta::kMetaGroup) || saying_ ||
+      here->raft().term_at(here->applied()) != here->raft().term()) {
     return;
   }
   if (const std::optional<meta::Bootstrap> bootstrap = node_.founding().first_map()) {
-    say(*bootstrap);
+    uint8_t level = node_.peers().level_of(node_.id());
+    for (const meta::NodeSpec& founder : bootstrap->nodes) {
+      level = std::min(level, node_.peers().level_of(founder.id));
+    }
+    saying_ = true;
+    propose_at_level(*bootstrap, level, [this](const meta::Answer& answer) {
+      saying_ = false;
+      note(answer);
+    });
   }
 }
 
@@ -526,15 +538,63 @@ void Placement::note(const meta::Answer& answer) {
   }
 }
 
-void Placement::propose(const meta::Command& command, Done done) {
-  api_.apply(
-      command,
-      [alive = alive_, done = std::move(done)](meta::Answer answer, const state::Origin&) mutable {
+// The active level is the highest level of any entry in the log of the meta group. So an upgrade
+// needs no state of its own, only an entry at the new level; an empty report changes nothing else.
+// A node with an older release halts at that entry, even if it has lost its data directory.
+void Placement::finalize_upgrade(Done done) {
+  const meta::Map* const known = map();
+  if (known == nullptr) {
+    return done(Status(Code::kUnavailable, "this node has not loaded the cluster map yet"));
+  }
+  std::vector<NodeId> members;
+  uint8_t level = node_.active_level();
+  for (const meta::Node& node : known->nodes) {
+    if (node.state != meta::NodeState::kRemoved) {
+      members.push_back(node.id);
+      level = std::max(level, node_.peers().level_of(node.id));
+    }
+  }
+  for (const NodeId member : members) {
+    const std::string name = "node " + std::to_string(member.value());
+    if (!node_.peers().is_alive(member)) {
+      return done(Status(Code::kPreconditionFailed,
+                         name + " does not respond; start it with the new release, or remove it"));
+    }
+    if (const uint8_t its = node_.peers().level_of(member); its < level) {
+      return done(Status(Code::kPreconditionFailed,
+                         name + " runs an older release (format level " + std::to_string(its) +
+                             " instead of " + std::to_string(level) + "); upgrade it first"));
+    }
+  }
+  propose_at_level(meta::ReportGroups(), level,
+                   [this, level, done = std::move(done)](meta::Answer answer) mutable {
+                     if (answer.ok()) {
+                       node_.activate_level(level);
+                     }
+                     done(std::move(answer));
+                   });
+}
+
+// This bypasses Node::propose(), which refuses a level that is not active yet.
+void Placement::propose_at_level(const meta::Command& command, uint8_t level, Done done) {
+  const std::string body = meta::encode_command(command);
+  node_.requests().propose(
+      {.group = meta::kMetaGroup,
+       .service = state::ServiceId::kMeta,
+       .session = {},
+       .body = body,
+       .timeout = kSayTimeout,
+       .level = level},
+      [alive = alive_, done = std::move(done)](const Status& status, std::string_view answer,
+                                               const state::Origin&) mutable {
         if (*alive) {
-          done(std::move(answer));
+          done(status.ok() ? meta::decode_answer(answer) : meta::Answer(status));
         }
-      },
-      kSayTimeout);
+      });
+}
+
+void Placement::propose(const meta::Command& command, Done done) {
+  propose_at_level(command, 0, std::move(done));
 }
 
 }  // namespace quorate::node

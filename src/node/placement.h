@@ -36,7 +36,6 @@
 #include "base/time.h"
 #include "env/clock.h"
 #include "env/timer.h"
-#include "meta/api.h"
 #include "meta/commands.h"
 #include "meta/plan.h"
 #include "meta/state.h"
@@ -85,6 +84,9 @@ class Placement {
   [[nodiscard]] const meta::State* state() const;
   // Sends a command to the meta group, wherever its leader is.
   void propose(const meta::Command& command, Done done);
+  // Makes the highest format level of the nodes' releases the active level of the cluster. Fails
+  // unless every node is alive and has that level.
+  void finalize_upgrade(Done done);
   // Explains why a group that this node leads differs from the goal, or returns kAsWanted.
   [[nodiscard]] meta::Reason reason(GroupId group) const;
   // True if this node does not belong to the cluster any more, according to its own copy of the map
@@ -136,13 +138,13 @@ class Placement {
   void watch_nodes(const meta::Map& map);
   void evict(const meta::Map& map);
   void say(const meta::Command& command);
+  void propose_at_level(const meta::Command& command, uint8_t level, Done done);
   void note(const meta::Answer& answer);
   [[nodiscard]] std::vector<NodeId> routes(GroupId group) const;
   [[nodiscard]] bool leads(GroupId group) const;
   void arm();
 
   Node& node_;
-  meta::Api api_;
   env::Clock& clock_;
   env::Timer& timer_;
   const PlacementOptions options_;

@@ -30,6 +30,7 @@ struct Machine {
   sim::ClockModel clock_model;
   sim::DiskImage image;
   sim::LifeId life;
+  state::Registry registry;
   std::unique_ptr<sim::Clock> clock;
   std::unique_ptr<sim::Timer> timer;
   std::unique_ptr<sim::Net> net;
@@ -44,8 +45,6 @@ class TestCluster {
   explicit TestCluster(uint64_t seed = 17, uint32_t founders = 3, Duration quiet_after = Duration(),
                        uint32_t groups = kGroups)
       : founders_(founders), quiet_after_(quiet_after), groups_(groups), world_(seed) {
-    registry_.add(state::ServiceId::kMeta, [] { return state::host<meta::State>(); });
-    registry_.add(state::ServiceId::kKv, [] { return state::host<kv::State>(); });
     for (uint32_t id = 1; id <= founders_; ++id) {
       start(NodeId(id));
     }
@@ -57,6 +56,11 @@ class TestCluster {
   }
 
   void start(NodeId id) {
+    const Status status = try_start(id);
+    ASSERT_TRUE(status.ok()) << status.to_string();
+  }
+
+  [[nodiscard]] Status try_start(NodeId id) {
     auto& machine = machines_[id];
     if (machine == nullptr) {
       machine = std::make_unique<Machine>(world_);
@@ -80,9 +84,13 @@ class TestCluster {
         options.initial.push_back({NodeId(n), sim::Network::address_of(NodeId(n)), "", ""});
       }
     }
+    machine->registry = state::Registry(level_);
+    machine->registry.add(state::ServiceId::kMeta, [] { return state::host<meta::State>(); });
+    machine->registry.add(state::ServiceId::kKv, [] { return state::host<kv::State>(); });
     Result<std::unique_ptr<Node>> opened = Node::open(
-        {*machine->clock, *machine->timer, *machine->disk, *machine->net, registry_}, options);
-    ASSERT_TRUE(opened.ok()) << opened.status().to_string();
+        {*machine->clock, *machine->timer, *machine->disk, *machine->net, machine->registry},
+        options);
+    RETURN_IF_ERROR(opened);
     machine->node = std::move(*opened);
     machine->kv = std::make_unique<kv::Api>(*machine->node);
     PlacementOptions placement;
@@ -91,6 +99,7 @@ class TestCluster {
     placement.destroy_after = Duration::seconds(1);
     machine->placement =
         std::make_unique<Placement>(*machine->node, *machine->clock, *machine->timer, placement);
+    return Status::success();
   }
 
   void stop(NodeId id) {
@@ -229,11 +238,11 @@ class TestCluster {
   uint32_t groups_;  // for nodes started from now on
   sim::World world_;
   sim::Network network_{world_};
-  state::Registry registry_;
   std::map<NodeId, std::unique_ptr<Machine>> machines_;
   std::set<NodeId> removed_;
-  raft::Options raft_;        // for nodes started from now on
-  uint32_t replication_ = 3;  // likewise
+  raft::Options raft_;                   // for nodes started from now on
+  uint32_t replication_ = 3;             // likewise
+  uint8_t level_ = state::kFormatLevel;  // likewise
   bool writing_ = true;
   uint64_t written_ = 0;
   std::vector<std::string> answered_;

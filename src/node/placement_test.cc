@@ -70,6 +70,79 @@ TEST_F(PlacementTest, a_new_cluster_founds_its_map_and_spreads_its_leaders) {
   EXPECT_EQ(leaders, (std::map<NodeId, int>{{NodeId(1), 2}, {NodeId(2), 2}, {NodeId(3), 2}}));
 }
 
+class UpgradeTest : public PlacementTest {
+ protected:
+  static constexpr uint8_t kOlder = state::kFormatLevel;
+  static constexpr uint8_t kNewer = kOlder + 1;
+
+  void restart(uint32_t id, uint8_t level) {
+    stop(NodeId(id));
+    level_ = level;
+    start(NodeId(id));
+  }
+  void run_for_seconds(int64_t seconds) {
+    run_until(Duration::seconds(seconds), [] { return false; });
+  }
+  std::string finalize(uint32_t at) {
+    run_for_seconds(3);
+    std::string said = "no answer";
+    machines_.at(NodeId(at))->placement->finalize_upgrade([&](const meta::Answer& answer) {
+      said = answer.status().message();
+    });
+    run_for_seconds(3);
+    return said;
+  }
+  bool is_active(uint8_t level) {
+    return std::ranges::all_of(machines_, [level](const auto& each) {
+      return each.second->node == nullptr || each.second->node->active_level() == level;
+    });
+  }
+};
+
+TEST_F(UpgradeTest, a_new_cluster_starts_at_the_lowest_level_of_its_founders) {
+  restart(1, kNewer);
+  restart(2, kNewer);
+  ASSERT_TRUE(settles(Duration::seconds(15))) << unfinished();
+  EXPECT_TRUE(is_active(kOlder));
+}
+
+TEST_F(UpgradeTest, a_new_cluster_of_a_newer_release_needs_no_finalization) {
+  for (const uint32_t id : {1, 2, 3}) {
+    restart(id, kNewer);
+  }
+  ASSERT_TRUE(settles(Duration::seconds(15))) << unfinished();
+  EXPECT_TRUE(is_active(kNewer));
+}
+
+TEST_F(UpgradeTest, only_the_operator_finalizes_and_only_when_all_nodes_are_upgraded) {
+  ASSERT_TRUE(settles(Duration::seconds(15))) << unfinished();
+  restart(1, kNewer);
+  restart(2, kNewer);
+  EXPECT_TRUE(finalize(1).starts_with("node 3 runs an older release"));
+  EXPECT_TRUE(finalize(3).starts_with("node 3 runs an older release"));
+  for (const uint32_t id : {1, 2, 3}) {
+    restart(id, kNewer);
+  }
+  ASSERT_TRUE(settles(Duration::seconds(15))) << unfinished();
+  stop(NodeId(3));
+  EXPECT_TRUE(finalize(1).starts_with("node 3 does not respond"));
+  EXPECT_TRUE(is_active(kOlder));
+  restart(3, kOlder);
+  ASSERT_TRUE(settles(Duration::seconds(15))) << unfinished();
+  EXPECT_TRUE(machines_.at(NodeId(3))->node->replicas().halted().empty());
+
+  restart(3, kNewer);
+  EXPECT_EQ(finalize(2), "");
+  EXPECT_TRUE(is_active(kNewer));
+  stop(NodeId(3));
+  restart(1, kNewer);
+  EXPECT_TRUE(is_active(kNewer)) << "it is known before the log is replayed";
+  run_for_seconds(3);
+  EXPECT_EQ(lost(NodeId(1)), "");
+  level_ = kOlder;
+  EXPECT_TRUE(try_start(NodeId(3)).message().starts_with("the cluster has been upgraded"));
+}
+
 // Hundreds of groups get their preferred leaders after one election each, and again soon after a
 // node has been down.
 TEST(placement_of_a_crowd, its_leaders_are_spread_from_the_first_moment_and_soon_again) {

@@ -846,6 +846,14 @@ Status Loader::restore_machine(GroupId id, state::GroupMachine& machine, Stamp& 
 Status recover(const World& world, const RecoveryParts& parts) {
   Storage& storage = parts.storage;
   RETURN_IF_ERROR(storage.open_identity());
+  parts.context.active_level = storage.identity().level;
+  if (parts.context.active_level > world.registry.level()) {
+    return Status(Code::kCorrupted,
+                  "the cluster has been upgraded to format level " +
+                      std::to_string(parts.context.active_level) +
+                      ", and this release knows level " + std::to_string(world.registry.level()) +
+                      "; the data is unchanged: start the release that the other nodes run");
+  }
   wal::Options wal_options = parts.context.options.wal;
   wal_options.kinds_kept = {static_cast<uint8_t>(raft::EntryKind::kConfig)};
   // The WAL calls this whenever it cannot read an entry, also long after startup.

@@ -43,6 +43,9 @@ std::string encode(const Identity& identity) {
   for (const GroupId id : identity.suspects) {
     writer.id(id);
   }
+  if (identity.level != 0) {
+    writer.u8(identity.level);
+  }
   writer.u32(crc32c(bytes));
   return bytes;
 }
@@ -78,6 +81,7 @@ Result<Identity> decode_identity(std::string_view bytes) {
   for (uint64_t left = reader.count(1); left > 0; --left) {
     identity.suspects.push_back(reader.id<GroupId>());
   }
+  identity.level = reader.left() > 0 ? reader.u8() : 0;
   if (!reader.done()) {
     return damaged;
   }
@@ -255,6 +259,12 @@ Status Storage::set_size(uint32_t groups, uint32_t partitions) {
   Identity changed = identity_;
   changed.groups = groups;
   changed.partitions = partitions;
+  return change(std::move(changed));
+}
+
+Status Storage::set_level(uint8_t level) {
+  Identity changed = identity_;
+  changed.level = level;
   return change(std::move(changed));
 }
 

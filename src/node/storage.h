@@ -42,6 +42,8 @@ struct Identity {
   // on this node, acknowledged. Such a replica votes only after a leader has brought it up to date,
   // even across restarts.
   std::vector<GroupId> suspects;
+  // The active format level of the cluster. A release with a lower level refuses to start.
+  uint8_t level = 0;
   bool operator==(const Identity&) const = default;
 };
 
@@ -123,6 +125,7 @@ class Storage {
   // These write the identity file if the value changes, and update identity() only once that is
   // durable.
   [[nodiscard]] Status set_size(uint32_t groups, uint32_t partitions);
+  [[nodiscard]] Status set_level(uint8_t level);
   [[nodiscard]] Status set_suspects(std::span<const GroupId> ids, bool suspect);
   // Durably records that the first entries of the groups are on disk.
   [[nodiscard]] Status establish();

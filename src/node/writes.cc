@@ -25,15 +25,6 @@ void Writes::add(const state::Command& command, state::Done&& done, Instant dead
          state_.origin());
     return;
   }
-  // A member whose release does not know the command would halt when it applies the entry.
-  if (command.level != 0 && command.level > peers_.level_of(log_.raft().config()) &&
-      !MUTANT(newer_commands_need_one_node)) {
-    done(Status(Code::kPreconditionFailed,
-                "some nodes of this group run a release that does not know the command: upgrade "
-                "all of them first"),
-         {}, state_.origin());
-    return;
-  }
   const state::Effort effort = state_.machine().effort_of(command.service, command.body);
   proposals_.add(command, std::move(done), deadline, effort == state::Effort::kSpeculative);
   ++context_.counters.proposals;
@@ -158,7 +149,7 @@ void Writes::propose_due(Expiry& expiry, Instant now) {
   }
   const Stamp time = state_.leader_time(now);
   if (expiry.check(time, now)) {
-    expiry.make_command(time, now, peers_.level_of(log_.raft().config()));
+    expiry.make_command(time, now, context_.active_level);
   }
   const Buffer& command = expiry.command();
   if (!command.empty() &&

@@ -232,6 +232,11 @@ void NodeAdmin::list_nodes(http::ClusterStatus& status) const {
   for (http::NodeStatus& node : status.nodes) {
     node.round_trip = parts_.node.peers().distances().measured(node.id);
     node.alive = node.id == parts_.node.id() || parts_.node.peers().is_alive(node.id);
+    if (node.alive) {
+      const NodeSample* const said = view_ == nullptr ? nullptr : view_->of(node.id);
+      node.version = node.id == status.node ? status.version : said != nullptr ? said->version : "";
+      node.level = parts_.node.peers().level_of(node.id);
+    }
     for (const http::GroupStatus& group : status.groups) {
       const auto holds = [&node](const std::vector<NodeId>& members) {
         return std::find(members.begin(), members.end(), node.id) != members.end();
@@ -285,6 +290,7 @@ http::ClusterStatus NodeAdmin::status() {
   status.uptime = parts_.clock.now() - begun_;
   status.ready = ready(status.ready_why);
   status.start_damages = parts_.node.counters().start_damages;
+  status.active_level = parts_.node.active_level();
   list_groups(status);
   list_nodes(status);
   judge_nodes(status);
@@ -583,6 +589,11 @@ void NodeAdmin::transfer_leadership(GroupId group, NodeId target, Done done) {
 
 void NodeAdmin::rebalance(Done done) { command(meta::Rebalance(), std::move(done)); }
 
+void NodeAdmin::finalize_upgrade(Done done) {
+  parts_.placement.finalize_upgrade(
+      [done = std::move(done)](meta::Answer answer) mutable { done(changed_of(answer)); });
+}
+
 void NodeAdmin::set_replication(uint32_t replicas, Done done) {
   command(meta::SetReplication{replicas}, std::move(done));
 }
@@ -708,6 +719,11 @@ void NodeAdmin::collect_layout() {
   set_counter(metrics, "quorate_node_busy_micros_total",
               "Busy time of the event loop, excluding waits for clients and the disk.",
               static_cast<uint64_t>(parts_.loop.counters().busy.micros()));
+  set_gauge(metrics, "quorate_node_format_level", "The format level of this node's release.",
+            state::kFormatLevel);
+  set_gauge(metrics, "quorate_cluster_format_level",
+            "The active format level. It is lower than a node's until the upgrade is finalized.",
+            parts_.node.active_level());
   set_gauge(metrics, "quorate_node_round_trip_ms",
             "Round-trip time to the farthest node; 0 within a data center.",
             static_cast<uint64_t>(parts_.node.round_trip().millis()));

@@ -109,6 +109,7 @@ class NodeAdmin final : public http::Admin {
   void replace_node(NodeId source, NodeId target, Done done) override;
   void transfer_leadership(GroupId group, NodeId target, Done done) override;
   void rebalance(Done done) override;
+  void finalize_upgrade(Done done) override;
   void set_replication(uint32_t replicas, Done done) override;
   void set_leader_zones(std::vector<std::string> zones, Done done) override;
 

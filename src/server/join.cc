@@ -13,6 +13,7 @@
 #include "cli/client/http_client.h"
 #include "server/access/start_files.h"
 #include "server/processes.h"
+#include "state/machine.h"
 
 namespace quorate::server {
 namespace {
@@ -88,6 +89,14 @@ Result<json::object> learn(const client::Answer& answer, Config& config) {
     return Status(Code::kInvalidArgument, answer.node + " belongs to cluster " +
                                               std::to_string(id) + ", not to cluster " +
                                               std::to_string(config.cluster_id));
+  }
+  if (const json::value* level = body.get_object().if_contains("format_level");
+      level != nullptr && level->is_int64() && level->get_int64() > state::kFormatLevel) {
+    return Status(Code::kPreconditionFailed, "the cluster has been upgraded to format level " +
+                                                 std::to_string(level->get_int64()) +
+                                                 ", and this release knows level " +
+                                                 std::to_string(state::kFormatLevel) +
+                                                 "; start the release that the other nodes run");
   }
   config.cluster_id = id;
   // The status also lists the meta group, which cluster_groups does not count.

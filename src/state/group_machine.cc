@@ -285,7 +285,8 @@ Status GroupMachine::apply_in_service(const BatchCommand& command, const ApplyCo
     return Status::success();
   }
   return is_known_ ? Status(Code::kInvalidArgument, "cannot decode the command")
-                   : Status(Code::kCorrupted, "this release does not know one of its commands");
+                   : Status(Code::kCorrupted, "this release does not know one of its commands: " +
+                                                  running_.machine->why_unknown(running_.body));
 }
 
 void GroupMachine::Running::run(Yielder* yielder) {

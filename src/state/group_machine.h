@@ -140,6 +140,9 @@ class GroupMachine {
   [[nodiscard]] Status restore_end();
 
   [[nodiscard]] uint64_t digest() const;
+  // The highest format level of the entries that were applied. In the meta group, this is the
+  // active level of the cluster.
+  [[nodiscard]] uint8_t level() const { return level_; }
   void check_invariants() const;
   [[nodiscard]] size_t memory_bytes() const;
   // Defragments the memory; see Hosted::compact(). Does nothing while a command is paused or a

@@ -46,11 +46,19 @@ inline constexpr ServiceId kFenceIssuer = ServiceId::kLock;
 // that needs the addition carries that level (Command::level). Releases with different levels may
 // run in one cluster:
 //
-//   - a leader refuses a command until every member of the group has reported its level or a later
-//     one, so that no member gets an entry that it cannot apply;
-//   - if a replica gets such an entry nevertheless, it stops applying its group instead of skipping
-//     the entry and differing from the others from then on.
+//   - a node refuses a command above the cluster's active level (Proposer::active_level()), which
+//     only rises when the operator finalizes an upgrade. Until then any node can be downgraded;
+//   - if a replica gets an entry above its own level, it stops applying its group instead of
+//     skipping the entry and differing from the others from then on.
 inline constexpr uint8_t kFormatLevel = 0;
+
+// Returns the message for a request that needs a format level above the active one. `what` names
+// the request.
+[[nodiscard]] inline std::string not_finalized(std::string_view what, uint8_t level) {
+  return std::string(what) + " needs format level " + std::to_string(level) +
+         ", which is not active yet; upgrade all nodes, then run 'quorate cluster upgrade "
+         "finalize'";
+}
 
 // The maximum work of one command, counted in table lookups and cursor steps (Table::work()). It
 // corresponds to about a tenth of a second. The limit exists because an ordinary command blocks all
@@ -144,6 +152,8 @@ class Hosted {
   // stop.
   virtual bool apply(std::string_view command, const ApplyContext& context,
                      std::string* answer) = 0;
+  // Says what this release does not know about a command for which apply() has returned false.
+  [[nodiscard]] virtual std::string why_unknown(std::string_view) const { return {}; }
   [[nodiscard]] virtual Effort effort_of(std::string_view) const { return Effort::kShort; }
   // Speculative execution runs the commands of a batch before it is proposed, and then undoes them.
   // Between begin_speculation() and end_speculation(), nothing else may change, freeze or read the

@@ -38,7 +38,7 @@ struct Command {
   std::string_view body;  // copied before propose() returns
   Duration timeout = Duration::seconds(10);
   CommandKey key = {};  // none: not deduplicated by key
-  uint8_t level = 0;    // the format level that all members must support; see kFormatLevel
+  uint8_t level = 0;    // the format level that the command needs; see kFormatLevel
 };
 
 enum class Consistency : uint8_t {
@@ -106,6 +106,9 @@ class Proposer {
   // Reports that background work has failed and will be retried. `work` must be a one-word string
   // literal; it names the work in the log and in a metric.
   virtual void note_retry(std::string_view /*work*/, const Status&) {}
+  // The format level at which the cluster was founded or its last upgrade was finalized, as far as
+  // this node knows. propose() refuses a command with a higher level.
+  [[nodiscard]] virtual uint8_t active_level() const { return kFormatLevel; }
   // The round trip to the farthest node, for scaling timeouts. Zero within one data center.
   [[nodiscard]] virtual Duration round_trip() const { return {}; }
   // True while commands that may make the state of this service larger must be refused.

@@ -161,6 +161,9 @@ class HostedMachine final : public Hosted {
     }
     return true;
   }
+  [[nodiscard]] std::string why_unknown(std::string_view command) const override {
+    return M::decode_command(command).status().message();
+  }
   [[nodiscard]] Effort effort_of(std::string_view command) const override {
     if constexpr (Speculating<M>) {
       return M::effort_of(command);

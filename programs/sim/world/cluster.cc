@@ -276,9 +276,18 @@ void Cluster::end(NodeId id, End how) {
 }
 
 // Creates the replicas that each group's Raft configuration names. This is for simulations that do
-// not run node::Placement, which does so in production.
+// not run node::Placement, which does so in production. A node also activates the format level that
+// all nodes have reported. Unlike a real finalization, this is not stored, so the simulator can
+// still downgrade a node and check that its replicas halt.
 void Cluster::place() {
   for (const NodeId id : ids_) {
+    if (running(id)) {
+      uint8_t level = kNewerLevel;
+      for (const NodeId peer : ids_) {
+        level = std::min(level, node(id)->peers().level_of(peer));
+      }
+      node(id)->activate_level(level);
+    }
     for (uint32_t g = 0; running(id) && g <= plan_.groups; ++g) {
       if (const node::Group* const replica = node(id)->group(GroupId(g))) {
         invite(GroupId(g), replica->raft().config());
