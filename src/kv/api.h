@@ -136,6 +136,9 @@ class Api {
   // as a read. listen() is the heartbeat that keeps a node's Pub/Sub subscriptions alive.
   template <class F>
   void run(GroupId group, const Run& command, const WriteOptions& options, F&& done) {
+    if (const Status known = command.check_known(); !known.ok()) {
+      return done(Result<Ran>(Status(Code::kInvalidArgument, known.message())), Origin{});
+    }
     if (const auto checked = admit(command, nullptr, done)) {
       propose(group, *checked, options, std::forward<F>(done));
     }

@@ -51,12 +51,20 @@ Result<std::string> ordered(const std::optional<std::string_view>& value, const 
 // ---- bytes --------------------------------------------------------------------------------------
 
 uint8_t encode(const Command& command, std::string& out) {
-  return write_verb<Command>(command, out);
+  const Run* const run = run_of(command);
+  return std::max(write_verb<Command>(command, out), run == nullptr ? uint8_t{0} : run->level);
 }
 uint8_t encode(const Put& put, std::string& out) { return write_verb<Command>(put, out); }
-uint8_t encode(const Run& run, std::string& out) { return write_verb<Command>(run, out); }
+uint8_t encode(const Run& run, std::string& out) {
+  return std::max(write_verb<Command>(run, out), run.level);
+}
 void encode(const Query& query, std::string& out) { (void)write_verb<Query>(query, out); }
 void encode(const Get& get, std::string& out) { (void)write_verb<Query>(get, out); }
+
+const Run* run_of(const Command& command) {
+  const auto* const fenced = std::get_if<Fenced>(&command);
+  return fenced == nullptr ? std::get_if<Run>(&command) : std::get_if<Run>(&fenced->op);
+}
 
 void begin_fenced(const Fence& fence, std::string& out) {
   Writer(out).u8(position_of<Fenced, Command>());
@@ -125,6 +133,19 @@ FieldError Run::error() const {
   return commands.size() + otherwise.size() + answer.size() <= limits::kRequestBytesMax
              ? FieldError()
              : too_large("the commands exceed the size limit of a request");
+}
+
+Status Run::check_known() const {
+  if (level > state::kFormatLevel) {
+    return Status(Code::kCorrupted, "Redis commands of format level " + std::to_string(level));
+  }
+  for (const std::string_view list : {commands, otherwise}) {
+    if (const std::optional<std::string> name = redis::first_unknown(list, level)) {
+      return Status(Code::kCorrupted, "there is no Redis command " + *name + " at format level " +
+                                          std::to_string(level));
+    }
+  }
+  return Status::success();
 }
 
 bool Run::may_grow() const {

@@ -66,6 +66,9 @@ uint8_t encode(const Run& run, std::string& out);
 void encode(const Query& query, std::string& out);
 void encode(const Get& get, std::string& out);
 
+// Returns the Redis commands that the command carries, with or without a fence, or null.
+[[nodiscard]] const Run* run_of(const Command& command);
+
 // Appends the beginning of a Fenced command: its tag and the fence. The caller completes it by
 // appending the encoded inner command.
 void begin_fenced(const Fence& fence, std::string& out);

@@ -122,8 +122,7 @@ Effort RedisPart::effort_of(std::string_view command) {
   }
   if (position == position_of<Fenced, Command>()) {
     const Result<Command> decoded = decode_command(command);
-    const Run* const run =
-        decoded.ok() ? std::get_if<Run>(&std::get<Fenced>(*decoded).op) : nullptr;
+    const Run* const run = decoded.ok() ? run_of(*decoded) : nullptr;
     return run == nullptr        ? Effort::kShort
            : run->is_speculative ? Effort::kSpeculative
                                  : Effort::kLong;
@@ -138,6 +137,7 @@ redis::Outcome RedisPart::read(const Run& run, redis::Arguments words, Stamp now
                          .access = run.access,
                          .now = now,
                          .db = run.db,
+                         .level = run.level,
                          .seed = run.seed,
                          .steps_max = limits::kRedisReadStepsMax};
   const redis::Outcome outcome = redis::execute(session, words, reply);
@@ -150,6 +150,9 @@ redis::Outcome RedisPart::read(const Run& run, redis::Arguments words, Stamp now
 // ---- runs ---------------------------------------------------------------------------------------
 
 Answer RedisPart::run_query(const Run& query, Stamp now) {
+  if (query.level > state::kFormatLevel) {
+    return Status(Code::kUnavailable, "this replica runs an older release than the cluster");
+  }
   if (query.kind == Run::Kind::kEffects) {
     return Status(Code::kInvalidArgument, "the effects of a script cannot be sent as a query");
   }
@@ -265,6 +268,7 @@ Result<Ran> RedisPart::perform(const Run& run, redis::Session& session) {
   reuse(replies_);
   redis::Reply reply(replies_, run.is_resp3 ? 3 : 2, limits::kRedisReplyBytesMax);
   session.db = std::min<redis::Db>(run.db, session.view.databases() - 1);
+  session.level = run.level;
   session.seed = run.seed;
   session.may_block = run.kind == Run::Kind::kBlocking && session.effects == nullptr;
   has_unacked_pop_ = false;
@@ -317,19 +321,23 @@ Result<Ran> RedisPart::perform(const Run& run, redis::Session& session) {
     }
   }
   if (session.blocked.has_value() && !replies_.starts_with('-')) {
-    again_.clear();
-    if (const std::vector<std::string>& again = session.blocked->again; !again.empty()) {
-      redis::append_command(std::vector<std::string_view>(again.begin(), again.end()), again_);
-    }
-    ran.end = Ran::End::kBlocked;
-    ran.timeout_millis = static_cast<uint64_t>(session.blocked->timeout_millis);
-    ran.again = again_;
+    describe_wait(*session.blocked, ran);
   }
   ran.db = session.db;
   ran.revision = log_.revision();
   ran.replies = replies_;
   ran.has_unacked_pop = has_unacked_pop_;
   return ran;
+}
+
+void RedisPart::describe_wait(const redis::Blocked& blocked, Ran& ran) {
+  again_.clear();
+  if (const std::vector<std::string>& again = blocked.again; !again.empty()) {
+    redis::append_command(std::vector<std::string_view>(again.begin(), again.end()), again_);
+  }
+  ran.end = Ran::End::kBlocked;
+  ran.timeout_millis = static_cast<uint64_t>(blocked.timeout_millis);
+  ran.again = again_;
 }
 
 // Runs the Redis command in words_. During speculative execution, the command's writes and its
@@ -370,6 +378,7 @@ Answer RedisPart::replay(const Run& effects, const ApplyContext& context) {
                          .store = &store,
                          .access = effects.access,
                          .now = context.at,
+                         .level = effects.level,
                          .yielder = context.yielder};
   run_quietly(session, effects.commands);
   return kv::decode_answer(effects.answer);
@@ -418,8 +427,8 @@ void RedisPart::speculate(std::string_view bytes, const ApplyContext& context,
               .answer = result.answer};
   if (command.ok()) {
     const auto* const fenced = std::get_if<Fenced>(&*command);
-    effects.keyspace =
-        (fenced == nullptr ? std::get<Run>(*command) : std::get<Run>(fenced->op)).keyspace;
+    effects.keyspace = run_of(*command)->keyspace;
+    effects.level = run_of(*command)->level;
     if (fenced != nullptr && result.changes) {
       begin_fenced(fenced->fence, result.command);
     }

@@ -79,6 +79,7 @@ class RedisPart final : private Keys::Publisher {
   // Executes the Redis commands in `run`. Fails if a transaction (an atomic Run) exceeds a limit;
   // the caller must then undo its changes.
   [[nodiscard]] Result<Ran> perform(const Run& run, redis::Session& session);
+  void describe_wait(const redis::Blocked& blocked, Ran& ran);
   [[nodiscard]] bool is_entry_full() const;
   [[nodiscard]] uint64_t decompressed_by_compares(const Run& run, Stamp now) const;
   [[nodiscard]] bool conditions_hold(const Run& run, Stamp now) const;

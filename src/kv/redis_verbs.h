@@ -31,11 +31,13 @@ inline constexpr Rule kParentKeyspace = {.max = kBeforeDatabases};
 inline constexpr Rule kDbNumber = {.max = redis::kDatabases - 1};
 inline constexpr Rule kPopId = {.max = 32};
 inline constexpr Rule kPopIds = {.max = limits::kExpireItemsMax, .each = &kPopId};
+inline constexpr Rule kRunLevel = {.since = 1};
 
 // A batch of Redis commands, sent to a group as one command or query: a single command, a MULTI
 // transaction, or part of a client's pipeline. No other client's command runs in between.
 struct Run {
   using Answer = Ran;
+  static constexpr Verb kInternal = {.name = {}, .text = {}, .version = 1, .levels = {0, 1}};
   enum class Kind : uint8_t {
     // Independent commands. The group may stop after any of them if the replies or the work have
     // become large, but always runs the first.
@@ -96,8 +98,14 @@ struct Run {
   uint64_t digest = 0;
   Stamp at = {};
   std::string_view answer = {};
+  // The format level at which the commands run (redis::Session::level). A sender of clients'
+  // commands sets it to the active level of the cluster.
+  uint8_t level = 0;
 
   [[nodiscard]] FieldError error() const;
+  // Fails with kCorrupted if this release does not know the level, or one of the commands at that
+  // level. A replica halts at such a Run, so a node must never propose one.
+  [[nodiscard]] Status check_known() const;
   [[nodiscard]] bool may_grow() const;
   // True if one of the commands has redis::Keys::uses_reserve.
   [[nodiscard]] bool uses_reserve() const;
@@ -107,6 +115,7 @@ struct Run {
     io("keyspace", self.keyspace, kParentKeyspace);
     io("db", self.db, kDbNumber);
     io("commands", self.commands);
+    io("level", self.level, kRunLevel);
     if (self.kind == Kind::kEffects) {
       io("digest", self.digest);
       io("at", self.at);

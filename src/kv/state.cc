@@ -33,6 +33,16 @@ State::State(const Options& options)
 
 State::~State() = default;
 
+Result<Command> State::decode_command(std::string_view bytes) {
+  Result<kv::Command> command = kv::decode_command(bytes);
+  if (const Run* const run = command.ok() ? run_of(*command) : nullptr) {
+    if (Status status = run->check_known(); !status.ok()) {
+      command = std::move(status);
+    }
+  }
+  return command;
+}
+
 // Returns false if the log entry has used up its work limit. The command may be retried at once,
 // because the retry comes in another entry.
 bool State::begin(const ApplyContext& context) {

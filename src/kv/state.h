@@ -59,6 +59,8 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   explicit State(const Options& options);
   ~State() override;
 
+  // Unlike the function of the base class, this also fails for an unknown Redis command.
+  [[nodiscard]] static Result<Command> decode_command(std::string_view bytes);
   // REQUIRES: the command passed check(). The answer's views are valid until the next apply().
   [[nodiscard]] Answer apply(const Command& command, const ApplyContext& context);
   // A fast path for Put, the most frequent command: decodes it, applies it and encodes the answer.

@@ -190,6 +190,9 @@ Outcome Call::run(Arguments words, Reply& out) noexcept {
   if (inner != nullptr && !MUTANT(scripts_have_all_rights)) {
     error = access_error(session.access, *inner, words);
   }
+  if (inner != nullptr && error.empty()) {
+    error = level_error(*inner, words, session.level);
+  }
   if (!error.empty()) {
     if (session.limit.ok()) {
       session.limit = limit_in(error);

@@ -112,6 +112,9 @@ struct Session {
   const Access& access;
   Stamp now = {};
   Db db = 0;
+  // The commands behave exactly as in a release of this format level, because replicas with such a
+  // release may be executing them too.
+  uint8_t level = 0;
   uint64_t seed = 0;                  // for random() in read-only commands
   state::Yielder* yielder = nullptr;  // may be null
   uint64_t steps_max = UINT64_MAX;
@@ -194,6 +197,11 @@ class Call {
   // True if the argument exists and equals this word, ignoring case.
   [[nodiscard]] bool is(size_t at, std::string_view lower_word) const {
     return at < size() && is_word(arguments[at], lower_word);
+  }
+  // The same for an option that a later format level has added. Below that level it is not
+  // recognized, so the command fails with the same error as on a replica with an older release.
+  [[nodiscard]] bool is(size_t at, std::string_view lower_word, Level since) const {
+    return session.level >= since.number() && is(at, lower_word);
   }
   [[nodiscard]] int64_t integer(size_t at, std::string_view error = kNotAnInteger) const;
 

@@ -9,6 +9,7 @@
 #include "base/text.h"
 #include "redis/families.h"
 #include "state/decimal.h"
+#include "state/machine.h"
 
 namespace quorate::redis {
 namespace {
@@ -100,6 +101,46 @@ const Command* find_command(Arguments arguments, std::string& error) {
   }
   error = unknown_subcommand(arguments);
   return nullptr;
+}
+
+std::string level_error(const Command& command, Arguments arguments, uint8_t active_level) {
+  const uint8_t needed = command.level.of(arguments);
+  if (needed <= active_level) {
+    return {};
+  }
+  const std::string_view part = command.level.number() > active_level ? "'" : "an option of '";
+  return "ERR " + state::not_finalized(std::string(part).append(command.name) + "'", needed);
+}
+
+// Every replica calls this for each command that it applies, so it only looks at the names.
+std::optional<std::string> first_unknown(std::string_view commands, uint8_t level) {
+  for (Reader reader(commands); reader.left() > 0;) {
+    const uint64_t count = reader.count(1);
+    std::array<std::string_view, 2> names;
+    for (uint64_t at = 0; at < count; ++at) {
+      const std::string_view word = reader.bytes();
+      if (at < names.size()) {
+        names[at] = word;
+      }
+    }
+    if (count == 0 || !reader.ok()) {
+      break;  // read_command() stops at the same place
+    }
+    const Command* command = find_command(names[0]);
+    if (command == nullptr || command->level.number() > level) {
+      return quoted_part(names[0], kQuotedBytesMax);
+    }
+    if (!command->subcommands.empty() && count > 1) {
+      const auto is_named = [&](const Command& each) {
+        return is_word(names[1], each.name) && each.level.number() <= level;
+      };
+      if (std::ranges::none_of(command->subcommands, is_named)) {
+        return quoted_part(std::string(command->name).append(" ").append(names[1]),
+                           kQuotedBytesMax);
+      }
+    }
+  }
+  return std::nullopt;
 }
 
 std::string wrong_arity(std::string_view name) {

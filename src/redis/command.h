@@ -3,7 +3,9 @@
 // transactions and scripts.
 #pragma once
 
+#include <algorithm>
 #include <cstdint>
+#include <optional>
 #include <span>
 #include <string>
 #include <string_view>
@@ -135,6 +137,32 @@ inline constexpr Keys kEachKey = {1, -1, 1};
 // the position of numkeys.
 void add_counted_keys(Arguments arguments, size_t at, uint8_t rights, KeyUses& uses);
 
+// Level: the format level (state::kFormatLevel) of the release that added a command or an option.
+// It has no default constructor, so a row of the table that omits its level does not compile.
+class Level {
+ public:
+  // Returns the highest level of the options among the arguments. It must tolerate any arguments of
+  // the right arity.
+  using OfOptions = uint8_t (*)(Arguments arguments);
+
+  constexpr explicit Level(uint8_t number, OfOptions of_options = nullptr)
+      : number_(number), of_options_(of_options) {}
+  // For a command that got options at a later level. Its function must parse them with the overload
+  // of Call::is() that takes a level.
+  [[nodiscard]] constexpr Level with(OfOptions options) const { return Level(number_, options); }
+
+  [[nodiscard]] constexpr uint8_t number() const { return number_; }
+  [[nodiscard]] uint8_t of(Arguments arguments) const {
+    return of_options_ == nullptr ? number_ : std::max(number_, of_options_(arguments));
+  }
+
+ private:
+  uint8_t number_;
+  OfOptions of_options_;
+};
+// A level is frozen once it is released: a new command or option needs the next one.
+inline constexpr Level kLevel0{0};
+
 struct Command {
   std::string_view name;  // lower case
   int arity;              // includes the name; -N means at least N
@@ -142,6 +170,7 @@ struct Command {
   Keys keys;
   std::string_view group;  // as in COMMAND DOCS, such as "string"
   std::string_view since;  // the version of Redis that introduced it
+  Level level;
   std::string_view summary;
   void (*function)(Call& call) = nullptr;     // null if there are subcommands
   std::span<const Command> subcommands = {};  // named without the parent: "create"
@@ -172,6 +201,13 @@ struct Command {
 // Finds the command or subcommand and checks its arity. On failure, returns null and sets `error`
 // to Redis's error text.
 [[nodiscard]] const Command* find_command(Arguments arguments, std::string& error);
+// Returns the error text if the command or one of its options needs a higher format level than
+// `active_level`, otherwise an empty string. REQUIRES: the arguments match the arity.
+[[nodiscard]] std::string level_error(const Command& command, Arguments arguments,
+                                      uint8_t active_level);
+// Returns the name of the first of the encoded commands (see append_command()) that does not exist
+// at this format level.
+[[nodiscard]] std::optional<std::string> first_unknown(std::string_view commands, uint8_t level);
 [[nodiscard]] constexpr bool has_arity(int arity, Arguments arguments) {
   const auto count = static_cast<int64_t>(arguments.size());
   return arity < 0 ? count >= -arity : count == arity;

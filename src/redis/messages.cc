@@ -173,17 +173,18 @@ constexpr Keys kListed = {.find = every_channel};
 constexpr Keys kCounted = {.find = channel_keys};
 
 constexpr Command kPubsub[] = {
-    {"channels", -2, kAnyState, kListed, kMessageGroup, "2.8.0",
+    {"channels", -2, kAnyState, kListed, kMessageGroup, "2.8.0", kLevel0,
      "Lists the channels that have subscribers.", list_channels<Subscription::kChannel>},
-    {"shardchannels", -2, kAnyState, kListed, kMessageGroup, "7.0.0",
+    {"shardchannels", -2, kAnyState, kListed, kMessageGroup, "7.0.0", kLevel0,
      "Lists the shard channels that have subscribers.", list_channels<Subscription::kShard>},
-    {"numsub", -2, kAnyState, kCounted, kMessageGroup, "2.8.0",
+    {"numsub", -2, kAnyState, kCounted, kMessageGroup, "2.8.0", kLevel0,
      "Counts the subscribers of channels.", count_channels<Subscription::kChannel>},
-    {"shardnumsub", -2, kAnyState, kCounted, kMessageGroup, "7.0.0",
+    {"shardnumsub", -2, kAnyState, kCounted, kMessageGroup, "7.0.0", kLevel0,
      "Counts the subscribers of shard channels.", count_channels<Subscription::kShard>},
-    {"numpat", 2, kAnyState, kNoKey, kMessageGroup, "2.8.0",
+    {"numpat", 2, kAnyState, kNoKey, kMessageGroup, "2.8.0", kLevel0,
      "Counts the patterns that have subscribers.", count_patterns},
-    {"help", 2, kAnyState, kNoKey, kMessageGroup, "6.2.0", "Lists the subcommands.", pubsub_help},
+    {"help", 2, kAnyState, kNoKey, kMessageGroup, "6.2.0", kLevel0, "Lists the subcommands.",
+     pubsub_help},
 };
 
 constexpr uint32_t kPublishes = kAnyState | kFast | kMayReplicate;
@@ -195,6 +196,7 @@ constexpr Command kMessageCommands[] = {
      {.find = channel_key},
      kMessageGroup,
      "2.0.0",
+     kLevel0,
      "Sends a message to the subscribers of a channel on all nodes.",
      publish<false>},
     {"spublish",
@@ -203,11 +205,13 @@ constexpr Command kMessageCommands[] = {
      {1, 1, 1, channel_key},
      kMessageGroup,
      "7.0.0",
+     kLevel0,
      "Sends a message to the subscribers of a shard channel.",
      publish<true>},
-    {"pubsub", -2, 0, kNoKey, kMessageGroup, "2.8.0", "Shows the subscriptions of all nodes.",
-     nullptr, kPubsub},
-    {"_subscribe", 5, kInternal | kMayReplicate, kNoKey, kMessageGroup, "", "", set_subscribers},
+    {"pubsub", -2, 0, kNoKey, kMessageGroup, "2.8.0", kLevel0,
+     "Shows the subscriptions of all nodes.", nullptr, kPubsub},
+    {"_subscribe", 5, kInternal | kMayReplicate, kNoKey, kMessageGroup, "", kLevel0, "",
+     set_subscribers},
 };
 
 }  // namespace

@@ -35,7 +35,8 @@ class Rig {
                             .commands = commands,
                             .access = access,
                             .growth = growth,
-                            .pop_id = pop_id}),
+                            .pop_id = pop_id,
+                            .level = level}),
         body);
     const uint64_t digest = leader.digest();
     const state::ApplyContext context{.at = now, .index = ++index_, .yielder = yielder};
@@ -91,6 +92,7 @@ class Rig {
   state::HostedMachine<kv::State> leader{kv::State::Options{.make_interpreter = make_lua}};
   Stamp now = Stamp::from_millis(1'700'000'000'000);
   Db db = 0;
+  uint8_t level = state::kFormatLevel;
   bool is_resp3 = false;
   bool checks_invariants = true;  // the check visits every row
   Access access;

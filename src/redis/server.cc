@@ -84,13 +84,15 @@ void get_setting(Call& call) {
 constexpr uint32_t kAlways = kFast | kLoading | kStale;
 
 constexpr Command kServerCommands[] = {
-    {"ping", -1, kFast, kNoKey, "connection", "1.0.0", "Answers, perhaps with a text.", ping},
-    {"echo", 2, kAlways, kNoKey, "connection", "1.0.0", "Returns the text.", echo},
-    {"select", 2, kAlways | kSelectsDb, kNoKey, "connection", "1.0.0", "Chooses a database.",
-     select_db},
-    {"time", 1, kAlways, kNoKey, "server", "2.6.0", "Returns the time of the cluster.", tell_time},
-    {"_set", 3, kInternal | kMayReplicate, kNoKey, "server", "", "", put_setting},
-    {"_get", 2, kInternal, kNoKey, "server", "", "", get_setting},
+    {"ping", -1, kFast, kNoKey, "connection", "1.0.0", kLevel0, "Answers, perhaps with a text.",
+     ping},
+    {"echo", 2, kAlways, kNoKey, "connection", "1.0.0", kLevel0, "Returns the text.", echo},
+    {"select", 2, kAlways | kSelectsDb, kNoKey, "connection", "1.0.0", kLevel0,
+     "Chooses a database.", select_db},
+    {"time", 1, kAlways, kNoKey, "server", "2.6.0", kLevel0, "Returns the time of the cluster.",
+     tell_time},
+    {"_set", 3, kInternal | kMayReplicate, kNoKey, "server", "", kLevel0, "", put_setting},
+    {"_get", 2, kInternal, kNoKey, "server", "", kLevel0, "", get_setting},
 };
 
 }  // namespace

@@ -48,6 +48,7 @@ struct Backend {
     return timer.start(clock.now() + delay, lifetime.guard(std::move(callback)));
   }
   [[nodiscard]] uint64_t random() { return mix64(++random_state); }
+  [[nodiscard]] uint8_t active_level() const { return kv.proposer().active_level(); }
   [[nodiscard]] bool is_short_of_memory() const {
     return kv.proposer().is_short_of_memory(state::ServiceId::kKv);
   }

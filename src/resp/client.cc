@@ -327,6 +327,11 @@ std::string Client::command_error(const redis::Command& command, Arguments argum
       return "NOPERM " + status.message();
     }
   }
+  if (const uint8_t active = context_.active_level(); active < state::kFormatLevel) {
+    if (std::string error = redis::level_error(command, arguments, active); !error.empty()) {
+      return error;
+    }
+  }
   // Refuse commands that add data while memory is short. A SET may shrink a value and a script may
   // delete keys, so those are checked later, when their effect is known.
   if (redis::may_grow(command) && (command.flags & (kSpeculative | kPut)) == 0 &&
@@ -397,6 +402,7 @@ bool Client::read_locally(Table::Entry& entry, Arguments arguments, GroupId grou
     return false;
   }
   kv::Run run{.keyspace = keyspace(), .db = scope_.db(), .seed = context_.random_state += 1 << 20};
+  run.level = context_.active_level();
   if ((entry.command->flags & kReadsOtherKeys) != 0) {
     run.access = context_.kv.access_of(caller(), keyspace(), 0, false);
   }

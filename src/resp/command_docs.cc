@@ -304,6 +304,7 @@ std::vector<std::string_view> keys_of(Client& client, Arguments whole, const Row
                        .keys = {row.first_key, row.last_key, row.key_step},
                        .group = {},
                        .since = {},
+                       .level = redis::kLevel0,
                        .summary = {}};
   redis::KeyUses uses;
   if (row.group != "pubsub" || row.first_key != 0) {

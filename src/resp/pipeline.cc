@@ -124,6 +124,7 @@ void Pipeline::send() {
   run.is_speculative = writes && sent_.has_speculative;
   run.keyspace = scope_.keyspace();
   run.db = scope_.db();
+  run.level = backend_.active_level();
   run.is_resp3 = (connection_.protocol() == 3) != uses_other_protocol_;
   // Under ONCE the seed is fixed, because the group only recognizes a retry if its bytes are the
   // same.

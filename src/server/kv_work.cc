@@ -144,9 +144,7 @@ uint64_t copied_by(std::string_view command, const state::Hosted& machine, Stamp
   if (state == nullptr || !decoded.ok()) {
     return 0;
   }
-  const auto* const fenced = std::get_if<kv::Fenced>(&*decoded);
-  const kv::Run* const run =
-      fenced == nullptr ? std::get_if<kv::Run>(&*decoded) : std::get_if<kv::Run>(&fenced->op);
+  const kv::Run* const run = kv::run_of(*decoded);
   return run == nullptr ? 0 : copied_in(*run, *state, now);
 }
 
@@ -182,9 +180,7 @@ std::optional<kv::Run> redis_run_in(const state::BatchCommand& command) {
   if (!decoded.ok()) {
     return std::nullopt;
   }
-  const auto* const fenced = std::get_if<kv::Fenced>(&*decoded);
-  const kv::Run* const run =
-      fenced == nullptr ? std::get_if<kv::Run>(&*decoded) : std::get_if<kv::Run>(&fenced->op);
+  const kv::Run* const run = kv::run_of(*decoded);
   return run == nullptr ? std::nullopt : std::optional(*run);
 }
 

@@ -320,7 +320,8 @@ class Victim {
     const std::vector<std::string_view> views(words.begin(), words.end());
     redis::append_command(views, commands);
     return {.is_speculative = (row_of(words).flags & redis::kSpeculative) != 0,
-            .commands = commands};
+            .commands = commands,
+            .level = state::kFormatLevel};
   }
 
   void load(const Words& words) {

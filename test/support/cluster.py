@@ -62,6 +62,7 @@ class Node:
         self.data = pathlib.Path(data) if data else self.directory / "data"
         self.log = self.directory / "log"
         self.http, self.raft, self.resp = free_port(), free_port(), free_port()
+        self.binary = BINARY  # for the next start
         self.environment = {}  # added to the test's environment
         self.wrapper = []  # a command prefix that must exec the server
         self.process = None
@@ -92,7 +93,7 @@ class Node:
         return self.process is not None and self.process.poll() is None
 
     def command(self):
-        return [BINARY, "server", "--config", str(self.directory / "quorate.conf")]
+        return [self.binary, "server", "--config", str(self.directory / "quorate.conf")]
 
     def start(self):
         assert not self.running

@@ -1167,6 +1167,10 @@ class Commanding : public std::enable_shared_from_this<Commanding> {
     if (command == nullptr) {
       return Status(Code::kInvalidArgument, error);
     }
+    if (error = redis::level_error(*command, words, api_.proposer().active_level());
+        !error.empty()) {
+      return Status(Code::kPreconditionFailed, error);
+    }
     redis::KeyUses uses;
     command->add_keys(words, uses);
     if (uses.size() > 1) {
@@ -1200,6 +1204,7 @@ class Commanding : public std::enable_shared_from_this<Commanding> {
     const auto& [group, share] = *shares_.begin();
     kv::Run run = run_in(keyspace_, share.commands);
     run.is_speculative = share.is_speculative && changes_;
+    run.level = api_.proposer().active_level();
     auto done = [self = shared_from_this()](const Result<kv::Ran>& ran,
                                             const state::Origin& origin) {
       self->handle_replies(ran, origin);

@@ -270,17 +270,19 @@ void bitfield(Call& call) {
 }
 
 constexpr Command kBitCommands[] = {
-    {"getbit", 3, kReadFast, kOneKey, "bitmap", "2.2.0", "Returns a bit of a value.", getbit},
-    {"setbit", 4, kStore, kOneKey.with(copied_up_to_bit), "bitmap", "2.2.0",
+    {"getbit", 3, kReadFast, kOneKey, "bitmap", "2.2.0", kLevel0, "Returns a bit of a value.",
+     getbit},
+    {"setbit", 4, kStore, kOneKey.with(copied_up_to_bit), "bitmap", "2.2.0", kLevel0,
      "Sets a bit and returns the old one.", setbit},
-    {"bitcount", -2, kReadOnly, kOneKey, "bitmap", "2.6.0", "Counts the ones in a value.",
+    {"bitcount", -2, kReadOnly, kOneKey, "bitmap", "2.6.0", kLevel0, "Counts the ones in a value.",
      bitcount},
-    {"bitpos", -3, kReadOnly, kOneKey, "bitmap", "2.8.7", "Finds the first one or zero.", bitpos},
-    {"bitop", -4, kStore, Keys{2, -1, 1, target_and_sources<2>}, "bitmap", "2.6.0",
+    {"bitpos", -3, kReadOnly, kOneKey, "bitmap", "2.8.7", kLevel0, "Finds the first one or zero.",
+     bitpos},
+    {"bitop", -4, kStore, Keys{2, -1, 1, target_and_sources<2>}, "bitmap", "2.6.0", kLevel0,
      "Stores the AND, OR, XOR or NOT of values.", bitop},
-    {"bitfield", -2, kStore, kOneKey, "bitmap", "3.2.0",
+    {"bitfield", -2, kStore, kOneKey, "bitmap", "3.2.0", kLevel0,
      "Reads and changes integers of any width in a value.", bitfield},
-    {"bitfield_ro", -2, kReadFast, kOneKey, "bitmap", "6.0.0",
+    {"bitfield_ro", -2, kReadFast, kOneKey, "bitmap", "6.0.0", kLevel0,
      "Reads integers of any width in a value.", bitfield},
 };
 

@@ -232,11 +232,11 @@ void pfmerge(Call& call) {
 }
 
 constexpr Command kHyperLogLogCommands[] = {
-    {"pfadd", -2, kStoreFast | kBlind, kOneKey, "hyperloglog", "2.8.9",
+    {"pfadd", -2, kStoreFast | kBlind, kOneKey, "hyperloglog", "2.8.9", kLevel0,
      "Adds elements to a HyperLogLog.", pfadd},
-    {"pfcount", -2, kReadOnly, kEachKey, "hyperloglog", "2.8.9",
+    {"pfcount", -2, kReadOnly, kEachKey, "hyperloglog", "2.8.9", kLevel0,
      "Estimates the number of different elements in HyperLogLogs.", pfcount},
-    {"pfmerge", -2, kStore, Keys{1, -1, 1, target_and_sources<1>}, "hyperloglog", "2.8.9",
+    {"pfmerge", -2, kStore, Keys{1, -1, 1, target_and_sources<1>}, "hyperloglog", "2.8.9", kLevel0,
      "Adds the elements of HyperLogLogs to another one.", pfmerge},
 };
 

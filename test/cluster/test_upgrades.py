@@ -1,0 +1,66 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The status shows versions and levels, and a node never skips a command that it does not know."""
+import pathlib
+import subprocess
+
+import redis
+
+from cluster import BINARY
+
+
+def quorate(node, *words):
+    return subprocess.run([BINARY, *words, "--node", f"127.0.0.1:{node.http}"], text=True,
+                          capture_output=True, timeout=60, check=False)
+
+
+def test_a_new_cluster_is_at_the_level_of_its_release_and_finalize_needs_every_node(cluster):
+    node = cluster.nodes[1]
+    cluster.wait(lambda: "" if all(n["version"] for n in node.status()["nodes"]) else "no versions")
+    status = node.status()
+    level = status["format_level"]
+    assert status["upgrade"] == "finalized"
+    assert {(n["version"], n["format_level"]) for n in status["nodes"]} == {
+        (status["version"], level)}
+    metrics = node.client().get("/metrics").body.decode()
+    assert f"quorate_cluster_format_level {level}\n" in metrics
+    assert f"quorate_node_format_level {level}\n" in metrics
+    shown = quorate(node, "cluster", "status").stdout
+    assert f"format level {level} is active\n" in shown and "VERSION" in shown
+    assert quorate(node, "cluster", "upgrade", "finalize").stdout == (
+        f"finalized: format level {level} is active\n")
+
+    cluster.nodes[3].kill()
+    cluster.wait(lambda: "node 3 is alive" if node.status()["nodes"][2]["alive"] else "")
+    refused = quorate(node, "cluster", "upgrade", "finalize")
+    assert refused.returncode != 0 and "node 3 does not respond" in refused.stderr
+
+
+def test_a_replica_halts_at_a_redis_command_that_it_does_not_know(cluster, tmp_path):
+    program = pathlib.Path(BINARY).read_bytes()
+    assert b"hincrbyfloat\0" in program
+    lacking = tmp_path / "quorate"
+    lacking.write_bytes(program.replace(b"hincrbyfloat\0", b"hincrbyfloa_\0"))
+    lacking.chmod(0o755)
+    node = cluster.nodes[2]
+    node.stop()
+    node.binary = str(lacking)
+    node.start()
+    cluster.wait_healthy()
+
+    # The reply is lost if node 2 leads the group. The other replicas then apply the entry anyway.
+    with redis.Redis(port=cluster.nodes[1].resp, retry=None, socket_timeout=60) as client:
+        try:
+            client.hincrbyfloat("h", "f", 5)
+        except redis.ConnectionError:
+            pass
+    why = "there is no Redis command 'HINCRBYFLOAT' at format level"
+    cluster.wait(lambda: "" if why in node.status()["ready_why"] else "node 2 has not halted")
+    cluster.wait(lambda: "" if why in node.log_text() else "the log does not say why")
+    assert not node.ready()
+    with redis.Redis(port=node.resp) as client:
+        assert client.hget("h", "f") == b"5"
+
+    node.stop()
+    node.binary = BINARY
+    node.start()
+    cluster.wait_healthy()
