@@ -20,7 +20,7 @@ uint64_t header_of(std::string_view member) {
       number < -kIntegerLimit || number >= kIntegerLimit) {
     return member.size() * 2;
   }
-  const auto zigzag = static_cast<uint64_t>(number < 0 ? -2 * number - 1 : 2 * number);
+  const auto zigzag = static_cast<uint64_t>(number < 0 ? -2 * (number + 1) + 1 : 2 * number);
   return zigzag * 2 + 1;
 }
 
