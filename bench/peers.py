@@ -13,7 +13,7 @@ import sys
 
 CACHE = pathlib.Path(os.environ.get("XDG_CACHE_HOME") or pathlib.Path.home() / ".cache",
                      "quorate/peers")
-VERSIONS = {"redis": "8.8.0", "valkey": "9.1.0", "etcd": "3.6.18"}
+VERSIONS = {"redis": "8.8.0", "valkey": "9.1.0", "etcd": "3.6.18", "minio": "2025.01.20"}
 ETCD = "go.etcd.io/etcd/server/v3"
 # The required tool, and the command that installs the program into bin/. `go install` rejects
 # etcd's module, because it has replace directives.
@@ -23,6 +23,9 @@ RECIPES = {
     "valkey": ("micromamba", "micromamba create -q -y -p ./env -c conda-forge valkey-server={0} && "
                              "mkdir bin && ln -s ../env/bin/valkey-server "
                              "../env/bin/valkey-benchmark bin/"),
+    # The test of backups needs an S3 server, and the tools that the guide uses with it.
+    "minio": ("micromamba", "micromamba create -q -y -p ./env -c conda-forge minio-server={0} "
+                            "rclone age && ln -s env/bin bin"),
     "etcd": ("go", f"go mod init peer && go get {ETCD}@v{{0}} && go build -o bin/etcd {ETCD}"),
 }
 

@@ -11,6 +11,7 @@ import json
 import pathlib
 import random
 import socket
+import subprocess
 import sys
 import tempfile
 import threading
@@ -19,7 +20,7 @@ import time
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 sys.path += [str(ROOT / folder) for folder in ("test/support", "test/redis")]
 
-from cluster import Cluster  # noqa: E402
+from cluster import BINARY, Cluster  # noqa: E402
 from redis_servers import RedisProcess, connect, wait  # noqa: E402
 from valkey import processor_seconds  # noqa: E402
 
@@ -150,12 +151,16 @@ def fragment(count):
     return ratios
 
 
+def mixed_keys(count):
+    makers = [make for make, *_ in list(ROWS.values())[:5]] + [lambda n: bullmq_job(2 * n)]
+    return b"".join(command(*makers[n % len(makers)](n)) for n in range(count))
+
+
 def restart(count):
     """Returns the processor seconds of a start with `count` keys, of Quorate and of Redis.
 
     The node is killed, and restores whichever snapshot and log it has. Redis reads an RDB file."""
-    makers = [make for make, *_ in list(ROWS.values())[:5]] + [lambda n: bullmq_job(2 * n)]
-    request = b"".join(command(*makers[n % len(makers)](n)) for n in range(count))
+    request = mixed_keys(count)
     with both_servers() as servers:
         seconds = []
         for server in servers:
@@ -170,13 +175,55 @@ def restart(count):
     return seconds
 
 
+def pauses_during(port, work):
+    """Runs `work`, and returns the sorted seconds that a bystander's writes took meanwhile."""
+    seconds, client = [], connect(port)
+    worker = threading.Thread(target=work)
+    worker.start()
+    while worker.is_alive():
+        begun = time.monotonic()
+        client.set("bystander", 1)
+        seconds.append(time.monotonic() - begun)
+        time.sleep(0.005)
+    return sorted(seconds)
+
+
+def fill_one_node(gigabytes):
+    """Loads keys of 200 B into one keyspace, and reports its memory, a snapshot and a restart."""
+    settings = {"cluster.partitions": 1, "memory.state_max": f"{int(gigabytes * 1_200)}MiB"}
+    template = b"*3\r\n$3\r\nSET\r\n$20\r\nkey:%016d\r\n$200\r\n" + b"v" * 200 + b"\r\n"
+    with tempfile.TemporaryDirectory() as directory, \
+            Cluster(pathlib.Path(directory), count=1, settings=settings) as cluster:
+        node, count = cluster.start().running()[0], 0
+        while connect(node.resp).info("memory")["used_memory"] < gigabytes * 1e9:
+            send_all(node.resp, b"".join(template % n for n in range(count, count + 200_000)))
+            count += 200_000
+        print(f"{count} keys; resident: {settled_bytes(node) / 1e9:.2f} GB", flush=True)
+        # A backup makes the node write a snapshot.
+        backup = [BINARY, "backup", "/dev/null", "--node", f"127.0.0.1:{node.http}"]
+        pauses = pauses_during(node.resp, lambda: subprocess.run(backup, check=False))
+        print(f"a bystander's writes during a snapshot: p99 {pauses[len(pauses) * 99 // 100]:.3f} s,"
+              f" longest {pauses[-1]:.3f} s", flush=True)
+        node.kill()
+        begun = time.monotonic()
+        node.start()
+        wait(node.ready, "the node does not start", within=3_600)
+        print(f"restart: {time.monotonic() - begun:.0f} s, {processor_seconds(node):.0f} s of "
+              f"processor time; resident: {settled_bytes(node) / 1e9:.2f} GB")
+        assert connect(node.resp).dbsize() == count + 1
+
+
 def main():
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("--quick", action="store_true",
                         help="a tenth of the data; buffers then distort the ratios")
     parser.add_argument("--only", default="", metavar="TEXT", help="the rows that contain this")
     parser.add_argument("--json", type=pathlib.Path, metavar="FILE", help="write the bytes there")
+    parser.add_argument("--gigabytes", type=float, metavar="N",
+                        help="instead, fill one node with this much, and time a snapshot and a start")
     options = parser.parse_args()
+    if options.gigabytes:
+        return fill_one_node(options.gigabytes)
     divisor = 10 if options.quick else 1
     with both_servers() as (_, peer):
         print(f"{'resident bytes':34}{'Quorate':>9}"

@@ -264,6 +264,24 @@ groups:
         annotations:
           summary: "The last backup is more than 26 hours old"
           action: "Check the job that runs quorate backup. This alert does not fire before the first backup."
+      - alert: QuorateArchiveBehind
+        expr: min by (job, archive) (quorate_archive_lag_seconds) > 900
+        labels: {severity: warning}
+        annotations:
+          summary: "The archive {{ $labels.archive }} is more than 15 minutes behind"
+          action: "Start quorate backup follow again. If the archive is no longer wanted, run quorate backup forget with its name."
+      - alert: QuorateArchiveLogNearlyFull
+        expr: quorate_backup_log_bytes > 0.75 * quorate_backup_log_bytes_max
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} will soon drop log entries that an archive lacks"
+          action: "Start the archiver, or raise storage.backup_log_max. Otherwise the archive gets a gap."
+      - alert: QuorateArchiveGap
+        expr: time() - max by (job, archive) (quorate_archive_gap_seconds) < 24 * 3600
+        labels: {severity: critical}
+        annotations:
+          summary: "The archive {{ $labels.archive }} got a gap during the last day"
+          action: "The archiver has started a new base backup. quorate backup verify shows which moments can still be restored."
       - alert: QuorateStatesUnequal
         expr: increase(quorate_node_states_unequal_total[1h]) > 0
         labels: {severity: critical}

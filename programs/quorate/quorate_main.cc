@@ -233,7 +233,7 @@ std::vector<Topic> cluster_topics() {
        {},
        {},
        cli::completion_flags(cli::top_flags())},
-      {"backup", "back up keys and queues of a running cluster", run_client<cli::backup_main>,
+      {"backup", "back up a running cluster", run_client<cli::backup_main>,
        cli::backup_commands()},
       {"restore",
        "restore a backup, or an archive to any point in time",

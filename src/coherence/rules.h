@@ -14,6 +14,7 @@
 #include "coherence/state.h"
 #include "state/batch.h"
 #include "state/machine.h"
+#include "state/restore.h"
 #include "state/routing.h"
 
 namespace quorate::coherence {
@@ -46,6 +47,9 @@ class Rules {
     if (service == State::kService) {  // a change to where a region is stored invalidates all lines
       const Result<State::Command> own = State::decode_command(command);
       touched.everything = touched.everything || (own.ok() && own->place.has_value());
+    } else if (service == state::ServiceId::kNode) {
+      const std::optional<state::RestoreStep> step = state::decode_restore_step(command);
+      touched.everything |= step.has_value() && step->kind == state::RestoreStep::Kind::kCommit;
     }
   }
   // Returns the lines that the commands of an entry may change.

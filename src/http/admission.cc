@@ -57,7 +57,7 @@ std::string destruction_of(const Request& request) {
 bool changes_cluster(const LiveExchange& exchange) {
   const Router::Route* const route = exchange.route();
   return route != nullptr && (route->text.access == Access::kAdmin || route->text.administers) &&
-         !route->text.reads && exchange.request().method != Method::kGet;
+         !route->text.reads && !route->text.is_routine && exchange.request().method != Method::kGet;
 }
 
 }  // namespace

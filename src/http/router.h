@@ -74,6 +74,8 @@ struct RouteText {
   bool destroys = false;  // it deletes a whole range of data, so the audit log records it
   // Like `body_more`, for the fields of the response that `answer_example` leaves out.
   std::string_view answer_more = {};
+  // A running backup or restore sends it all the time, so the audit log leaves it out.
+  bool is_routine = false;
 };
 [[nodiscard]] constexpr RouteText waiting(RouteText text) {
   text.waits = true;

@@ -182,7 +182,7 @@ struct Rated {  // the answer to rate_limit
 
 // The result of any command or query: an error, or the answer type that the command declares.
 using Answer = std::variant<Status, Found, Written, Removed, Stored, Items, Page, Rated, ChangeList,
-                            Usage, Expired, Settled, Dumped, Hits, IndexList, Ran, Trailed>;
+                            Usage, Expired, Settled, Hits, IndexList, Ran, Trailed>;
 
 void encode(const Answer& answer, std::string& out);
 // Writes the same bytes as the overload above, without constructing an Answer. This keeps Put fast.

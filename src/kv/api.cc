@@ -546,10 +546,6 @@ void Api::changes(GroupId group, const Changes& query, const ReadOptions& option
   ask_one(group, query, options, std::move(done));
 }
 
-void Api::dump(GroupId group, const Dump& query, const ReadOptions& options, DoneOf<Dump> done) {
-  ask_one(group, query, {options.mode, options.timeout}, std::move(done));
-}
-
 void Api::trail(GroupId group, const Trail& query, const ReadOptions& options, DoneOf<Trail> done) {
   ask_one(group, query, {options.mode, options.timeout}, std::move(done));
 }

@@ -184,9 +184,7 @@ class Api {
   // key.
   void find(const Find& query, const ReadOptions& options, DoneOf<Find> done);
 
-  // These read all data (dump) and all recent changes (trail) of one group, for backups. They check
-  // no rights, so the caller must make sure that the client is an administrator.
-  void dump(GroupId group, const Dump& query, const ReadOptions& options, DoneOf<Dump> done);
+  // Reads the recent changes of one group in all keyspaces, without checking rights.
   void trail(GroupId group, const Trail& query, const ReadOptions& options, DoneOf<Trail> done);
 
   // ---- Keyspaces ------------------------------------------------------------------------------

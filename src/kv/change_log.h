@@ -54,6 +54,13 @@ class ChangeLog {
   void note(KeyspaceId keyspace, const Change& change, Stamp expires = Stamp::never()) {
     append({.keyspace = keyspace, .change = change, .expires = expires});
   }
+  // A change of a row only takes a revision. Nobody reads it from the history.
+  void note_row() {
+    ++revision_;
+    if (!is_speculating_) {
+      history_.skip_to(revision_);
+    }
+  }
   void bump_wake_count() { ++wake_count_; }
   // While the leader executes commands speculatively, changes get revisions but are not written to
   // the history. The caller must undo them afterwards.

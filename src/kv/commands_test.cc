@@ -83,7 +83,6 @@ std::vector<Query> queries() {
           Scan{space, {"a", "b"}, true, false, 7, 9, 11},
           Changes{space, "p", Revision(8), 9, 10},
           Stats{space},
-          Dump{"after", true, true, Revision(7), 99},
           Find{space, "mails", "b", "e", "a", true, false, 7, 9},
           Indexes{space},
           kv::Run{.keyspace = space, .commands = "\1\4ping"},
@@ -116,23 +115,10 @@ std::vector<Answer> answers() {
                "\x21key",
                Revision(4)},
           IndexList{{{"mails", "user.mail", true, IndexStage::kFailed, 7, "k"}}},
-          Dumped{{{KeyspaceId(1), "k", item}, {KeyspaceId(2), "gone", {}}},
-                 "k",
-                 true,
-                 Revision(3),
-                 Revision(4),
-                 Stamp::from_micros(5)},
-          Trailed{{{KeyspaceId(1),
-                    {Change::Kind::kTouch, Revision(2), "k", "", 3, "", false},
-                    Stamp::from_micros(7),
-                    Stamp::from_micros(8)},
-                   {KeyspaceId(2),
-                    {Change::Kind::kUnindex, Revision(3), "ages", "", 0, "", false},
-                    Stamp::from_micros(9),
-                    Stamp::never()}},
+          Trailed{{{KeyspaceId(1), {Change::Kind::kTouch, Revision(2), "k", "", 3, "", false}},
+                   {KeyspaceId(2), {Change::Kind::kUnindex, Revision(3), "ages", "", 0, "", false}}},
                   Revision(3),
-                  Revision(4),
-                  Stamp::from_micros(10)}};
+                  Revision(4)}};
 }
 
 TEST(kv_codec, commands_survive_and_a_cut_is_seen) {

@@ -16,7 +16,6 @@ constexpr uint8_t kHadPrevious = 1;
 constexpr uint8_t kValueIsPacked = 2;
 constexpr uint8_t kPreviousIsPacked = 4;
 constexpr uint8_t kEnds = 8;
-constexpr uint8_t kBegins = 16;
 constexpr unsigned kTypeShift = 5;
 // Flag in the kind byte: a varint follows with the number of revisions skipped before this change.
 constexpr uint8_t kSkips = 128;
@@ -81,7 +80,7 @@ char* History::Bytes::open_end(size_t room) {
 
 // Encodes a change. Its revision is implied by its position in the block, and its time is stored as
 // a delta from the previous change.
-void History::write(const Entry& entry, bool begins, uint64_t skipped, Stamp before, Bytes& out) {
+void History::write(const Entry& entry, uint64_t skipped, Stamp before, Bytes& out) {
   const Change& change = entry.change;
   const bool has_end = entry.expires != Stamp::never();
   unsigned tag = static_cast<unsigned>(change.type) << kTypeShift;
@@ -89,7 +88,6 @@ void History::write(const Entry& entry, bool begins, uint64_t skipped, Stamp bef
   tag |= entry.packed.value > 0 ? kValueIsPacked : 0u;
   tag |= entry.packed.previous > 0 ? kPreviousIsPacked : 0u;
   tag |= has_end ? kEnds : 0u;
-  tag |= begins ? kBegins : 0u;
   Pen pen(out.open_end(kFieldsBytesMax + change.key.size() + change.value.size() +
                        change.previous.size()));
   pen.u8(static_cast<uint8_t>(tag));
@@ -100,7 +98,11 @@ void History::write(const Entry& entry, bool begins, uint64_t skipped, Stamp bef
   write_signed(pen, (entry.at - before).micros());
   pen.varint(entry.keyspace.value());
   pen.value(change.key, 0);
-  pen.value(change.value, entry.packed.value);
+  if (change.type == redis::Type::kString) {
+    pen.value(change.value, entry.packed.value);
+  } else {
+    pen.varint(change.count);
+  }
   pen.varint(change.version);
   if (change.had_previous) {
     pen.value(change.previous, entry.packed.previous);
@@ -118,13 +120,16 @@ History::Entry History::read_one(Reader& reader, Revision last, Stamp before) {
   entry.change.kind = static_cast<Change::Kind>(kind & ~kSkips);
   entry.change.revision = Revision(last.value() + 1 + ((kind & kSkips) != 0 ? reader.varint() : 0));
   entry.change.type = static_cast<redis::Type>(tag >> kTypeShift);
-  entry.begins = (tag & kBegins) != 0;
   entry.change.had_previous = (tag & kHadPrevious) != 0;
   entry.at = before + Duration::micros(read_signed(reader));
   entry.keyspace = reader.id<KeyspaceId>();
   entry.change.key = reader.bytes();
   entry.packed.value = (tag & kValueIsPacked) != 0 ? reader.varint() : 0;
-  entry.change.value = reader.bytes();
+  if (entry.change.type == redis::Type::kString) {
+    entry.change.value = reader.bytes();
+  } else {
+    entry.change.count = reader.varint();
+  }
   entry.change.version = reader.varint();
   if (entry.change.had_previous) {
     entry.packed.previous = (tag & kPreviousIsPacked) != 0 ? reader.varint() : 0;
@@ -132,10 +137,6 @@ History::Entry History::read_one(Reader& reader, Revision last, Stamp before) {
   }
   if ((tag & kEnds) != 0) {
     entry.expires = reader.stamp();
-  }
-  if (redis::Head head;
-      entry.change.type != redis::Type::kString && redis::parse_head(entry.change.value, head)) {
-    entry.change.count = head.count;
   }
   ASSERT(reader.ok());
   return entry;
@@ -152,13 +153,13 @@ void History::append(const Entry& entry) {
     return;
   }
   if (blocks_.empty() || blocks_.back().bytes.view().size() >= kBlockBytes) {
-    blocks_.push_back({end_, entry.at, Bytes(std::min(kBlockBytes, counted_max_) + 1'024)});
+    blocks_.push_back({stored_, entry.at, Bytes(std::min(kBlockBytes, counted_max_) + 1'024)});
     last_ = entry.at;
   }
   Block& block = blocks_.back();
   const size_t before = block.bytes.view().size();
-  const uint64_t skipped = entry.change.revision.value() - end_.value() - 1;
-  write(entry, std::exchange(begins_, false), skipped, last_, block.bytes);
+  const uint64_t skipped = entry.change.revision.value() - stored_.value() - 1;
+  write(entry, skipped, last_, block.bytes);
   const size_t size = block.bytes.view().size() - before;
   const size_t counted = std::min(size, countable_left_);
   countable_left_ -= counted;
@@ -166,7 +167,7 @@ void History::append(const Entry& entry) {
   block.counted += counted;
   counted_ += counted;
   bytes_ += size;
-  end_ = entry.change.revision;
+  end_ = stored_ = entry.change.revision;
   last_ = entry.at;
   make_room();
 }
@@ -176,21 +177,21 @@ void History::make_room() {
     bytes_ -= blocks_.front().bytes.view().size();
     counted_ -= blocks_.front().counted;
     blocks_.pop_front();
-    begin_ = blocks_.empty() ? end_ : blocks_.front().before;
+    begin_ = blocks_.empty() ? stored_ : blocks_.front().before;
   }
 }
 
 History::Mark History::mark() const {
-  return {end_, last_, blocks_.empty() ? 0 : blocks_.back().bytes.view().size(),
-          blocks_.empty() ? 0 : blocks_.back().counted, begins_};
+  return {end_, stored_, last_, blocks_.empty() ? 0 : blocks_.back().bytes.view().size(),
+          blocks_.empty() ? 0 : blocks_.back().counted};
 }
 
 // The loop compares revisions instead of counting blocks, because make_room() may have dropped old
 // blocks since the mark was taken, even the one that was then the last.
 void History::return_to(const Mark& mark) {
-  while (!blocks_.empty() && end_ > mark.end) {
+  while (!blocks_.empty() && stored_ > mark.stored) {
     Block& block = blocks_.back();
-    const bool stays = block.before < mark.end;
+    const bool stays = block.before < mark.stored;
     bytes_ -= block.bytes.view().size() - (stays ? mark.bytes : 0);
     counted_ -= block.counted - (stays ? mark.counted : 0);
     if (stays) {
@@ -198,13 +199,13 @@ void History::return_to(const Mark& mark) {
       block.counted = mark.counted;
       break;
     }
-    end_ = block.before;
+    stored_ = block.before;
     blocks_.pop_back();
   }
-  begin_ = blocks_.empty() ? mark.end : begin_;
+  begin_ = blocks_.empty() ? mark.stored : begin_;
   end_ = mark.end;
+  stored_ = mark.stored;
   last_ = mark.last;
-  begins_ = mark.begins;
 }
 
 void History::reset(Revision revision) {
@@ -212,10 +213,10 @@ void History::reset(Revision revision) {
   bytes_ = 0;
   counted_ = 0;
   begin_ = revision;
-  end_ = revision;
+  end_ = stored_ = revision;
 }
 
-void History::visit(Revision after, const std::function<bool(Entry&)>& see) const {
+bool History::visit(Revision after, const std::function<bool(Entry&)>& see) const {
   ASSERT(begin_ <= after);
   auto block = std::upper_bound(blocks_.begin(), blocks_.end(), after,
                                 [](Revision it, const Block& at) { return it < at.before; });
@@ -231,10 +232,11 @@ void History::visit(Revision after, const std::function<bool(Entry&)>& see) cons
       at = entry.at;
       revision = entry.change.revision;
       if (revision > after && !see(entry)) {
-        return;
+        return false;
       }
     }
   }
+  return true;
 }
 
 void History::open(Entry& entry, std::deque<std::string>& unpacked) {
@@ -246,14 +248,13 @@ void History::read(const Changes& query, ChangeList& list,
   const uint64_t max = bounded(query.limit, limits::kScanItemsMax);
   PageRoom room(query.bytes_max);
   list.through = query.after;
-  visit(query.after, [&](Entry& entry) {
+  const bool is_complete = visit(query.after, [&](Entry& entry) {
     if (list.changes.size() == max) {
       return false;
     }
     Change& change = entry.change;
     if (entry.keyspace == query.keyspace && change.kind <= Change::Kind::kExpire &&
         change.key.starts_with(query.prefix)) {
-      change.value = change.type == redis::Type::kString ? change.value : std::string_view();
       open(entry, unpacked);
       unpack_into(entry.packed.previous, change.previous, unpacked);
       if (!room.try_reserve(change.key.size() + change.value.size() + change.previous.size())) {
@@ -264,6 +265,7 @@ void History::read(const Changes& query, ChangeList& list,
     list.through = change.revision;
     return true;
   });
+  list.through = is_complete ? std::max(list.through, end_) : list.through;
 }
 
 }  // namespace quorate::kv

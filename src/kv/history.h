@@ -79,24 +79,22 @@ class History {
     Sizes packed = {};
     Stamp at = {};                   // the timestamp of the command
     Stamp expires = Stamp::never();  // the key's expiry time after a put or a touch
-    bool begins = false;             // first change of its command; set by visit()
   };
   // Call these before applying a log entry, and before each command in it. They reset the limits
   // kPreviousBytesMax and kCommandCountedMax.
   void begin_entry() { previous_left_ = kPreviousBytesMax; }
-  void begin_command() {
-    countable_left_ = kCommandCountedMax;
-    begins_ = true;
-  }
+  void begin_command() { countable_left_ = kCommandCountedMax; }
   // REQUIRES: revisions increase. Gaps are allowed, for changes that belong to another history.
   void append(const Entry& entry);
+  // Advances end() past a change that is not stored.
+  void skip_to(Revision revision) { end_ = revision; }
   // A saved position. If a command is undone, return_to() removes the changes that came after it.
   struct Mark {
     Revision end;
+    Revision stored;
     Stamp last;
     size_t bytes;  // the size of the last block
     size_t counted;
-    bool begins;
   };
   [[nodiscard]] Mark mark() const;
   void return_to(const Mark& mark);
@@ -114,8 +112,9 @@ class History {
   void read(const Changes& query, ChangeList& list, std::deque<std::string>& unpacked) const;
 
   // Visits every change after a revision, of all keyspaces, until `see` returns false. Values are
-  // as they were stored, perhaps compressed. REQUIRES: begin() <= after.
-  void visit(Revision after, const std::function<bool(Entry& entry)>& see) const;
+  // as they were stored, perhaps compressed. Returns true if it has reached the end. REQUIRES:
+  // begin() <= after.
+  bool visit(Revision after, const std::function<bool(Entry& entry)>& see) const;
   // Decompresses the new value of an entry, if it is compressed. The entry then points into
   // `unpacked`.
   static void open(Entry& entry, std::deque<std::string>& unpacked);
@@ -163,7 +162,7 @@ class History {
   static constexpr size_t kBlockBytes = 64 * 1024;
   static constexpr size_t kUsualBytes = 192;  // the typical size of an encoded change
 
-  static void write(const Entry& entry, bool begins, uint64_t skipped, Stamp before, Bytes& out);
+  static void write(const Entry& entry, uint64_t skipped, Stamp before, Bytes& out);
   [[nodiscard]] static Entry read_one(Reader& reader, Revision last, Stamp before);
   void make_room();
 
@@ -175,9 +174,9 @@ class History {
   // have not used yet.
   size_t countable_left_ = kCommandCountedMax;
   size_t previous_left_ = kPreviousBytesMax;
-  bool begins_ = true;  // the current command has no change yet
   Revision begin_;
   Revision end_;
+  Revision stored_;  // the revision of the last change that was not skipped
   Stamp last_;  // the timestamp of the last change
 };
 

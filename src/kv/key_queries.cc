@@ -3,8 +3,6 @@
 
 #include <algorithm>
 #include <optional>
-#include <set>
-#include <tuple>
 
 #include "base/limits.h"
 #include "base/mutant.h"
@@ -16,33 +14,6 @@ namespace {
 constexpr size_t kItemOverheadBytes = 32;  // estimated size of an item's numeric fields
 constexpr size_t kUnpackedMax = 1;         // earlier decompressed values that get() keeps valid
 
-bool is_of_row(const Change& change) {
-  return change.kind == Change::Kind::kRow || change.kind == Change::Kind::kUnrow;
-}
-
-// Removes the parts of a change that the reader of a Trail query does not need, and returns false
-// if the whole change is to be skipped. The feed for a node's Redis clients needs neither values
-// nor collection elements (rows). A backup archive does not need Pub/Sub messages and
-// subscriptions, but gets empty placeholders for them, so that its revisions have no gaps.
-bool trim_for(const Trail& query, History::Entry& entry) {
-  Change& change = entry.change;
-  const bool is_row = is_of_row(change);
-  const bool is_message = change.kind >= Change::Kind::kMessage;
-  if (query.is_feed && !is_message) {
-    change.value = {};
-    entry.packed.value = 0;
-  } else if (!query.is_feed && (is_message || (is_row && is_subscription(change.key)))) {
-    change = {.kind = Change::Kind::kMessage, .revision = change.revision};
-  }
-  return !query.is_feed || !is_row;
-}
-
-Dumped::Entry dumped_row(std::string_view key, std::optional<std::string_view> value) {
-  return {.key = key,
-          .item = {.value = value.value_or(""), .version = value.has_value() ? 1u : 0u},
-          .is_row = true};
-}
-
 }  // namespace
 
 Item KeyQueries::shown(const KeyRecord& record, bool with_value) const {
@@ -52,12 +23,6 @@ Item KeyQueries::shown(const KeyRecord& record, bool with_value) const {
     return item;
   }
   return record.is_packed ? opened(record, unpacked_.emplace_back()) : record.item;
-}
-
-Item KeyQueries::dumped_item(const KeyRecord& record) const {
-  Item item = shown(record, true);
-  item.value = item.is_collection() ? record.stored : item.value;
-  return item;
 }
 
 Item KeyQueries::get(KeyspaceId keyspace, std::string_view key, Stamp now) const {
@@ -167,112 +132,27 @@ Answer KeyQueries::answer(const Changes& query, Stamp) const {
   return list;
 }
 
-Answer KeyQueries::answer(const Trail& query, Stamp now) const {
+Answer KeyQueries::answer(const Trail& query, Stamp) const {
   const History& source = query.only_messages ? keys_.log().messages() : history();
   RETURN_IF_ERROR(check_position(source, query.after));
   const uint64_t max = bounded(query.limit, limits::kScanItemsMax);
-  Trailed trailed{.through = query.after, .revision = revision(), .at = now};
+  Trailed trailed{.through = query.after, .revision = revision()};
   PageRoom room(query.bytes_max);
-  source.visit(query.after, [&](History::Entry& entry) {
-    if (!trailed.entries.empty()) {
-      trailed.entries.back().has_more = !entry.begins;
-    }
-    if (trailed.entries.size() == max) {
+  const bool is_complete = source.visit(query.after, [&](const History::Entry& entry) {
+    Change change = entry.change;
+    change.value = change.kind >= Change::Kind::kMessage ? change.value : std::string_view();
+    change.previous = {};
+    change.had_previous = false;
+    if (trailed.entries.size() == max ||
+        !room.try_reserve(change.key.size() + change.value.size() + kItemOverheadBytes)) {
       return false;
     }
-    if (!trim_for(query, entry)) {
-      trailed.through = entry.change.revision;
-      return true;
-    }
-    History::open(entry, unpacked_);
-    if (!room.try_reserve(entry.change.key.size() + entry.change.value.size() +
-                          kItemOverheadBytes)) {
-      return false;
-    }
-    entry.change.previous = {};
-    entry.change.had_previous = false;
-    trailed.through = entry.change.revision;
-    trailed.entries.push_back({entry.keyspace, entry.change, entry.at, entry.expires});
+    trailed.through = change.revision;
+    trailed.entries.push_back({entry.keyspace, change});
     return true;
   });
-  if (trailed.through >= source.end()) {
-    trailed.through = revision();
-  }
+  trailed.through = is_complete ? revision() : trailed.through;
   return trailed;
-}
-
-// Adds each key and row that has changed after the revision dumped.since, with its current value,
-// and advances dumped.since. Returns false if the page was full before all changes were added.
-bool KeyQueries::dump_changes(Stamp now, uint64_t bytes_max, Dumped& dumped) const {
-  std::set<std::tuple<bool, KeyspaceId, std::string_view>> seen;
-  PageRoom room(bytes_max);
-  bool fitted = true;
-  history().visit(dumped.since, [&](const History::Entry& entry) {
-    const Change& change = entry.change;
-    const bool is_row = is_of_row(change);
-    const bool is_wanted =
-        is_row ? !is_subscription(change.key) : change.kind <= Change::Kind::kTouch;
-    if (is_wanted && seen.emplace(is_row, entry.keyspace, change.key).second) {
-      const Dumped::Entry present =
-          is_row ? dumped_row(change.key, keys_.table().find(change.key))
-                 : Dumped::Entry{entry.keyspace, change.key,
-                                 dumped_item(keys_.read(entry.keyspace, change.key, now))};
-      fitted = room.try_reserve(change.key.size() + present.item.value.size() + kItemOverheadBytes);
-      if (!fitted) {
-        return false;
-      }
-      dumped.entries.push_back(present);
-    }
-    dumped.since = change.revision;
-    return true;
-  });
-  return fitted;
-}
-
-// Each page has the changes since the previous page, followed by the next keys. So all pages
-// together give the state at the revision of the last page, although writes continue meanwhile.
-Answer KeyQueries::answer(const Dump& query, Stamp now) const {
-  Dumped dumped;
-  dumped.after = query.after;
-  dumped.is_done = query.is_done;
-  dumped.revision = revision();
-  dumped.since = query.is_behind ? query.since : revision();
-  dumped.at = now;
-  if (dumped.since < history().begin() || dumped.since > revision()) {
-    return Status(Code::kPreconditionFailed,
-                  "compacted: the history no longer holds all changes since the previous page");
-  }
-  if (!dump_changes(now, query.bytes_max, dumped) || query.is_done) {
-    return dumped;
-  }
-  // The keys get a size limit of their own, so that the dump advances even if there are many
-  // changes.
-  PageRoom room(query.bytes_max);
-  size_t scanned = 0;
-  Table::Cursor at =
-      query.is_behind ? keys_.table().at_or_after(query.after) : keys_.table().first();
-  if (query.is_behind && at.valid() && at.key() == query.after) {
-    at.next();
-  }
-  for (; at.valid() && scanned < limits::kScanItemsMax; at.next()) {
-    ++scanned;
-    const TableKeyParts parts = parts_of(at.key());
-    const KeyRecord record =
-        parts.kind == RecordKind::kKey ? key_record_of(at.record()) : KeyRecord();
-    const bool is_row = parts.kind == RecordKind::kRow && !is_subscription(at.key());
-    if (is_row || (record.item.found() && !has_expired(record.item, now))) {
-      const Dumped::Entry entry =
-          is_row ? dumped_row(at.key(), at.record())
-                 : Dumped::Entry{parts.keyspace, parts.name, dumped_item(record)};
-      if (!room.try_reserve(entry.key.size() + entry.item.value.size() + kItemOverheadBytes)) {
-        break;
-      }
-      dumped.entries.push_back(entry);
-    }
-    dumped.after = at.key();
-  }
-  dumped.is_done = !at.valid();
-  return dumped;
 }
 
 bool KeyQueries::is_removed(KeyspaceId keyspace) const {

@@ -26,7 +26,6 @@ class KeyQueries {
   Answer answer(const Scan& query, Stamp now) const;
   Answer answer(const Changes& query, Stamp now) const;
   Answer answer(const Trail& query, Stamp now) const;
-  Answer answer(const Dump& query, Stamp now) const;
   Answer answer(const Stats& query, Stamp now) const;
   Answer answer(const Find& query, Stamp now) const;
   Answer answer(const Indexes& query, Stamp now) const;
@@ -38,8 +37,6 @@ class KeyQueries {
  private:
   // Converts a record to an Item, decompressing the value if it is wanted.
   [[nodiscard]] Item shown(const KeyRecord& record, bool with_value) const;
-  [[nodiscard]] Item dumped_item(const KeyRecord& record) const;
-  [[nodiscard]] bool dump_changes(Stamp now, uint64_t bytes_max, Dumped& dumped) const;
   [[nodiscard]] Status check_position(const History& source, Revision after) const;
   [[nodiscard]] const History& history() const { return keys_.log().history(); }
   [[nodiscard]] Revision revision() const { return keys_.log().revision(); }

@@ -144,11 +144,12 @@ void Keys::write(KeyHandle& handle, std::string_view value, Stamp expires, redis
   log_.append({.keyspace = handle.keyspace,
                .change = {.kind = Change::Kind::kPut,
                           .key = handle.name,
-                          .value = stored,
+                          .value = is_string ? stored : std::string_view(),
                           .version = version,
                           .previous = before.is_collection() ? std::string_view() : handle.stored,
                           .had_previous = before.found() && !before.is_collection(),
-                          .type = type},
+                          .type = type,
+                          .count = head.count},
                .packed = {is_packed ? value.size() : 0, handle.is_packed ? before.value_bytes : 0},
                .expires = expires});
   set_due(handle.key.view(), before.expires, expires);

@@ -80,14 +80,10 @@ struct Change {
     // unique.
     kIndex = 6,
     kUnindex = 7,
-    // An element of a collection or other Redis data (a row, see redis/store.h) was written. `key`
-    // is its key in the table. kUnrow is its removal.
-    kRow = 8,
-    kUnrow = 9,
-    kMessage = 10,  // a Pub/Sub message; `key` is its channel
-    kShardMessage = 11,
+    kMessage = 8,  // a Pub/Sub message; `key` is its channel
+    kShardMessage = 9,
     // The subscriptions of a node process that has gone silent were removed. `version` is its id.
-    kForgotten = 12,
+    kForgotten = 10,
   };
   Kind kind = Kind::kPut;
   Revision revision = {};
@@ -96,8 +92,7 @@ struct Change {
   uint64_t version = 0;  // the key's version after a put or a touch
   std::string_view previous = {};
   bool had_previous = false;  // true only if the previous value was a string
-  // The type that a put has written. A collection has no `value`. The exception is a Trail, where
-  // `value` holds the collection's head: the record that refers to its elements (redis/store.h).
+  // The type that a put has written. A collection has no `value`.
   redis::Type type = redis::Type::kString;
   uint64_t count = 0;  // the number of elements of a collection
   static void fields(auto& self, auto& io) {
@@ -223,64 +218,23 @@ struct Hits {  // the answer to find
   bool operator==(const Hits&) const = default;
 };
 
-struct Dumped {  // the answer to dump: one page of a backup
-  struct Entry {
-    KeyspaceId keyspace = {};
-    std::string_view key = {};
-    Item item = {};  // found() is false if the key was deleted
-    // True if this is no key, but an element of a collection or other Redis data (a row, see
-    // redis/store.h). `key` is then its key in the table, and `item` only has its value.
-    bool is_row = false;
-    static void fields(auto& self, auto& io) {
-      io("keyspace", self.keyspace);
-      io("key", self.key);
-      io("item", self.item);
-      io("is_row", self.is_row);
-    }
-    bool operator==(const Entry&) const = default;
-  };
-  std::vector<Entry> entries = {};
-  std::string_view after = {};  // table key to continue after
-  bool is_done = false;         // all keys have been returned
-  Revision since = {};          // changes up to this revision are included
-  Revision revision = {};       // the dump is complete if is_done and since == revision
-  Stamp at = {};                // time of the query
-  static void fields(auto& self, auto& io) {
-    io("entries", self.entries);
-    io("after", self.after);
-    io("is_done", self.is_done);
-    io("since", self.since);
-    io("revision", self.revision);
-    io("at", self.at);
-  }
-  bool operator==(const Dumped&) const = default;
-};
-
 struct Trailed {  // the answer to trail: one page of a group's changes
   struct Entry {
     KeyspaceId keyspace = {};
     Change change = {};  // without the previous value
-    Stamp at = {};       // time of the change
-    Stamp expires = Stamp::never();
-    bool has_more = false;  // the next change belongs to the same command
     static void fields(auto& self, auto& io) {
       io("keyspace", self.keyspace);
       io("change", self.change);
-      io("at", self.at);
-      io("expires", self.expires);
-      io("has_more", self.has_more);
     }
     bool operator==(const Entry&) const = default;
   };
   std::vector<Entry> entries = {};
   Revision through = {};   // revision to continue after
   Revision revision = {};  // the group's current revision
-  Stamp at = {};           // time of the query
   static void fields(auto& self, auto& io) {
     io("entries", self.entries);
     io("through", self.through);
     io("revision", self.revision);
-    io("at", self.at);
   }
   bool operator==(const Trailed&) const = default;
 };
@@ -289,9 +243,9 @@ struct Trailed {  // the answer to trail: one page of a group's changes
 
 namespace quorate::verb {
 template <>
-inline constexpr std::array<std::string_view, 13> kNamesOf<kv::Change::Kind> = {
+inline constexpr std::array<std::string_view, 11> kNamesOf<kv::Change::Kind> = {
     "put",     "delete", "expire", "touch",   "settle",        "drop",     "index",
-    "unindex", "row",    "unrow",  "message", "shard_message", "forgotten"};
+    "unindex", "message", "shard_message", "forgotten"};
 template <>
 inline constexpr std::array<std::string_view, 6> kNamesOf<redis::Type> = redis::kTypeNames;
 // kClearing and kFailed are both shown as "failed". They only differ in whether the entries of the

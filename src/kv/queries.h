@@ -35,7 +35,6 @@ inline constexpr Rule kKeyPrefix = {.max = limits::kKeyBytesMax};
 // One byte longer than a key, so that a range can begin right after a key: at the key plus "\0".
 inline constexpr Rule kRangeBound = {.max = limits::kKeyBytesMax + 1};
 inline constexpr Rule kIndexName = {.min = 1, .max = limits::kNameBytesMax, .example = R"("ages")"};
-inline constexpr Rule kTablePlace = {.max = limits::kRedisMemberBytesMax + 128};
 // The rule for a `with_values` field. Clients do not set that field directly, but give its
 // opposite, "keys_only" (form.h).
 inline constexpr Rule kUnlessKeysOnly = {.text = "No values."};
@@ -165,46 +164,19 @@ struct Stats {
   bool operator==(const Stats&) const = default;
 };
 
-// Reads one page of a backup of a whole group: first the changes after `since`, with current
-// values, and then, if those fit, the keys after the table key `after`. Repeating the query with
-// the positions of each answer, until the dump is complete, yields the group's state at the last
-// answer's revision.
-struct Dump {
-  using Answer = Dumped;
-  std::string_view after = {};
-  bool is_behind = false;  // true for every page but the first
-  bool is_done = false;    // all keys were returned; only changes are needed
-  Revision since = {};     // used only if is_behind
-  uint64_t bytes_max = 0;  // the maximum size of the page; 0 means the maximum
-  static void fields(auto& self, auto& io) {
-    io("after", self.after, kTablePlace);
-    io("is_behind", self.is_behind);
-    io("is_done", self.is_done);
-    io("since", self.since);
-    io("bytes_max", self.bytes_max);
-  }
-  bool operator==(const Dump&) const = default;
-};
-
-// Reads all changes of a group after a revision, in every keyspace and in order. Unlike Changes, it
-// has everything that a backup archive needs, such as timestamps, TTL changes and collection
-// elements.
+// Reads what a node without a replica needs to serve its Redis clients: the Pub/Sub messages and the
+// changes of a group after a revision, in every keyspace and in order. Keys come without values.
 struct Trail {
   using Answer = Trailed;
   Revision after = {};
   uint64_t limit = 0;      // changes; 0 means the maximum
   uint64_t bytes_max = 0;  // the maximum size of the page; 0 means the maximum
-  // If true, the query returns what a node needs to serve its Redis clients instead: Pub/Sub
-  // messages, and changes of keys without their values.
-  bool is_feed = false;
-  // If true, only the separate history of Pub/Sub messages is read (ChangeLog::messages()). Set it
-  // together with is_feed.
+  // If true, only the separate history of Pub/Sub messages is read (ChangeLog::messages()).
   bool only_messages = false;
   static void fields(auto& self, auto& io) {
     io("after", self.after);
     io("limit", self.limit);
     io("bytes_max", self.bytes_max);
-    io("is_news", self.is_feed);
     io("only_messages", self.only_messages);
   }
   bool operator==(const Trail&) const = default;

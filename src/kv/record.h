@@ -111,7 +111,7 @@ struct TableKeyParts {
   parts.name = reader.rest();
   const size_t name_bytes_max =
       parts.kind == RecordKind::kRow
-          ? kTablePlace.max - 1
+          ? limits::kRedisMemberBytesMax + 127
           : limits::kKeyBytesMax + (parts.kind == RecordKind::kIndex ? kEntryOverheadBytesMax : 0);
   const bool is_known =
       parts.kind < RecordKind::kRow || prefix <= static_cast<uint64_t>(RecordKind::kChore);

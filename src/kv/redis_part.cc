@@ -489,13 +489,13 @@ void RedisStore::expire(redis::Address at, Stamp expires) {
 }
 
 void RedisStore::put_row(const Table::Place& place, std::string_view value) {
-  part_.log_.note(parent_, {.kind = Change::Kind::kRow, .key = place.key(), .value = value});
+  part_.log_.note_row();
   written_bytes_ += value.size();
   part_.rows_.put(place, part_.copied_.assign(value));
 }
 
 void RedisStore::erase_row(const Table::Place& place) {
-  part_.log_.note(parent_, {.kind = Change::Kind::kUnrow, .key = place.key()});
+  part_.log_.note_row();
   part_.rows_.erase(place);
 }
 

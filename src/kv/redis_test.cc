@@ -193,7 +193,7 @@ TEST_F(KvRedis, messages_outlast_large_writes_but_not_an_undo) {
   rig_("set other value");
   ASSERT_GT(state().history().begin(), first);
 
-  const Trail query{.after = before, .is_feed = true, .only_messages = true};
+  const Trail query{.after = before, .only_messages = true};
   const auto trailed = std::get<Trailed>(state().query(query, rig_.now));
   ASSERT_EQ(trailed.entries.size(), 2u);
   EXPECT_EQ(trailed.entries[0].change.value, "first");

@@ -209,7 +209,7 @@ struct Shrink {
 // A Run that is sent as a query only reads. It stops before the first command that needs to write,
 // and says so in Ran::end.
 using Query =
-    std::variant<Get, GetMany, Scan, Changes, Stats, Dump, Find, Indexes, Run, Trail, Listen>;
+    std::variant<Get, GetMany, Scan, Changes, Stats, Find, Indexes, Run, Trail, Listen>;
 
 }  // namespace quorate::kv
 

@@ -43,11 +43,11 @@ bool is_meta_row(std::string_view key, redis::MetaRows meta_rows) {
          key[kMetaKindAt] == static_cast<char>(meta_rows);
 }
 
-}  // namespace
-
 bool is_subscription(std::string_view table_key) {
   return is_meta_row(table_key, redis::MetaRows::kSubscriptions);
 }
+
+}  // namespace
 
 void Rows::put(const Table::Place& place, std::string_view record) {
   const std::string_view key = place.key();

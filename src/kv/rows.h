@@ -33,10 +33,6 @@
 
 namespace quorate::kv {
 
-// True if the table key belongs to a Pub/Sub subscription. Subscriptions only make sense for the
-// nodes that are running now, so backups omit them.
-[[nodiscard]] bool is_subscription(std::string_view table_key);
-
 class Eviction {
  public:
   // The result of the Shrink commands of the last second. The sizes are nominal (record.h).

@@ -140,32 +140,21 @@ class ShownAnswers {
     std::string lines;
     for (const Trailed::Entry& entry : trailed.entries) {
       const Change& change = entry.change;
-      lines += text(change.revision.value()) + " at " + seconds(entry.at - Stamp()) + " " +
+      lines += text(change.revision.value()) + " " +
                text(entry.keyspace.value()) + " " + kKinds[static_cast<int>(change.kind)] + " " +
                std::string(change.key);
       lines += change.value.empty() ? "" : " = " + std::string(change.value);
       lines += change.version == 0 ? "" : " (version " + text(change.version) + ")";
-      lines +=
-          entry.expires == Stamp::never() ? "" : " ends at " + seconds(entry.expires - Stamp());
       lines += "\n";
     }
     return lines + "through " + text(trailed.through.value()) + " of " +
-           text(trailed.revision.value()) + " at " + seconds(trailed.at - Stamp());
+           text(trailed.revision.value());
   }
   std::string show_one(const Usage& usage) const {
     return text(usage.keys) + " keys, " + text(usage.bytes) + " bytes, " + text(usage.expiring) +
            " ending, revision " + text(usage.revision.value()) + ", history after " +
            text(usage.history_begin.value()) +
            (usage.saved_bytes == 0 ? "" : ", saved " + text(usage.saved_bytes));
-  }
-  std::string show_one(const Dumped& dumped) const {
-    std::string lines;
-    for (const Dumped::Entry& entry : dumped.entries) {
-      lines += text(entry.keyspace.value()) + " " + std::string(entry.key) + " = " +
-               show(entry.item) + "\n";
-    }
-    const bool is_complete = dumped.is_done && dumped.since == dumped.revision;
-    return lines + (is_complete ? "complete" : "more") + " at " + text(dumped.since.value());
   }
   std::string show_one(const Settled& settled) const {
     return settled.steps == 0 ? "as it was" : "done in " + text(settled.steps);

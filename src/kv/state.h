@@ -97,6 +97,7 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
                                     redis::Reply& reply, redis::Lookups& lookups) const;
 
   [[nodiscard]] Revision revision() const { return log_.revision(); }
+  [[nodiscard]] const Table& table() const { return table_; }
   [[nodiscard]] const History& history() const { return log_.history(); }
   [[nodiscard]] const History& messages() const { return log_.messages(); }
   // The usage of one keyspace, as in the answer to Stats but without the group's revisions.
@@ -124,6 +125,7 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
     return table_.restore_piece(piece, this);
   }
   [[nodiscard]] Status restore_end();
+  [[nodiscard]] bool is_in_use() const { return usage().keys > 0; }
   [[nodiscard]] uint64_t digest() const { return keys_.digest(); }
   void check_invariants() const;
   [[nodiscard]] uint64_t work() const { return table_.work() - paused_work_; }

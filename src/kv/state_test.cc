@@ -348,11 +348,6 @@ class KvScript final : public testing::Script {
     if (line.verb == "find") {
       return make_find(line);
     }
-    if (line.verb == "dump") {  // reads the next page of the current dump
-      const bool again = has_word(line, "anew");
-      return Dump{again ? std::string_view() : dump_after_, !again, !again && dump_done_,
-                  Revision(again ? 0 : dump_since_), line.option_number("bytes", 0)};
-    }
     return std::nullopt;
   }
 
@@ -393,10 +388,6 @@ class KvScript final : public testing::Script {
   std::string shown(const Answer& answer) {
     if (const auto* const hits = std::get_if<Hits>(&answer)) {
       find_resume_ = hits->resume;
-    } else if (const auto* const dumped = std::get_if<Dumped>(&answer)) {
-      dump_after_ = dumped->after;
-      dump_done_ = dumped->is_done;
-      dump_since_ = dumped->since.value();
     }
     return ShownAnswers(now_).text_of(answer);
   }
@@ -410,9 +401,6 @@ class KvScript final : public testing::Script {
   std::string find_after_;
   std::string lock_;
   std::string find_resume_;
-  std::string dump_after_;
-  bool dump_done_ = false;
-  uint64_t dump_since_ = 0;
   std::vector<std::unique_ptr<Line>> lines_;
 };
 

@@ -271,6 +271,41 @@ std::optional<Object> State::object(ServiceId kind, std::string_view name) const
   return find<Object>(table_, key_of(kObjects, kind, name));
 }
 
+std::vector<Object> State::objects(ServiceId kind) const {
+  const std::string prefix = prefix_of(kObjects, kind);
+  std::vector<Object> all;
+  for (auto at = table_.at_or_after(prefix); at.valid() && at.key().starts_with(prefix);
+       at.next()) {
+    all.push_back(read<Object>(at.record()));
+  }
+  return all;
+}
+
+bool State::is_in_use() const {
+  const Table::Cursor first = table_.at_or_after(prefix_of(kObjects, ServiceId::kKv));
+  return first.valid() && first.key().front() == kObjects;
+}
+
+// An existing user keeps the current password, so that a restore cannot lock out its operator.
+void State::adopt(const State& restored, bool only_users) {
+  for (auto at = restored.table_.first(); at.valid(); at.next()) {
+    const bool is_object = at.key().front() == kObjects;
+    const bool is_wanted =
+        !is_object || (!only_users && !at.key().starts_with(prefix_of(kObjects, ServiceId::kNode)));
+    if (is_wanted && !table_.find(at.key())) {
+      table_.put(at.key(), at.record());
+      ++(is_object ? objects_ : principals_);
+    }
+  }
+  // A restore to a point in time cuts each group by the clock of its own leader. So a data group
+  // may have keys of an object that is slightly newer than the catalogue. Its id must stay unused.
+  constexpr uint64_t kIdsSkipped = 100;
+  if (!only_users) {
+    object_id_last_ = std::max(object_id_last_, restored.object_id_last_ + kIdsSkipped);
+  }
+  topology_.touch();
+}
+
 std::optional<Principal> State::principal(PrincipalKind kind, std::string_view name) const {
   return find<Principal>(table_, key_of(kPrincipals, kind, name));
 }

@@ -11,6 +11,7 @@
 #include <optional>
 #include <string>
 #include <string_view>
+#include <vector>
 
 #include "meta/commands.h"
 #include "meta/topology.h"
@@ -48,6 +49,11 @@ class State {
   [[nodiscard]] Status restore_piece(std::string_view piece);
   [[nodiscard]] Status restore_end();
 
+  // See Hosted. The settings of nodes (objects of ServiceId::kNode) belong to the running cluster,
+  // so they neither count nor are copied.
+  [[nodiscard]] bool is_in_use() const;
+  void adopt(const State& restored, bool only_users);
+
   [[nodiscard]] uint64_t digest() const;
   void check_invariants() const;
   [[nodiscard]] uint64_t work() const { return table_.work(); }
@@ -56,6 +62,8 @@ class State {
   // Direct read access, for code that gets the local replica's state from typed<State>().
   [[nodiscard]] const Map& map() const { return topology_.map(); }
   [[nodiscard]] std::optional<Object> object(ServiceId kind, std::string_view name) const;
+  // Returns all objects of a kind, in the order of their names.
+  [[nodiscard]] std::vector<Object> objects(ServiceId kind) const;
   [[nodiscard]] std::optional<Principal> principal(PrincipalKind kind, std::string_view name) const;
 
  private:

@@ -168,6 +168,13 @@ void Group::request_snapshot() {
   turns_.mark_dirty(*this);
 }
 
+bool Group::start_snapshot() {
+  if (state_.is_whole()) {
+    taker_.start();
+  }
+  return taker_.busy();
+}
+
 void Group::go_on() {
   if (gate_->take_waiting()) {
     turns_.mark_dirty(*this);
@@ -563,6 +570,7 @@ void Group::on_restored(const raft::SnapshotMeta& meta, Stamp stamp, const Statu
   log_.raise_commit(meta.index);
   writes_.proposals().jumped_over(meta.index);
   storage_.wal().compact(id(), meta.index, meta.term);
+  storage_.retention().forget(id());
   log_.raft().on_snapshot_installed(meta, now);
   if (restored.ok()) {
     ++context_.counters.snapshots_installed;

@@ -189,6 +189,9 @@ class Group final : public Ticked, private SnapshotInstaller::Owner {
   [[nodiscard]] bool retry_after_crashes(Instant now);
   // Takes a snapshot soon, so that the log before it can be dropped.
   void request_snapshot();
+  // Starts a snapshot now, if that is possible. Returns true if the group is writing one.
+  [[nodiscard]] bool start_snapshot();
+  [[nodiscard]] bool is_snapshotting() const { return taker_.busy(); }
   // Fails all waiting requests. Called before the replica is destroyed.
   void abandon();
 

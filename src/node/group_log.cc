@@ -108,6 +108,32 @@ const raft::Entry* GroupLog::read_back(Index next, Instant now) {
   return replay_.empty() ? nullptr : &replay_.back();
 }
 
+Result<raft::Entries> GroupLog::read_range(Index first, Index last, Instant now) {
+  constexpr size_t kReadBytes = 1024 * 1024;
+  raft::Entries entries;
+  // A reader that keeps up finds the entries in Raft's cache.
+  for (size_t bytes = 0; first + entries.size() <= last;) {
+    const raft::Entry* const cached = raft_.entry_at(first + entries.size());
+    bytes += cached == nullptr ? 0 : sizeof(*cached) + cached->payload.size();
+    if (cached == nullptr || (bytes > kReadBytes && !entries.empty())) {
+      break;
+    }
+    entries.push_back(*cached);
+  }
+  if (!entries.empty()) {
+    return entries;
+  }
+  Result<std::vector<wal::Record>> records = storage_.wal().read(id_, first, last, kReadBytes);
+  if (first >= raft_.first_index()) {
+    on_unreadable(first, records.status(), now);
+  }
+  RETURN_IF_ERROR(records);
+  for (wal::Record& record : *records) {
+    entries.push_back(entry_of(record));
+  }
+  return entries;
+}
+
 raft::Entry GroupLog::extract_entry(const raft::Entry& entry) {
   raft::Entry held = entry;
   if (!replay_.empty() && &entry == &replay_.back()) {

@@ -77,6 +77,11 @@ class GroupLog {
   void put_back(raft::Entry entry) { replay_.push_back(std::move(entry)); }
   void drop_replay() { replay_.clear(); }
 
+  // ---- reading for backups ----------------------------------------------------------------------
+  // Reads some of the entries from `first` through `last`, and at least one. They may be older than
+  // Raft's log (log_retention.h). Fails like Wal::read().
+  [[nodiscard]] Result<raft::Entries> read_range(Index first, Index last, Instant now);
+
   // ---- views ------------------------------------------------------------------------------------
   [[nodiscard]] GroupId id() const { return id_; }
   [[nodiscard]] raft::Node& raft() { return raft_; }

@@ -123,6 +123,7 @@ class Node final : public state::Proposer,
   // ---- views ------------------------------------------------------------------------------------
   [[nodiscard]] NodeId id() const { return options_.id; }
   [[nodiscard]] const Identity& identity() const { return storage_.identity(); }
+  [[nodiscard]] const Options& options() const { return options_; }
   [[nodiscard]] const Status& failure() const { return storage_.failure(); }
   // How long the flush in progress has taken; zero if there is none.
   [[nodiscard]] Duration flush_age() const { return flushes_.age(context_.clock.now()); }

@@ -106,6 +106,9 @@ struct Options {
   // The log must also reach this percentage of the state's size before a snapshot is taken. The
   // simulator sets 0, to take frequent snapshots.
   uint64_t snapshot_machine_percent = 100;
+  // If true, the log is not compacted until the owner of the node has told LogRetention who reads
+  // it.
+  bool awaits_log_readers = false;
   // Bytes of a snapshot written or restored per step. Bounds how long other groups wait.
   size_t snapshot_step_bytes = 128 * 1024;
   // Bytes of entries that a group applies per iteration of the event loop, for the same reason.

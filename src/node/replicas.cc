@@ -83,6 +83,7 @@ void Replicas::destroy(GroupId id) {
   replaying_.erase(id);
   parts_.host.on_destroyed(id, std::move(reads));
   parts_.storage.wal().remove_group(id);
+  parts_.storage.retention().forget(id);
   parts_.storage.snapshots().remove_group(id);
   // Until the removal is durable, a crash brings the replica back, and if it was suspect (barred
   // from voting) it must still be suspect then. So its mark in the identity file is only cleared
@@ -759,7 +760,10 @@ Status Loader::load_group(const wal::RecoveredGroup& log, const wal::SnapshotInf
       // dropped here may be valid and acknowledged.
       restored.tail_suspect |= meta->index < log.last && is_lost(log, meta->index);
     }
-    if (meta->index > log.compacted) {
+    const bool continues_log = meta->index <= log.last && term_at(log, meta->index) == meta->term;
+    if (meta->index > log.compacted && continues_log) {
+      storage_.retention().release(log.group, meta->index, meta->term);
+    } else if (meta->index > log.compacted) {
       storage_.wal().compact(log.group, meta->index, meta->term);
     }
   } else if (!log.compacted.none()) {

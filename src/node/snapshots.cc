@@ -65,7 +65,7 @@ void SnapshotTaker::tick(Instant now) {
     start();
     return;
   }
-  const uint64_t bytes = storage_.wal().bytes_of(log_.id());
+  const uint64_t bytes = storage_.retention().live_bytes_of(log_.id());
   if (bytes < context_.options.snapshot_log_bytes && state_.replay_time() < kReplayTime) {
     return;  // the common case; returning here avoids touching the state machine's memory
   }
@@ -84,13 +84,13 @@ void SnapshotTaker::tick(Instant now) {
 // replica that cannot take a snapshot.
 void SnapshotTaker::check_backlog() {
   const Options& options = context_.options;
-  const uint64_t bytes = storage_.wal().bytes_of(log_.id());
+  const uint64_t bytes = storage_.retention().live_bytes_of(log_.id());
   const uint64_t percent = std::max<uint64_t>(options.snapshot_machine_percent, 100);
   if (bytes == UINT64_MAX && !releasable_.has_value() && state_.is_whole()) {
     return;  // the log pins an old segment, and does not report its size
   }
   set_behind(bytes / 2 >= options.snapshot_log_bytes && !releasable_.has_value() &&
-             state_.is_whole() && bytes / 2 >= state_bytes() / 100 * percent);
+             state_.is_whole() && !state_.machine().is_staging() && bytes / 2 >= state_bytes() / 100 * percent);
 }
 
 void SnapshotTaker::set_behind(bool is_behind) {
@@ -128,7 +128,7 @@ void SnapshotTaker::start() {
   // No snapshot starts while an entry is partly applied, because the state would then match no log
   // index.
   if (busy() || !state_.is_between_entries() || state_.applied().none() ||
-      !storage_.begin_snapshot()) {
+      state_.machine().is_staging() || !storage_.begin_snapshot()) {
     return;
   }
   is_requested_ = false;
@@ -225,7 +225,7 @@ void SnapshotTaker::release_log() {
     return;
   }
   if (releasable_->index >= log_.raft().first_index()) {
-    storage_.wal().compact(log_.id(), releasable_->index, releasable_->term);
+    storage_.retention().release(log_.id(), releasable_->index, releasable_->term);
     log_.raft().on_compacted(*releasable_);
   }
   releasable_.reset();
@@ -242,7 +242,7 @@ bool SnapshotTaker::is_log_needed() const {
   const bool is_behind = std::ranges::any_of(log_.raft().peers(), [this](const auto& peer) {
     return peer.active && peer.match < releasable_->index;
   });
-  return is_behind && storage_.wal().bytes_of(log_.id()) <
+  return is_behind && storage_.retention().live_bytes_of(log_.id()) <
                           kStatesKept * std::max(context_.options.snapshot_log_bytes, state_bytes_);
 }
 

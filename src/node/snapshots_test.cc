@@ -40,6 +40,35 @@ TEST_F(LoadedNode, a_group_with_steady_writes_takes_snapshots) {
   EXPECT_GT(node_->counters().snapshots_taken, 2u);
 }
 
+TEST_F(LoadedNode, the_log_is_kept_for_a_reader_up_to_a_limit) {
+  options_.snapshot_machine_percent = 0;
+  start_and_lead();
+  LogRetention& retention = node_->storage().retention();
+  wal::Wal& wal = node_->storage().wal();
+  const auto write_and_take_snapshots = [&] {
+    const uint64_t before = node_->counters().snapshots_taken;
+    for (int count = 0; count < 200; ++count) {
+      kv_->write(kv::Put{.key = "key", .value = std::string(500, 'v')}, {}, [](auto&&...) {});
+      world_.run_until(world_.now() + Duration::millis(10));
+    }
+    // The retained log must not count as a reason for further snapshots.
+    EXPECT_GT(node_->counters().snapshots_taken, before + 2);
+    EXPECT_LT(node_->counters().snapshots_taken, before + 10);
+  };
+  EXPECT_TRUE(retention.set_readers({{kGroup, Index(1)}}, UINT64_MAX).empty());
+  write_and_take_snapshots();
+  EXPECT_TRUE(wal.read(kGroup, Index(2), Index(2), 1).ok());
+  EXPECT_GT(retention.retained_bytes(), 50'000u);
+
+  EXPECT_TRUE(retention.set_readers({{kGroup, Index(100)}}, UINT64_MAX).empty());
+  EXPECT_GT(wal.compacted(kGroup), Index(1));
+  EXPECT_LE(wal.compacted(kGroup), Index(100));
+
+  EXPECT_EQ(retention.set_readers({{kGroup, Index(100)}}, 1'000), std::vector{kGroup});
+  write_and_take_snapshots();
+  EXPECT_EQ(retention.retained_bytes(), 0u) << "the reader has a gap anyway";
+}
+
 TEST_F(LoadedNode, writers_are_slowed_down_so_that_the_log_stays_bounded) {
   // Each write takes 10 ms. A snapshot is written in small pieces, and the log in large batches.
   image_.set_model({.write_min = Duration::millis(10), .write_max = Duration::millis(10)});

@@ -22,7 +22,7 @@ struct Copy {
 // readable copy is the newest.
 constexpr Copy kCopies[] = {{"identity", "identity.new"}, {"identity.copy", "identity.copy.new"}};
 constexpr uint32_t kMagic = 0x51524944;  // "DIRQ"
-constexpr uint8_t kIdentityVersion = 12;
+constexpr uint8_t kIdentityVersion = 13;
 constexpr size_t kBytesMax = 256 + 5 * (size_t{limits::kGroupsMax} + 1);
 constexpr const char* kProgramName = "version";
 constexpr size_t kProgramBytesMax = 100;
@@ -237,6 +237,7 @@ Result<wal::Wal::Opened> Storage::open_log(env::Clock& clock, const wal::Options
   Result<wal::Wal::Opened> opened = wal::Wal::open(disk_, clock, context_.timer, options);
   RETURN_IF_ERROR(opened);
   wal_ = std::move(opened->wal);
+  retention_ = std::make_unique<LogRetention>(*wal_, context_.options.awaits_log_readers);
   notes_ = std::move(opened->notes);
   notes_.insert(notes_.end(), snapshots_->notes().begin(), snapshots_->notes().end());
   context_.counters.start_damages = opened->damages + snapshots_->notes().size();

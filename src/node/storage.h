@@ -19,6 +19,7 @@
 #include "base/time.h"
 #include "env/disk.h"
 #include "node/context.h"
+#include "node/log_retention.h"
 #include "wal/snapshot_store.h"
 #include "wal/wal.h"
 
@@ -138,6 +139,7 @@ class Storage {
   // Only one snapshot is written at a time on a node. These acquire and release the right to do so.
   [[nodiscard]] bool begin_snapshot() { return !std::exchange(is_snapshotting_, true); }
   void end_snapshot() { is_snapshotting_ = false; }
+  [[nodiscard]] bool is_snapshotting() const { return is_snapshotting_; }
   [[nodiscard]] SnapshotBacklog& backlog() { return backlog_; }
   // Reports a disk error that this node cannot survive. Only the first error is kept.
   void fail(const Status& status);
@@ -146,6 +148,7 @@ class Storage {
 
   [[nodiscard]] const Identity& identity() const { return identity_; }
   [[nodiscard]] wal::Wal& wal() const { return *wal_; }
+  [[nodiscard]] LogRetention& retention() const { return *retention_; }
   [[nodiscard]] wal::SnapshotStore& snapshots() const { return *snapshots_; }
   [[nodiscard]] const Status& failure() const { return failure_; }
   [[nodiscard]] const std::vector<std::string>& notes() const { return notes_; }
@@ -158,6 +161,7 @@ class Storage {
   Identity identity_;
   ClockFile clock_file_;
   std::unique_ptr<wal::Wal> wal_;
+  std::unique_ptr<LogRetention> retention_;
   std::unique_ptr<wal::SnapshotStore> snapshots_;
   std::vector<std::string> notes_;
   bool is_snapshotting_ = false;

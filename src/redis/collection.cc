@@ -80,15 +80,6 @@ std::string meta_rows_prefix(uint32_t keyspace) {
   return prefix;
 }
 
-bool has_all_rows(const state::Table& table, const Head& head) {
-  const std::string prefix = rows_prefix(head.id);
-  uint64_t bytes = 0;
-  for (auto at = table.at_or_after(prefix); at.valid() && at.key().starts_with(prefix); at.next()) {
-    bytes += at.key().size() - prefix.size() + at.record().size() + kRowOverheadBytes;
-  }
-  return bytes >= head.bytes;
-}
-
 // ---- collections --------------------------------------------------------------------------------
 
 Collection::Collection(Call& call, Address at, Type type, Open open)

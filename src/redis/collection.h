@@ -164,10 +164,6 @@ class Collection {
   std::array<Rows::Decoded, 2> decoded_;  // by DecodedRows::Order
 };
 
-// Checks a collection for corruption: returns false if its rows in the table add up to fewer bytes
-// than its head has recorded.
-[[nodiscard]] bool has_all_rows(const state::Table& table, const Head& head);
-
 // Big-endian numbers sort bytewise in numeric order.
 void append_big_endian(uint64_t number, std::string& out, size_t bytes = sizeof(uint64_t));
 [[nodiscard]] uint64_t read_big_endian(std::string_view text, size_t bytes = sizeof(uint64_t));

@@ -299,6 +299,7 @@ http::ClusterStatus NodeAdmin::status() {
     add_warnings(*known, status);
   }
   add_long_commands(status);
+  parts_.backups.add_warnings(status.warnings);
   return status;
 }
 
@@ -788,6 +789,7 @@ const Metrics& NodeAdmin::metrics() {
   shown_.merge(metrics);
   parts_.services.collect_objects(shown_);
   parts_.long_commands.collect(shown_);
+  parts_.backups.collect(shown_);
   for (const Hazard& hazard : find_hazards(status())) {
     shown_
         .gauge("quorate_groups_exposed", "Groups that would stop if this zone or host failed.",

@@ -19,6 +19,7 @@
 #include "os/loop.h"
 #include "os/net.h"
 #include "rpc/packing_net.h"
+#include "server/backup/backups.h"
 #include "server/config.h"
 #include "server/console/cluster_view.h"
 #include "server/console/sampler.h"
@@ -78,6 +79,7 @@ class NodeAdmin final : public http::Admin {
     Services& services;
     Metrics& metrics;
     const LongCommands& long_commands;
+    const Backups& backups;
   };
   explicit NodeAdmin(const Parts& parts);
 

@@ -24,6 +24,7 @@
 #include "server/admin.h"
 #include "server/all_frontends.h"
 #include "server/all_services.h"
+#include "server/backup/backups.h"
 #include "server/console/console.h"
 #include "server/disk_watch.h"
 #include "server/kv_work.h"
@@ -276,6 +277,7 @@ Status Assembly::open_node() {
   options.seed = mix64(static_cast<uint64_t>(clock_.wall().micros()) ^ config_.node);
   options.boot = boot_number();
   options.program = kVersion;
+  options.awaits_log_readers = true;
   options.cache.shared = options_.shared_cache;
   options.on_progress = progress_logger(log_, clock_);
   RETURN_IF_ERROR(prepare_crash_guard(options));
@@ -302,17 +304,19 @@ Status Assembly::open_node() {
                                           memory_limits(config_), options_.owns_heap);
   disk_watch_ = std::make_unique<DiskWatch>(DiskWatch::Parts{config_, *node_, metrics_, log_});
   long_commands_ = std::make_unique<LongCommands>(*node_, log_);
+  backups_ = std::make_unique<Backups>(Backups::Parts{*node_, *placement_, log_});
   keyspaces_ = std::make_unique<kv::Keyspaces>(*kv_, *node_);
   services_ = std::make_unique<Services>(*node_, node_->clock(), *loop_);
   admin_ = std::make_unique<NodeAdmin>(NodeAdmin::Parts{config_, clock_, *loop_, *disk_, *net_,
                                                         *packing_, *node_, *placement_, *services_,
-                                                        metrics_, *long_commands_});
+                                                        metrics_, *long_commands_, *backups_});
   caches_ = std::make_unique<NodeCaches>(services_->of<service::cache::Verbs>(), *node_,
                                          RedisLink::World{loop_->context(), *loop_, clock_},
                                          [this] { return live_peers(admin_->status()); });
   console_ = std::make_unique<Console>(Sampler::Parts{clock_, *disk_, *node_, admin_->lag(),
                                                       *long_commands_, metrics_, router_, kVersion},
                                        *loop_, *admin_, services_->apis());
+  console_->set_backups([this](std::string_view question) { return backups_->answer(question); });
   admin_->set_view(console_->view());
   log_.info("open", {{"node", config_.node},
                      {"data", config_.data},
@@ -374,6 +378,7 @@ Status Assembly::open_http() {
   http::bind_keyspaces(*keyspaces_, *kv_, router_);
   server::bind_services({services_->apis(), node_->clock(), *loop_}, router_);
   http::bind_cluster(*admin_, router_);
+  bind_backups(*backups_, router_);
   http::bind_access(*access_, router_);
   console_->bind(router_);
   http::bind_page(router_, config_.http_page);
@@ -490,6 +495,7 @@ void Assembly::watch() {
   }
   memory_->poll(now);
   disk_watch_->poll(now);
+  backups_->poll(now, disk_watch_->is_short() ? 0 : config_.backup_log_max / config_.processes);
   long_commands_->poll(now, resp_ == nullptr ? nullptr : &resp_->server());
   loop_->start(now + kWatchInterval, [this] { watch(); });
 }

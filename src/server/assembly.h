@@ -41,6 +41,7 @@
 namespace quorate::server {
 
 class Audit;
+class Backups;
 class Console;
 class DiskWatch;
 class LongCommands;
@@ -152,6 +153,7 @@ class Assembly {
   std::unique_ptr<DiskWatch> disk_watch_;
   std::unique_ptr<LongCommands> long_commands_;
   std::unique_ptr<node::Placement> placement_;
+  std::unique_ptr<Backups> backups_;
   std::unique_ptr<Services> services_;
   std::unique_ptr<NodeCaches> caches_;
   std::unique_ptr<NodeAdmin> admin_;

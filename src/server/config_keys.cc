@@ -417,6 +417,10 @@ constexpr ConfigKey kKeys[] = {
      "Minimum log size for a snapshot, in percent of the state's size. A smaller number makes "
      "restarts shorter and writes more to the disk.",
      count<&Config::snapshot_state_percent, 0, 1'000>},
+    {"storage.backup_log_max", "size", "8GiB",
+     "The most log that the node keeps for backups and archivers that have not read it yet. Beyond "
+     "this size, or if the disk is nearly full, their archives get a gap.",
+     size<&Config::backup_log_max, uint64_t{1} << 50>},
     {"memory.state_max", "size", "auto",
      "Above this size of the state of all services, the node evicts keys or refuses writes that "
      "need more memory. auto: half of the machine's or container's memory; at most three quarters "

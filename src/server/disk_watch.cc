@@ -80,7 +80,7 @@ uint64_t DiskWatch::reserve_bytes(const std::vector<GroupId>& groups, uint64_t d
     const uint64_t bytes =
         std::max<uint64_t>(saved[id], parts_.node.group(id)->machine().memory_bytes());
     largest = std::max(largest, bytes);
-    growth += std::min(bytes - saved[id], parts_.node.storage().wal().bytes_of(id));
+    growth += std::min(bytes - saved[id], parts_.node.storage().retention().live_bytes_of(id));
   }
   const uint64_t log = 2 * parts_.config.segment_bytes + kWritesInFlightBytes;
   return std::min(log, disk_bytes / kLogReserveParts) + largest + growth;

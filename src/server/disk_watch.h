@@ -34,6 +34,8 @@ class DiskWatch {
   // Checks the free space, and starts or stops refusing writes. Should be called several times a
   // second.
   void poll(Instant now);
+  // True if the disk of this node is nearly full.
+  [[nodiscard]] bool is_short() const { return shortage_ == Shortage::kHere; }
 
  private:
   enum class Shortage : uint8_t { kNone, kHere, kAtPeers };

@@ -100,11 +100,6 @@ class Read {
     return bytes;
   }
   uint64_t operator()(const kv::Run& query) const { return copied_in(query, state_, now_); }
-  // Dump and Trail serve backups and archives. They are assumed to read all data, up to their
-  // limit.
-  uint64_t operator()(const kv::Dump& query) const {
-    return std::min(byte_limit(query), state_.usage().bytes);
-  }
   uint64_t operator()(const kv::Trail& query) const {
     return query.after < state_.revision() ? std::min(byte_limit(query), state_.usage().bytes) : 0;
   }
@@ -157,7 +152,7 @@ bool is_search(std::string_view query) {
 bool may_read_much(std::string_view query) {
   return !query.empty() &&
          (is<kv::GetMany, kv::Query>(query) || is<kv::Run, kv::Query>(query) || is_search(query) ||
-          is<kv::Dump, kv::Query>(query) || is<kv::Trail, kv::Query>(query));
+          is<kv::Trail, kv::Query>(query));
 }
 
 uint64_t read_by(std::string_view query, const state::Hosted& machine, Stamp now) {

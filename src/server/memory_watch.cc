@@ -16,6 +16,7 @@ namespace {
 // Freed memory is returned to the system only if the state has shrunk by this much. A smaller
 // amount would soon be reused.
 constexpr uint64_t kReturnedBytesMin = 32 * 1024 * 1024;
+constexpr Duration kIdleAfter = Duration::seconds(1);
 
 // A poll visits every group, so the pause between polls grows with the number of groups.
 constexpr Duration kPausePerGroup = Duration::micros(250);
@@ -183,6 +184,8 @@ MemoryWatch::Usage MemoryWatch::measure(const std::vector<GroupId>& groups) cons
     const uint64_t allocated = machine.memory_bytes();
     usage.allocated += allocated;
     usage.used += allocated;
+    // A backup that is being restored counts as keys, whose limit the restore obeys.
+    usage.of_service[static_cast<size_t>(state::ServiceId::kKv)] += machine.staged_bytes();
     for (const verb::ServiceInfo& service : all_services()) {
       const state::Hosted* const hosted = machine.service(service.id);
       uint64_t bytes = hosted == nullptr ? 0 : hosted->memory_bytes();
@@ -279,11 +282,22 @@ void MemoryWatch::refuse_growth() {
                      {{"state_bytes", usage_.used}, {"limit", bytes_max_}, {"what", what}});
 }
 
+// A burst of writes and the snapshots that it causes leave free buffers all over the heap, although
+// the state has not shrunk. They are returned when the node has become idle.
 void MemoryWatch::return_freed() {
   peak_ = std::max(peak_, usage_.allocated);
-  if (returns_memory_ && !sweep_.has_value() && peak_ - usage_.allocated >= kReturnedBytesMin) {
+  const node::Storage& storage = parts_.node.storage();
+  const uint64_t logged = storage.wal().stats().bytes;
+  if (std::exchange(logged_bytes_, logged) != logged || storage.is_snapshotting()) {
+    busy_at_ = now_;
+  }
+  const bool has_become_idle =
+      now_ - busy_at_ >= kIdleAfter && logged - logged_at_sweep_ >= kReturnedBytesMin;
+  if (returns_memory_ && !sweep_.has_value() &&
+      (has_become_idle || peak_ - usage_.allocated >= kReturnedBytesMin)) {
     sweep_.emplace();
     peak_ = usage_.allocated;
+    logged_at_sweep_ = has_become_idle ? logged : logged_at_sweep_;
   }
   if (sweep_.has_value() && !sweep_->step()) {
     sweep_.reset();

@@ -99,6 +99,11 @@ class MemoryWatch {
   uint64_t evicted_keys_logged_ = 0;
   Instant next_eviction_log_at_;
   uint64_t peak_ = 0;  // largest state since memory was last returned
+  // The total bytes written to the log: at the last poll, and when an idle node last returned
+  // memory.
+  uint64_t logged_bytes_ = 0;
+  uint64_t logged_at_sweep_ = 0;
+  Instant busy_at_;  // when the node last wrote to its log or to a snapshot
   std::optional<os::HeapSweep> sweep_;
   Instant next_check_at_;
 };

@@ -180,7 +180,7 @@ Status GroupMachine::apply(std::string_view payload, const ApplyContext& context
 
 Status GroupMachine::apply_some(std::string_view payload, const ApplyContext& stamped,
                                 AnswerSink* sink, Pace* pace, uint32_t& done) {
-  const ApplyContext context = sessions_.attended(stamped);
+  ApplyContext context = sessions_.attended(stamped);
   BatchReader reader(payload);
   if (reader.level() > registry_.level() && !MUTANT(unknown_commands_are_refused)) {
     return Status(Code::kCorrupted, too_new(reader.level(), registry_.level()));
@@ -203,6 +203,9 @@ Status GroupMachine::apply_some(std::string_view payload, const ApplyContext& st
     }
     if (!is_known_ || is_paused_) {
       return status;
+    }
+    if (command.service == ServiceId::kNode) {
+      context = sessions_.attended(stamped);  // a restore raises the token floor
     }
     if (sink != nullptr) {
       sink->on_answer(ordinal, status, answer_);
@@ -243,7 +246,11 @@ Status GroupMachine::apply_one(BatchCommand& command, const ApplyContext& contex
   if (!is_paused_ && !routing.none() && !is_current(routing)) {
     encode_status(Status(Reason::kSettingsChanged), answer_);
   } else if (command.service == ServiceId::kNode) {
-    sessions_.apply(command.body, context, answer_);
+    if (const std::optional<RestoreStep> step = decode_restore_step(command.body)) {
+      encode_status(apply_restore(*step, context.at), answer_);
+    } else {
+      sessions_.apply(command.body, context, answer_);
+    }
   } else {
     // Deduplication stores the answer for retries, so it is needed even if no client waits here.
     RETURN_IF_ERROR(apply_in_service(command, context, is_heard || gated, pace));
@@ -370,7 +377,7 @@ const Hosted* GroupMachine::service(ServiceId service) const {
 }
 
 Stamp GroupMachine::next_due() const {
-  Stamp next = sessions_.next_due();
+  Stamp next = std::min(sessions_.next_due(), is_staging() ? staged_->ends : Stamp::never());
   for (const auto& machine : hosted()) {
     if (machine != nullptr) {
       next = std::min(next, machine->next_due());
@@ -386,6 +393,12 @@ Duration GroupMachine::add_due_commands(Stamp now, const Heard& heard, BatchWrit
     batch.add({.service = ServiceId::kNode, .body = body});
   } else if (sessions_.next_due() != Stamp::never()) {
     pause = std::min(pause, sessions_.next_due() - now);
+  }
+  if (is_staging() && staged_->ends <= now) {
+    const std::string body = encode(RestoreStep{RestoreStep::Kind::kCancel, staged_->id});
+    batch.add({.service = ServiceId::kNode, .body = body});
+  } else if (is_staging()) {
+    pause = std::min(pause, staged_->ends - now);
   }
   for (size_t number = 1; number < kServicesMax; ++number) {
     const Hosted* const machine = machines_[number].get();
@@ -438,6 +451,7 @@ uint64_t GroupMachine::wake_count() const {
 }
 
 std::unique_ptr<SnapshotSource> GroupMachine::freeze() {
+  replaced_.clear();
   std::vector<Part> parts;
   if (!MUTANT(forgotten_dedup_in_snapshot)) {
     parts.push_back({kSessionsPart, sessions_.freeze()});
@@ -454,6 +468,7 @@ std::unique_ptr<SnapshotSource> GroupMachine::freeze() {
 
 void GroupMachine::restore_begin() {
   restore_ = {};
+  staged_.reset();
   is_paused_ = false;
   level_ = 0;
   sessions_.restore_begin();
@@ -576,6 +591,87 @@ Status GroupMachine::restore_fail(std::string message) {
   return Status(Code::kCorrupted, std::move(message));
 }
 
+// ---- restoring a backup through the log ----------------------------------------------------------
+
+Status GroupMachine::apply_restore(const RestoreStep& step, Stamp at) {
+  using Kind = RestoreStep::Kind;
+  if (sessions_.was_restored_by(step.id)) {
+    return Status::success();  // a repeated step
+  }
+  if (step.kind == Kind::kBegin && (!is_staging() || staged_->id != step.id)) {
+    auto machine = std::make_unique<GroupMachine>(registry_, GroupId(is_meta_group_ ? 0 : 1));
+    machine->restore_begin();
+    staged_ = std::make_unique<Staged>(Staged{step.id, step.only_users, std::move(machine)});
+  }
+  if (!is_staging() || staged_->id != step.id) {
+    return Status(Code::kNotFound, "the restore has timed out, or another one has replaced it");
+  }
+  staged_->ends = at + kRestoreTimeout;
+  const auto is_in_use = [](const auto& each) { return each != nullptr && each->is_in_use(); };
+  Status status;
+  if (step.kind != Kind::kCancel && !staged_->only_users &&
+      std::ranges::any_of(hosted(), is_in_use)) {
+    status = Status(Code::kAlreadyExists, "the cluster is not empty");
+  } else if (step.kind == Kind::kLoad) {
+    status = load_staged(step);
+  } else if (step.kind == Kind::kCommit && !staged_->is_complete) {
+    status = Status(Code::kInvalidArgument, "the image of the group is incomplete");
+  } else if (step.kind == Kind::kCommit) {
+    commit_staged(at);
+  }
+  if (!status.ok() || step.kind == Kind::kCommit || step.kind == Kind::kCancel) {
+    staged_.reset();
+  }
+  return status;
+}
+
+Status GroupMachine::load_staged(const RestoreStep& step) {
+  Staged& staged = *staged_;
+  const bool is_new = step.offset == staged.bytes && !staged.is_complete;
+  if (!is_new) {
+    const bool is_repeat =
+        step.offset <= staged.bytes && step.bytes.size() <= staged.bytes - step.offset;
+    return is_repeat ? Status::success()
+                     : Status(Code::kInvalidArgument, "a piece of the image is out of order");
+  }
+  RETURN_IF_ERROR(staged.machine->restore_piece(step.bytes));
+  staged.bytes += step.bytes.size();
+  // A replica of an older release would reject an image of a higher level, and the others would
+  // not. So the command must carry that level, which such a replica never applies.
+  if (staged.machine->level_ > level_) {
+    return Status(Code::kPreconditionFailed, too_new(staged.machine->level_, level_));
+  }
+  staged.is_complete = step.is_last;
+  return step.is_last ? staged.machine->restore_end() : Status::success();
+}
+
+void GroupMachine::commit_staged(Stamp at) {
+  GroupMachine& restored = *staged_->machine;
+  sessions_.note_restore(staged_->id, restored.sessions_, at);
+  if (is_meta_group_) {
+    if (Hosted* const meta = own(ServiceId::kMeta)) {
+      meta->adopt(*restored.own(ServiceId::kMeta), staged_->only_users);
+    }
+    return;
+  }
+  if (staged_->only_users) {
+    return;
+  }
+  for (size_t number = 1; number < kServicesMax; ++number) {
+    if (machines_[number] != nullptr) {
+      replaced_.push_back(std::move(machines_[number]));
+    }
+    machines_[number] = std::move(restored.machines_[number]);
+  }
+  machines_end_ = restored.machines_end_;
+}
+
+size_t GroupMachine::staged_bytes() const {
+  return is_staging() ? staged_->machine->memory_bytes() : 0;
+}
+
+// ---- the whole state ----------------------------------------------------------------------------
+
 uint64_t GroupMachine::digest() const {
   uint64_t digest = mix64(sessions_.digest());
   for (size_t number = 1; number < kServicesMax; ++number) {
@@ -613,7 +709,7 @@ void GroupMachine::compact() {
 }
 
 size_t GroupMachine::memory_bytes() const {
-  size_t bytes = sizeof(*this) + sessions_.memory_bytes();
+  size_t bytes = sizeof(*this) + sessions_.memory_bytes() + staged_bytes();
   for (const auto& machine : machines_) {
     bytes += machine == nullptr ? 0 : machine->memory_bytes();
   }

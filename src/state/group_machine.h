@@ -27,6 +27,7 @@
 #include "state/batch.h"
 #include "state/machine.h"
 #include "state/registry.h"
+#include "state/restore.h"
 #include "state/routing.h"
 #include "state/sessions.h"
 
@@ -138,6 +139,10 @@ class GroupMachine {
   void restore_begin();
   [[nodiscard]] Status restore_piece(std::string_view piece);
   [[nodiscard]] Status restore_end();
+  // True while a backup is being loaded through the log (restore.h). A snapshot would lack it.
+  [[nodiscard]] bool is_staging() const { return staged_ != nullptr; }
+  // The part of memory_bytes() that holds that backup.
+  [[nodiscard]] size_t staged_bytes() const;
 
   [[nodiscard]] uint64_t digest() const;
   // The highest format level of the entries that were applied. In the meta group, this is the
@@ -177,6 +182,16 @@ class GroupMachine {
     bool is_known = true;
   };
 
+  // A restore in progress.
+  struct Staged {
+    uint64_t id = 0;
+    bool only_users = false;
+    std::unique_ptr<GroupMachine> machine;
+    uint64_t bytes = 0;  // of the image, loaded so far
+    bool is_complete = false;
+    Stamp ends = {};  // when the restore is cancelled, unless another step comes first
+  };
+
   class Ahead;
   [[nodiscard]] bool serves(ServiceId service) const;
   // Creates the machine if it does not exist; returns null if the group has no such service.
@@ -193,6 +208,9 @@ class GroupMachine {
   // whether its answer is needed.
   [[nodiscard]] Status apply_in_service(const BatchCommand& command, const ApplyContext& context,
                                         bool is_heard, Pace* pace);
+  [[nodiscard]] Status apply_restore(const RestoreStep& step, Stamp at);
+  [[nodiscard]] Status load_staged(const RestoreStep& step);
+  void commit_staged(Stamp at);
   [[nodiscard]] Status restore_header(std::string_view& piece);
   [[nodiscard]] Status restore_part(uint8_t part, std::string_view bytes);
   [[nodiscard]] Status restore_fail(std::string message);
@@ -211,6 +229,10 @@ class GroupMachine {
   uint8_t level_ = 0;   // the highest format level applied so far (machine.h)
   std::string answer_;  // answer of the current command; reused to avoid allocations
   Restore restore_;
+  std::unique_ptr<Staged> staged_;
+  // The machines that a restore has replaced. A snapshot that began earlier may still read them, so
+  // they are kept until the next one begins.
+  std::vector<std::unique_ptr<Hosted>> replaced_;
 };
 
 }  // namespace quorate::state

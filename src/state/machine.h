@@ -28,7 +28,7 @@ namespace quorate::state {
 
 // These values are stored in the log and must not change.
 enum class ServiceId : uint8_t {
-  kNode = 0,  // the group's own command: the expiry of sessions and idempotency keys
+  kNode = 0,  // the group's own commands: the expiry of sessions, and restores
   kKv = 1,
   kLock = 2,
   kQueue = 3,
@@ -100,11 +100,16 @@ struct SpeculationResult {
 // jump looks like elapsed time. A deadline that must never expire early therefore uses measured(),
 // which advances only while one leader measures time with its monotonic clock. It may lag behind
 // real time, but is never ahead of it.
+//
+// `token_floor` is zero until the group is restored from a backup, and then the time of the restore
+// in microseconds. It is larger than every number that an earlier cluster has issued. It is added
+// to `index`, and fencing tokens that do not come from `index` must be larger than it.
 struct ApplyContext {
   Stamp at;
   Index index;
   Duration leapt = {};         // total of the timestamp jumps at leader changes
   Yielder* yielder = nullptr;  // null: a long command does not pause
+  uint64_t token_floor = 0;
 
   [[nodiscard]] Stamp measured() const { return at - leapt; }
 };
@@ -206,6 +211,11 @@ class Hosted {
   virtual void restore_begin() = 0;
   [[nodiscard]] virtual Status restore_piece(std::string_view piece) = 0;
   [[nodiscard]] virtual Status restore_end() = 0;
+  // True if the machine holds something that a restore must not discard, such as a key or a lock.
+  [[nodiscard]] virtual bool is_in_use() const { return false; }
+  // The meta machine describes the running cluster, so a restore does not replace it. It copies the
+  // users from `restored` instead, and unless `only_users` is set, the catalogue.
+  virtual void adopt(const Hosted& /*restored*/, bool /*only_users*/) {}
   [[nodiscard]] virtual uint64_t digest() const = 0;
   virtual void check_invariants() const = 0;
   [[nodiscard]] virtual size_t memory_bytes() const = 0;

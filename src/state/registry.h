@@ -268,6 +268,17 @@ class HostedMachine final : public Hosted {
     return machine_.restore_piece(piece);
   }
   [[nodiscard]] Status restore_end() override { return machine_.restore_end(); }
+  [[nodiscard]] bool is_in_use() const override {
+    if constexpr (requires { machine_.is_in_use(); }) {
+      return machine_.is_in_use();
+    }
+    return false;
+  }
+  void adopt(const Hosted& restored, bool only_users) override {
+    if constexpr (requires { machine_.adopt(machine_, only_users); }) {
+      machine_.adopt(static_cast<const HostedMachine&>(restored).machine_, only_users);
+    }
+  }
   [[nodiscard]] uint64_t digest() const override { return machine_.digest(); }
   void check_invariants() const override { machine_.check_invariants(); }
   [[nodiscard]] size_t memory_bytes() const override { return machine_.memory_bytes(); }

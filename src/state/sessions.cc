@@ -17,6 +17,8 @@ constexpr char kSlotTag = 'a';
 constexpr char kKeyedTag = 'k';
 constexpr std::string_view kForgottenKey = "f";
 constexpr std::string_view kLeapKey = "t";
+constexpr std::string_view kRestoreKey = "r";
+constexpr uint8_t kExpireTag = 0;  // the other commands of the node are in restore.h
 constexpr uint8_t kTooLong = 0;
 constexpr uint8_t kKept = 1;
 
@@ -100,6 +102,7 @@ Sessions::Verdict repeat(Reader kept, std::string& answer) {
 std::string encode(const ExpireSessions& command) {
   std::string bytes;
   Writer writer(bytes);
+  writer.u8(kExpireTag);
   writer.stamp(command.through);
   writer.varint(command.records_max);
   return bytes;
@@ -132,7 +135,24 @@ void Sessions::on_new_leader(const ApplyContext& context) {
 
 ApplyContext Sessions::foreseen(const ApplyContext& context) const {
   const bool leaps = leader_since_ != Stamp() && !MUTANT(leaps_count_as_time);
-  return {context.at, context.index, leaps ? leapt_ + (context.at - leader_since_) : leapt_};
+  return {context.at, context.index + token_floor_,
+          leaps ? leapt_ + (context.at - leader_since_) : leapt_, nullptr, token_floor_};
+}
+
+// The restored services have stored the total of their clock jumps, so ours must not be smaller.
+void Sessions::note_restore(uint64_t id, const Sessions& restored, Stamp at) {
+  leapt_ = std::max(leapt_, restored.leapt_);
+  store_leap();
+  token_floor_ = std::max(token_floor_, static_cast<uint64_t>(at.micros()));
+  ShortWriter<2 * sizeof(uint64_t)> record;
+  record.u64(token_floor_);
+  record.u64(id);
+  table_.put(kRestoreKey, record.view());
+}
+
+bool Sessions::was_restored_by(uint64_t id) const {
+  const auto record = table_.find(kRestoreKey);
+  return record.has_value() && Reader(record->substr(sizeof(uint64_t))).u64() == id;
 }
 
 void Sessions::count_leap(Stamp at) {
@@ -277,10 +297,11 @@ void Sessions::forget_oldest_keys() {
 
 void Sessions::apply(std::string_view body, const ApplyContext& context, std::string& answer) {
   Reader reader(body);
+  const bool is_known = reader.u8() == kExpireTag;
   ExpireSessions command;
   command.through = reader.stamp();
   command.records_max = reader.varint();
-  if (!reader.done()) {
+  if (!is_known || !reader.done()) {
     encode_status(Status(Code::kInvalidArgument, "cannot decode an internal command of the node"),
                   answer);
     return;
@@ -363,6 +384,7 @@ void Sessions::restore_begin() {
   slot_answers_ = {};
   leapt_ = {};
   leader_since_ = {};
+  token_floor_ = 0;
 }
 
 Status Sessions::restore_piece(std::string_view piece) { return table_.restore_piece(piece, this); }
@@ -395,6 +417,11 @@ bool Sessions::on_restored(std::string_view key, std::string_view record) {
   if (key == kLeapKey) {
     leapt_ = Duration::micros(static_cast<int64_t>(reader.u64()));
     leader_since_ = reader.stamp();
+    return reader.done();
+  }
+  if (key == kRestoreKey) {
+    token_floor_ = reader.u64();
+    reader.u64();
     return reader.done();
   }
   const bool is_slot = key.size() == 1 + 2 * kIdBytes && key.front() == kSlotTag;

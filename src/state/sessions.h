@@ -29,6 +29,7 @@
 //   "f"                      -> stamp of the newest keyed command that was forgotten early
 //   "t"                      -> total timestamp jump in microseconds u64; timestamp of a new
 //                               leader's first entry u64, or 0 once a command has followed
+//   "r"                      -> of the last restore: token floor u64, id u64
 // (ids and slots big-endian; kept 0: the answer was too long to be kept)
 //
 // All timestamps in these records exclude the clock jumps at leader changes (see
@@ -90,7 +91,7 @@ class SlotAnswers {
   uint64_t written_ = 0;                             // total size of all answers ever stored
 };
 
-// The only command of ServiceId::kNode: removes the sessions and keyed answers that are due.
+// A command of ServiceId::kNode: removes the sessions and keyed answers that are due.
 struct ExpireSessions {
   Stamp through;
   uint64_t records_max = 0;
@@ -115,13 +116,13 @@ class Sessions : private Table::RestoreObserver {
   // timestamp of the next command may be a clock jump, so it is added to ApplyContext::leapt and
   // does not count as elapsed.
   void on_new_leader(const ApplyContext& context);
-  // Returns `context` with `leapt`, the total of all clock jumps at leader changes, filled in. It
+  // Returns `context` with the clock jumps at leader changes and the token floor filled in. It
   // must be called for each command entry, and the functions below must be given its result.
   [[nodiscard]] ApplyContext attended(const ApplyContext& context) {
     if (leader_since_ != Stamp()) {
       count_leap(context.at);
     }
-    return {context.at, context.index, leapt_};
+    return {context.at, context.index + token_floor_, leapt_, nullptr, token_floor_};
   }
 
   // Decides whether the command is new. REQUIRES: it has a session or a key.
@@ -137,7 +138,12 @@ class Sessions : private Table::RestoreObserver {
   // Applies an encoded ExpireSessions, and appends the encoded answer.
   void apply(std::string_view body, const ApplyContext& context, std::string& answer);
 
+  // Records that the restore `id` has replaced the services at the time `at`. `restored` are the
+  // sessions of the backup.
+  void note_restore(uint64_t id, const Sessions& restored, Stamp at);
+
   [[nodiscard]] bool is_open(SessionId id) const;
+  [[nodiscard]] bool was_restored_by(uint64_t id) const;
 
   // Returns when the next session or stored answer expires, on the leader's clock, that is, with
   // the clock jumps added back.
@@ -190,6 +196,7 @@ class Sessions : private Table::RestoreObserver {
   // them.
   Duration leapt_;
   Stamp leader_since_;  // timestamp of a new leader's first entry; zero once a command has followed
+  uint64_t token_floor_ = 0;  // from the record "r"
 };
 
 }  // namespace quorate::state

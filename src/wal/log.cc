@@ -488,6 +488,26 @@ uint64_t Log::bytes_of(GroupId id) const {
   return group->stuck ? UINT64_MAX : group->log.bytes();
 }
 
+// The sum is taken from the end, because far fewer entries follow a snapshot than may be retained
+// before it.
+uint64_t Log::bytes_through(GroupId id, Index index) const {
+  const PinnedGroup* group = find(id);
+  if (group == nullptr) {
+    return 0;
+  }
+  uint64_t bytes = group->log.bytes();
+  const std::vector<Run>& runs = group->log.runs();
+  for (auto run = runs.rbegin(); run != runs.rend() && run->first > index; ++run) {
+    bytes -= run->bytes;
+  }
+  return bytes;
+}
+
+Index Log::compacted(GroupId id) const {
+  const PinnedGroup* group = find(id);
+  return group == nullptr ? Index() : group->log.compacted();
+}
+
 Stats Log::stats() const {
   Stats stats = stats_;
   stats.segments = segments_.size();

@@ -127,6 +127,8 @@ class Log final : public Wal {
                                                  size_t bytes_max) override;
   void give_back_spares() override { segments_.give_back_spares(); }
   [[nodiscard]] uint64_t bytes_of(GroupId group) const override;
+  [[nodiscard]] uint64_t bytes_through(GroupId group, Index index) const override;
+  [[nodiscard]] Index compacted(GroupId group) const override;
   [[nodiscard]] Stats stats() const override;
 
  private:

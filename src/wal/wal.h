@@ -158,6 +158,10 @@ class Wal {
   // The bytes of the log that cannot be freed because of this group. Returns UINT64_MAX if an entry
   // could not be rewritten after a read error; only a snapshot can then free its segment.
   [[nodiscard]] virtual uint64_t bytes_of(GroupId group) const = 0;
+  // The bytes of the group's entries up to `index`, give or take one batch.
+  [[nodiscard]] virtual uint64_t bytes_through(GroupId group, Index index) const = 0;
+  // The index after which the group's entries can still be read.
+  [[nodiscard]] virtual Index compacted(GroupId group) const = 0;
   [[nodiscard]] virtual Stats stats() const = 0;
 };
 

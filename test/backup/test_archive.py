@@ -1,7 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
 """The continuous archive restores any point in time, even if nodes or archivers are killed."""
+import contextlib
 import json
 import os
+import shutil
 import signal
 import subprocess
 import time
@@ -47,24 +49,22 @@ def write(http, method, path, **more):
         time.sleep(0.05)
 
 
-def group_time(http, group):
-    """Returns the time of the group's leader and its revision, which `--at` refers to."""
-    told = http.post("/v1/kv:trail", json={"group": group, "after": 0, "limit": 1})
-    if told.status_code == 200:
-        return told.json()["at_ms"], told.json()["revision"]
-    page = http.post("/v1/kv:dump", json={"group": group}).json()
-    return page["at_ms"], page["revision"]
-
-
 def moment(cluster):
-    """Returns a time after all acknowledged writes and before all later ones, and a cursor."""
+    """Returns a time after all acknowledged writes and before all later ones."""
     with http_to(cluster) as http:
-        groups = len(http.get("/cluster/status").json()["groups"]) - 1
-        told = [group_time(http, group) for group in range(1, groups + 1)]
-        at_ms = max(at for at, _ in told)
-        wait_for(lambda: all(group_time(http, group)[0] > at_ms for group in range(1, groups + 1)))
-    cursor = ",".join(f"{n + 1}:{revision}" for n, (_, revision) in enumerate(told))
-    return f"@{at_ms // 1000}.{at_ms % 1000:03}", cursor
+        def now():
+            return write(http, "GET", "/cluster/backup/position")["at_ms"]
+        # The clocks of the leaders may differ a little.
+        at_ms = now() + 20
+        wait_for(lambda: now() > at_ms + 20)
+    return f"@{at_ms // 1000}.{at_ms % 1000:03}"
+
+
+def metric(node, name):
+    with contextlib.closing(node.client()) as client:
+        lines = client.get("/metrics").body.decode().splitlines()
+    return max((float(line.split()[-1]) for line in lines if line.startswith(name + " ")
+                or line.startswith(name + "{")), default=None)
 
 
 def restored(directory, archive, *flags):
@@ -136,7 +136,7 @@ def test_every_moment_is_restored_though_archiver_and_leader_are_killed(source, 
         archiver = follow(source, archive)
         try:
             wait_for(lambda: list(archive.glob("base-*.qb")))
-            moments = [(*moment(source), state(source))]
+            moments = [(moment(source), state(source))]
             archiver.send_signal(signal.SIGKILL)
             archiver.wait()
             archiver = follow(source, archive)
@@ -147,20 +147,18 @@ def test_every_moment_is_restored_though_archiver_and_leader_are_killed(source, 
         finally:
             later = http_to(source)
             later_writes(later)
-            moments.append((*moment(source), state(source)))
+            moments.append((moment(source), state(source)))
             last_writes(later)
-            moments.append((*moment(source), state(source)))
+            moments.append((moment(source), state(source)))
             archiver.send_signal(signal.SIGKILL)
             archiver.wait()
             later.close()
         catch_up(source, archive)
     assert run(source, "backup", "verify", str(archive)).returncode == 0
-    assert len({json.dumps(each, sort_keys=True) for *_, each in moments}) == 3
-    for number, (at, cursor, expected) in enumerate(moments):
-        for flag in (at, cursor):
-            found = restored(f"{directory}/target{number}", archive, "--at", flag)
-            assert found == expected, (number, flag)
-    assert restored(f"{directory}/newest", archive) == moments[-1][2]
+    assert len({json.dumps(each, sort_keys=True) for _, each in moments}) == 3
+    for number, (at, expected) in enumerate(moments):
+        assert restored(f"{directory}/target{number}", archive, "--at", at) == expected, number
+    assert restored(f"{directory}/newest", archive) == moments[-1][1]
 
 
 def test_one_keyspace_alone_comes_back_by_its_revision(source, directory, tmp_path):
@@ -187,33 +185,108 @@ def test_one_keyspace_alone_comes_back_by_its_revision(source, directory, tmp_pa
                    "--keyspace", "orders")
         assert done.returncode == 0, done.stderr
         assert contents(source, "orders") == {"a": ("2", True)}
+        catch_up(source, archive, "--base-every", "1s")
+        for at, code, value in ((revision + 1, 0, "3"), (revision - 1, 0, "1"), (10**6, 1, "1")):
+            done = run(source, "restore", str(archive), "--at", str(at), "--keyspace", "orders",
+                       "--force")
+            assert done.returncode == code, done
+            assert contents(source, "orders") == {"a": (value, True)}
+    whole = restored(f"{directory}/whole", archive, "--at", f"{group}:{revision}")
+    assert whole["orders"] == {"a": ("2", True)}
 
 
-def test_an_archiver_that_fell_behind_begins_a_new_base_and_says_so(source, directory, tmp_path):
-    archive = tmp_path / "archive"
-    with http_to(source) as http:
-        write(http, "PUT", "/v1/kv/%7Bone%7Da", content=b"before")
-        catch_up(source, archive)
-        before, _ = moment(source)
-        catch_up(source, archive)
-        for _ in range(20):  # in one group, and more than its history holds
-            write(http, "PUT", "/v1/kv/%7Bone%7Dbig", content=os.urandom(2_000_000))
-        write(http, "PUT", "/v1/kv/%7Bone%7Da", content=b"between")
-        between, _ = moment(source)
+def overwrite_through_snapshots(cluster, megabytes):
+    """Writes to one group, until every node has replaced that log with snapshots."""
+    taken = {node: metric(node, "quorate_node_snapshots_taken_total") for node in cluster.running()}
+    with http_to(cluster) as http:
+        for written in range(400):
+            write(http, "PUT", "/v1/kv/%7Bone%7Dbig", content=os.urandom(500_000))
+            if written >= megabytes * 2 and all(
+                    metric(node, "quorate_node_snapshots_taken_total") > before + 1
+                    for node, before in taken.items()):
+                break
+        else:
+            pytest.fail("the nodes take no snapshots")
         write(http, "DELETE", "/v1/kv/%7Bone%7Dbig")
-        said = catch_up(source, archive)
-        assert "behind" in said and "new base" in said
-        after, _ = moment(source)
-        catch_up(source, archive)
-    verified = run(source, "backup", "verify", str(archive))
-    assert verified.returncode == 1 and b"up to" in verified.stderr
-    assert restored(f"{directory}/before", archive, "--at", before)["default"] == {
-        "{one}a": ("before", True)}
-    assert restored(f"{directory}/after", archive, "--at", after)["default"] == {
+
+
+def test_the_cluster_keeps_the_log_for_an_archiver_also_across_restarts(directory, tmp_path):
+    archive = tmp_path / "archive"
+    with Cluster(f"{directory}/source", settings={**STEADY, "storage.snapshot_log_bytes": "1MiB"}
+                 ) as source:
+        name = catch_up(source.start(), archive).split("the name ")[1].split()[0]
+        run(source, "kv", "put", "{one}a", "between")
+        between = moment(source)
+        run(source, "kv", "put", "{one}a", "after")
+        overwrite_through_snapshots(source, 12)
+        for node in source.running():
+            assert metric(node, "quorate_backup_log_bytes") > 4e6
+            assert metric(node, "quorate_archive_lag_seconds") is not None
+            node.kill()
+        overwrite_through_snapshots(source.start(), 8)
+        assert "base" not in catch_up(source, archive)
+        wait_for(lambda: all(metric(node, "quorate_backup_log_bytes") == 0
+                             for node in source.running()))
+        assert run(source, "backup", "forget", name).returncode == 0
+        assert run(source, "backup", "forget", name).returncode == 1
+        overwrite_through_snapshots(source, 8)
+        assert metric(source.running()[0], "quorate_backup_log_bytes") == 0
+    assert restored(f"{directory}/between", archive, "--at", between)["default"] == {
         "{one}a": ("between", True)}
-    refused = run(source, "restore", str(archive), "--at", between, "--force")
-    assert refused.returncode == 1, refused
-    assert b"are missing" in refused.stderr or b"up to" in refused.stderr
+
+
+def test_beyond_the_limit_there_is_a_gap_and_everyone_says_so(directory, tmp_path):
+    archive = tmp_path / "archive"
+    limits = {"storage.snapshot_log_bytes": "1MiB", "storage.backup_log_max": "3MiB"}
+    with Cluster(f"{directory}/source", count=1, settings=limits) as source:
+        node = source.start().nodes[1]
+        run(source, "kv", "put", "{one}a", "before")
+        catch_up(source, archive)
+        before = moment(source)
+        catch_up(source, archive)
+        run(source, "kv", "put", "{one}a", "between")
+        between = moment(source)
+        overwrite_through_snapshots(source, 12)
+        wait_for(lambda: metric(node, "quorate_backup_log_drops_total") > 0)
+        assert "storage.backup_log_max is exceeded" in node.log_text()
+        assert b"no longer has all the log" in run(source, "cluster", "status").stdout
+        done = run(source, "backup", "follow", str(archive), "--once")
+        assert done.returncode == 1 and b"gap" in done.stderr and b"base:" in done.stdout, done
+        wait_for(lambda: metric(node, "quorate_archive_gap_seconds") > 0)
+        after = moment(source)
+        catch_up(source, archive)
+        verified = run(source, "backup", "verify", str(archive))
+        assert verified.returncode == 1 and b"has a gap" in verified.stderr
+        assert verified.stdout.count(b"intact") == 2
+        refused = run(source, "restore", str(archive), "--at", between, "--force")
+        assert refused.returncode == 1 and b"has a gap" in refused.stderr, refused
+    for at, value in (before, "before"), (after, "between"):
+        assert restored(f"{directory}/{value}", archive, "--at", at)["default"] == {
+            "{one}a": (value, True)}
+
+
+@pytest.mark.parametrize("writes_since", [0, 30])
+def test_an_archive_notices_that_its_cluster_has_lost_writes(directory, tmp_path, writes_since):
+    archive = tmp_path / "archive"
+    with Cluster(f"{directory}/source", count=1) as source:
+        node = source.start().nodes[1]
+        catch_up(source, archive)
+        assert node.stop() == 0
+        shutil.copytree(node.data, tmp_path / "copy")
+        with http_to(source.start()) as http:
+            for _ in range(5):
+                write(http, "PUT", "/v1/kv/a", content=b"lost")
+        catch_up(source, archive)
+        assert node.stop() == 0
+        shutil.rmtree(node.data)
+        shutil.copytree(tmp_path / "copy", node.data)
+        with http_to(source.start()) as http:
+            for _ in range(writes_since):  # they and the archive's reports reuse the indexes
+                write(http, "PUT", "/v1/kv/a", content=b"other")
+                write(http, "PUT", "/cluster/backup/archives/other", json={"indexes": []})
+        done = run(source, "backup", "follow", str(archive), "--once")
+        assert done.returncode == 1 and b"has lost writes" in done.stderr, done
+        assert restored(f"{directory}/target", archive)["default"] == contents(source)
 
 
 def test_an_archive_keeps_its_period_and_removes_what_is_older(source, directory, tmp_path):
@@ -222,7 +295,7 @@ def test_an_archive_keeps_its_period_and_removes_what_is_older(source, directory
         for number in range(8):
             catch_up(source, archive, "--keep", "5s", "--base-every", "1s")
             write(http, "PUT", "/v1/kv/a", content=str(number))
-            moments.append(moment(source)[0])
+            moments.append(moment(source))
             time.sleep(1)  # so that the next run takes a new base backup
     # This time is within the retention period, although it is older than the newest base backup.
     kept = restored(f"{directory}/kept", archive, "--at", moments[-2])
@@ -231,8 +304,7 @@ def test_an_archive_keeps_its_period_and_removes_what_is_older(source, directory
     assert refused.returncode == 1 and b"begins" in refused.stderr, refused
 
 
-def test_great_values_make_no_hole(source, directory, tmp_path):
-    """Each write exceeds the 4 MiB of history that a group keeps for smaller changes."""
+def test_the_largest_values_are_archived(source, directory, tmp_path):
     archive = tmp_path / "archive"
     values = [os.urandom(8 * 1024 * 1024) for _ in range(3)]
     with http_to(source) as http:
@@ -240,9 +312,9 @@ def test_great_values_make_no_hole(source, directory, tmp_path):
         catch_up(source, archive)
         for value in values[:2]:
             write(http, "PUT", "/v1/kv/%7Bone%7Dbig", content=value)
-        between, _ = moment(source)
+        between = moment(source)
         write(http, "PUT", "/v1/kv/%7Bone%7Dbig", content=values[2])
-        assert "behind" not in catch_up(source, archive)
+        assert "gap" not in catch_up(source, archive)
     assert run(source, "backup", "verify", str(archive)).returncode == 0
     with Cluster(f"{directory}/between", count=1) as target:
         target.start()
@@ -286,7 +358,7 @@ def test_an_archive_has_no_hole_where_its_disk_was_full(source, directory, small
             wait_for_word(archiver, b"waiting")
             filler.unlink()
             write(http, "PUT", "/v1/kv/after", content=b"2")
-            at, _ = moment(source)
+            at = moment(source)
             expected = state(source)
             wait_for_word(archiver, b"following")
             # No other archiver fetches the changes that this one failed to write.
@@ -309,7 +381,7 @@ def test_what_a_failed_sync_may_have_lost_is_asked_for_again(source, directory, 
             wait_for_word(archiver, b"base")
             time.sleep(1.5)  # its first changes are synced
             machine.make_syncs_fail()
-            last = max(archive.glob("changes-*"))
+            last = max(archive.glob("log-*"))
             durable = last.stat().st_size
             write(http, "PUT", "/v1/kv/during", content=b"1")
             wait_for_word(archiver, b"waiting")
@@ -318,7 +390,7 @@ def test_what_a_failed_sync_may_have_lost_is_asked_for_again(source, directory, 
             machine.make_syncs_fail(False)
             wait_for_word(archiver, b"following")
             write(http, "PUT", "/v1/kv/after", content=b"2")
-            at, _ = moment(source)
+            at = moment(source)
             expected = state(source)
             wait_until_archived(source, archive, at)
         finally:
@@ -333,22 +405,19 @@ def test_damage_is_named_and_what_needs_it_is_not_restored(source, directory, tm
         write(http, "PUT", "/v1/kv/a", content=b"1")
         catch_up(source, archive)
         write(http, "PUT", "/v1/kv/a", content=b"2")
-        early, _ = moment(source)
+        early = moment(source)
         catch_up(source, archive)
         write(http, "PUT", "/v1/kv/a", content=b"3")
         catch_up(source, archive)
-    changes = sorted(archive.glob("changes-*.ql"))
-    middle = next(path for path in changes if b'"value":"2"' in path.read_bytes())
-    last = next(path for path in changes if b'"value":"3"' in path.read_bytes())
+    *_, middle, last = sorted(archive.glob("log-*.ql"))
     whole = middle.read_bytes()
-    for content in (whole.replace(b'"value":"2"', b'"value":"9"'), whole[:len(whole) // 2]):
+    half = len(whole) // 2
+    for content in (whole[:half] + bytes([whole[half] ^ 1]) + whole[half + 1:], whole[:half]):
         middle.write_bytes(content)
-        for flags in (["--at", early], []):
-            refused = run(source, "restore", str(archive), "--force", *flags)
-            assert refused.returncode == 1, refused
-            assert middle.name.encode() in refused.stderr, refused.stderr
-        verified = run(source, "backup", "verify", str(archive))
-        assert verified.returncode == 1 and middle.name.encode() in verified.stderr
+        for words in (["restore", "--force", "--at", early], ["restore", "--force"],
+                      ["backup", "verify"]):
+            refused = run(source, *words, str(archive))
+            assert refused.returncode == 1 and middle.name.encode() in refused.stderr, refused
     middle.write_bytes(whole)
     assert run(source, "backup", "verify", str(archive)).returncode == 0
     whole = last.read_bytes()
@@ -357,9 +426,8 @@ def test_damage_is_named_and_what_needs_it_is_not_restored(source, directory, tm
         last.write_bytes(content) if content else last.unlink()
         for words in (["backup", "verify"], ["restore", "--force"]):
             refused = run(source, *words, str(archive))
-            assert refused.returncode == 1 and b"are missing" in refused.stderr, refused
+            assert refused.returncode == 1 and b"has a gap" in refused.stderr, refused
     assert restored(f"{directory}/early", archive, "--at", early)["default"] == {"a": ("2", True)}
-    middle.unlink()
     assert b"Starting a new base" in run(source, "backup", "follow", str(archive), "--once").stdout
     assert restored(f"{directory}/again", archive)["default"] == {"a": ("3", True)}
 
@@ -380,7 +448,7 @@ def test_two_archivers_do_not_share_a_directory_nor_two_clusters_an_archive(sour
     with Cluster(f"{directory}/other", count=1) as other:
         other.start()
         wrong = run(other, "backup", "follow", str(archive), "--once")
-        assert wrong.returncode == 1 and b"is the archive of cluster" in wrong.stderr, wrong
+        assert wrong.returncode == 1 and b"is the archive of another cluster" in wrong.stderr, wrong
 
 
 def test_ends_may_be_as_far_away_as_they_were(source, directory, tmp_path):
@@ -389,7 +457,7 @@ def test_ends_may_be_as_far_away_as_they_were(source, directory, tmp_path):
         write(http, "PUT", "/v1/kv/lasts", content=b"1")
         catch_up(source, archive)
         write(http, "PUT", "/v1/kv/ends?ttl=4s", content=b"1")
-        at, _ = moment(source)
+        at = moment(source)
         catch_up(source, archive)
         wait_for(lambda: http.get("/v1/kv/ends").status_code == 404)
         catch_up(source, archive)
@@ -402,16 +470,16 @@ def test_ends_may_be_as_far_away_as_they_were(source, directory, tmp_path):
         assert json.loads(done.stdout)["stored"] == 2
 
 
-def test_a_lost_end_stays_visible_until_there_is_a_new_base(source, tmp_path):
+def test_an_archive_without_its_end_mark_restores_only_a_named_moment(source, directory, tmp_path):
+    run(source, "kv", "put", "a", "1")
+    catch_up(source, tmp_path)
+    at = moment(source)
     catch_up(source, tmp_path)
     (tmp_path / "archived").unlink()
-    # Directories with the temporary names of the next bases end the archiver before it has one.
-    obstacles = [tmp_path / f"base-{number:08}.qb.part" / "obstacle" for number in range(2, 9)]
-    for obstacle in obstacles:
-        obstacle.mkdir(parents=True)
-    assert run(source, "backup", "follow", str(tmp_path), "--once").returncode != 0
-    assert run(source, "backup", "verify", str(tmp_path)).returncode == 1
-    for obstacle in obstacles:
-        os.removedirs(obstacle)
+    for words in ["backup", "verify"], ["restore", "--force"]:
+        refused = run(source, *words, str(tmp_path))
+        assert refused.returncode == 1 and b"'archived' is missing" in refused.stderr, refused
+    assert restored(f"{directory}/named", tmp_path, "--at", at)["default"] == {"a": ("1", True)}
+    assert run(source, "backup", "follow", str(tmp_path), "--once").returncode == 1
     catch_up(source, tmp_path)
-    assert run(source, "backup", "verify", str(tmp_path)).returncode == 0
+    assert restored(f"{directory}/newest", tmp_path)["default"] == {"a": ("1", True)}

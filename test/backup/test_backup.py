@@ -4,6 +4,7 @@ import json
 import os
 import subprocess
 import threading
+import time
 
 import httpx
 import pytest
@@ -42,6 +43,12 @@ def contents(cluster, keyspace="default"):
                 return found
 
 
+def versions(cluster):
+    with http_to(cluster) as http:
+        items = http.post("/v1/kv:scan", json={"prefix": "k", "limit": 500}).json()["items"]
+    return [(item["key"], item["version"]) for item in items]
+
+
 @pytest.fixture(scope="module")
 def source(tmp_path_factory):
     with Cluster(tmp_path_factory.mktemp("source") / "cluster", settings=STEADY) as made:
@@ -64,7 +71,13 @@ def source(tmp_path_factory):
         yield made
 
 
-def test_a_backup_made_under_load_is_restored_into_another_cluster(source, directory, tmp_path):
+# With another number of groups, a restore copies the data instead of installing the images.
+SHAPES = pytest.mark.parametrize("shape", [{}, {"cluster.groups": 5}], ids=["installed", "copied"])
+
+
+@SHAPES
+def test_a_backup_made_under_load_is_restored_into_another_cluster(source, directory, tmp_path,
+                                                                   shape):
     """Each key has a value from the start of the backup or later. Unchanged keys match exactly."""
     stop, tried = threading.Event(), {}
 
@@ -88,10 +101,12 @@ def test_a_backup_made_under_load_is_restored_into_another_cluster(source, direc
     assert run(source, "backup", "verify", path).returncode == 0
     refused = run(source, "restore", path)
     assert refused.returncode == 1 and b"not empty" in refused.stderr
-    with Cluster(directory, count=1) as target:
+    with Cluster(directory, count=1, settings=shape) as target:
         target.start()
         restored = run(target, "restore", path)
         assert restored.returncode == 0, restored.stderr
+        assert (b"copied key by key" in restored.stderr) == bool(shape)
+        assert shape or versions(target) == versions(source)
         before, after = contents(source), contents(target)
         quiet = {k: v for k, v in before.items() if not k.startswith("busy")}
         assert {k: v for k, v in after.items() if not k.startswith("busy")} == quiet
@@ -114,7 +129,7 @@ def test_a_backup_made_under_load_is_restored_into_another_cluster(source, direc
 
 
 def fill_queue(http):
-    """Creates messages in every state that a queue has."""
+    """Creates messages in every state that a queue has. Returns a receipt that is in flight."""
     settings = {"lease": "10m", "deliveries_max": 2, "messages_max": 5, "dedup_window": "1h"}
     assert http.put("/v1/queues/jobs", json=settings).is_success
     dying = {"body_base64": "/wA=", "headers": {"type_base64": "/w==", "kind": "image"}}
@@ -129,6 +144,7 @@ def fill_queue(http):
     assert http.post("/v1/queues/jobs/produce", json={"messages": messages}).is_success
     urgent = http.post("/v1/queues/jobs/consume", json={}).json()["messages"][0]
     assert urgent["body"] == "urgent"  # and it is in flight when the backup is made
+    return urgent["receipt"]
 
 
 def messages_in(http, dead=False):
@@ -137,27 +153,27 @@ def messages_in(http, dead=False):
     return [{name: message.get(name) for name in kept} for message in page["messages"]]
 
 
-def test_queues_go_on_where_they_were(source, directory, tmp_path):
+@SHAPES
+def test_queues_go_on_where_they_were(source, directory, tmp_path, shape):
     path = str(tmp_path / "queues.qb")
     with http_to(source) as http:
-        fill_queue(http)
+        receipt = fill_queue(http)
         try:
-            said = run(source, "backup", path)
-            assert b", 1 queue with 6 messages in " in said.stdout, said
-            said = run(source, "backup", "verify", path, "--json")
-            assert json.loads(said.stdout)["messages"] == 6
+            assert run(source, "backup", path).returncode == 0
             before = http.get("/v1/queues/jobs").json()
             living, dead = messages_in(http), messages_in(http, dead=True)
         finally:
             for which in ("false", "true"):  # a queue with messages must not be dropped
                 assert http.delete(f"/v1/queues/jobs/messages?dead={which}").is_success
             assert http.delete("/v1/queues/jobs").is_success
-    with Cluster(directory, count=1) as target:
+    with Cluster(directory, count=1, settings=shape) as target:
         target.start()
         restored = run(target, "restore", path)
         assert restored.returncode == 0, restored.stderr
-        assert b", 1 queue with 6 messages\n" in restored.stdout
+        assert b", 1 queue, " in restored.stdout
         with http_to(target) as http:
+            if not shape:  # the message is still in flight, and its consumer can give it back
+                assert http.post("/v1/queues/jobs/nack", json={"receipts": [receipt]}).is_success
             after = http.get("/v1/queues/jobs").json()
             assert after["settings"] == before["settings"]
             assert (messages_in(http), messages_in(http, dead=True)) == (living, dead)
@@ -196,8 +212,7 @@ def test_a_queue_in_partitions_comes_back_also_into_fewer(source, directory, tmp
     with http_to(source) as http:
         messages = fill_partitions(http, keys, each)
         try:
-            said = run(source, "backup", path)
-            assert f", 1 queue with {keys * each + 1} messages in ".encode() in said.stdout, said
+            assert run(source, "backup", path).returncode == 0
             ids = [one["id"] for one in http.get("/v1/queues/split/messages?limit=1000")
                    .json()["messages"]]
         finally:
@@ -276,13 +291,111 @@ def test_export_and_import_are_each_other_turned_round(source, directory, tmp_pa
         assert 3_500_000 < left <= 3_600_000
 
 
-def test_a_backup_refuses_what_is_not_a_local_file(source, tmp_path, monkeypatch):
+def test_a_backup_goes_through_pipes_but_not_to_a_url(source, directory, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     for command in "create", "follow", "verify", "restore":
-        for target in "-", "s3://bucket/monday.qb":
-            done = run(source, "backup", command, target, *["--once"][:command == "follow"])
-            assert done.returncode == 2 and b"not a local path" in done.stderr, done
+        done = run(source, "backup", command, "s3://bucket/monday.qb")
+        assert done.returncode == 2 and b"not a local path" in done.stderr, done
+    assert run(source, "backup", "follow", "-").returncode == 2
+    backup = run(source, "backup", "-")
+    assert backup.returncode == 0 and backup.stderr.startswith(b"ok, "), backup.stderr
+    assert len(backup.stdout) < sum(len(k) + len(v) for k, (v, _) in contents(source).items())
+    assert run(source, "backup", "verify", "-", stdin=backup.stdout).returncode == 0
     os.mkfifo("pipe")
-    done = run(source, "backup", "create", "pipe")
-    assert done.returncode == 1 and b"not a regular file" in done.stderr, done
-    assert os.listdir() == ["pipe"] and (tmp_path / "pipe").is_fifo()
+    with subprocess.Popen([BINARY, "backup", "verify", "pipe"]) as reader:
+        assert run(source, "backup", "create", "pipe").returncode == 0
+    assert reader.returncode == 0 and os.listdir() == ["pipe"]
+    with Cluster(directory, count=1) as target:
+        assert run(target.start(), "restore", "-", stdin=backup.stdout[:-1]).returncode == 1
+        assert not contents(target)
+        done = run(target, "restore", "-", stdin=backup.stdout)
+        assert done.returncode == 0 and contents(target) == contents(source), done
+
+
+def acquire(http, name, owner):
+    return http.post(f"/v1/locks/{name}/acquire", json={"owner": owner, "lease": "5m"})
+
+
+@SHAPES
+def test_fencing_tokens_are_larger_than_all_earlier_ones(directory, tmp_path, shape):
+    """That includes the tokens of a cluster that was restored from the same backup before."""
+    path, tokens = str(tmp_path / "locks.qb"), []
+    for number in range(3):
+        with Cluster(f"{directory}/{number}", count=1, settings=shape if number else {}) as cluster:
+            with http_to(cluster.start()) as http:
+                if number == 0:
+                    tokens.append(acquire(http, "held", "ada").json()["token"])
+                    assert run(cluster, "runs", "submit", "night", stdin=b"true\n").returncode == 0
+                    assert run(cluster, "backup", path).returncode == 0
+                else:
+                    assert run(cluster, "restore", path).returncode == 0
+                if not shape:
+                    assert not acquire(http, "held", "bob").is_success
+                    assert http.get("/v1/runs/night").is_success
+                tokens += [acquire(http, f"l{each}", "eve").json()["token"] for each in range(3)]
+    assert tokens == sorted(set(tokens)) and tokens[-1] < 2**53
+
+
+def test_a_restore_survives_the_loss_of_a_node_and_every_replica_gets_it(source, directory,
+                                                                        tmp_path):
+    path = str(tmp_path / "all.qb")
+    assert run(source, "backup", path).returncode == 0
+    with Cluster(directory) as target:
+        victim = target.start().leader()
+        with http_to(target) as http:
+            assert http.get("/v1/caches/default/k1").status_code == 404
+        killer = threading.Timer(0.05, victim.kill)
+        killer.start()
+        done = run(target, "restore", path)
+        killer.join()
+        assert done.returncode == 0, done
+        victim.start()
+        target.wait_caught_up()
+        with http_to(target) as http:
+            assert http.get("/v1/caches/default/k1").content == b"value 1"
+        for node in target.running():
+            node.kill()
+        assert contents(target.start()) == contents(source)
+
+
+def test_a_write_during_a_restore_is_not_lost(directory):
+    def step(name, **more):
+        return http.post(f"/cluster/restore/{name}", params={"restore": 7, "group": group}, **more)
+
+    with Cluster(directory, count=1) as cluster, http_to(cluster.start()) as http:
+        group = http.delete("/v1/kv/a").headers["Quorate-Group"]
+        assert step("begin").is_success
+        assert http.put("/v1/kv/a", content=b"1").is_success
+        assert step("commit").json()["error"]["code"] == "already_exists"
+        assert http.get("/v1/kv/a").content == b"1"
+
+
+def test_a_backup_that_does_not_fit_into_memory_changes_nothing(directory, tmp_path):
+    path = str(tmp_path / "large.qb")
+    with Cluster(f"{directory}/large", count=1) as large, http_to(large.start()) as http:
+        for number in range(96):
+            assert http.put(f"/v1/kv/{number}", content=os.urandom(1 << 20)).is_success
+        assert run(large, "backup", path).returncode == 0
+    with Cluster(f"{directory}/small", count=1, settings={"memory.state_max": "16MiB"}) as small:
+        done = run(small.start(), "restore", path)
+        assert done.returncode == 1 and b"does not fit" in done.stderr, done
+        assert not contents(small)
+        time.sleep(0.2)  # the node measures its memory again
+        assert run(small, "kv", "put", "a", "1").returncode == 0
+
+
+def test_a_node_without_a_replica_forwards_a_backup_and_a_restore(directory, tmp_path):
+    path, sparse = str(tmp_path / "all.qb"), {**STEADY, "cluster.replication": 1}
+    items = [{"key": f"k{n}", "value": os.urandom(500).hex()} for n in range(8_000)]
+    with Cluster(f"{directory}/source", settings=sparse) as cluster:
+        with http_to(cluster.start()) as http:
+            assert http.post("/v1/kv:put_many", json={"items": items}).is_success
+            assert run(cluster, "backup", "follow", f"{tmp_path}/archive", "--once").returncode == 0
+            assert http.post("/v1/kv:delete_range", json={"prefix": "k1"}).is_success
+        assert run(cluster, "backup", "follow", f"{tmp_path}/archive", "--once").returncode == 0
+        assert run(cluster, "backup", path).returncode == 0
+        expected = contents(cluster)
+    for number, backup in enumerate((path, f"{tmp_path}/archive")):
+        with Cluster(f"{directory}/{number}", settings=sparse) as target:
+            assert run(target.start(), "restore", backup).returncode == 0
+            assert contents(target) == expected

@@ -13,10 +13,10 @@ import threading
 import pytest
 import redis
 
-from cluster import BINARY, STEADY, Cluster, free_port
+from cluster import BINARY, GROUPS, STEADY, Cluster, free_port
 from redis_random import ONE_GROUP, Connection, encoded, load_families
 from test_archive import catch_up, follow, moment, wait_for, wait_until_archived
-from test_backup import http_to, run
+from test_backup import SHAPES, http_to, run
 from test_guide import ROOT, run_commands
 
 sys.path.insert(0, str(ROOT / "clients/python"))
@@ -388,14 +388,14 @@ def test_backups_and_moments_of_an_archive_have_what_redis_has_then(directory, t
                 try:
                     wait_for(lambda: list(archive.glob("base-*.qb")))
                     advance()
-                    least, (at, _), most = advance(), moment(source), advance()
+                    least, at, most = advance(), moment(source), advance()
                     wait_until_archived(source, archive, at)
                 finally:
                     archiver.kill()
     with real_redis(tmp_path) as judge:
         send(judge, *MOVING, *every_kind())
         done = 0
-        for groups, words in ((2, [str(file)]), (3, [str(archive), "--at", at])):
+        for groups, words in ((2, [str(file)]), (GROUPS, [str(archive), "--at", at])):
             with Cluster(f"{directory}/{groups}", count=1,
                          settings={"cluster.partitions": groups}) as target:
                 said = run(target.start(), "restore", *words)
@@ -407,11 +407,12 @@ def test_backups_and_moments_of_an_archive_have_what_redis_has_then(directory, t
         assert least + 30 < done <= most
 
 
-def test_a_restore_keeps_scripts_settings_and_times_of_delivery(directory, tmp_path):
+@SHAPES
+def test_a_restore_keeps_scripts_settings_and_times_of_delivery(directory, tmp_path, shape):
     archive = tmp_path / "archive"
     settings = ["CONFIG GET notify-keyspace-events", "CONFIG GET maxmemory-policy"]
     with Cluster(f"{directory}/source", count=1) as source, \
-            Cluster(f"{directory}/target", count=1) as target:
+            Cluster(f"{directory}/target", count=1, settings=shape) as target:
         port, other = source.start().nodes[1].resp, target.start().nodes[1].resp
         sha, *_ = send(port, ("SCRIPT", "LOAD", "return 7"), "CONFIG SET notify-keyspace-events Ex",
                        "XADD s 1-1 a b", "XGROUP CREATE s g 0", "XREADGROUP GROUP g c STREAMS s >")
@@ -467,9 +468,11 @@ def test_whatever_random_commands_leave_is_restored(ours, directory, tmp_path, r
             run_all(port, random_commands(chance, 500) + random_commands(chance, 300, *streams))
             expected = everything(lasting(port))
             send(other, "FLUSHALL")
+            # With --no-queues, the keys are copied by commands instead of being installed.
+            flags = ["--no-queues"][number % 2:]
             backup = str(tmp_path / f"{number}.qb")
             assert run(ours, "backup", backup).returncode == 0
-            said = run(target, "restore", backup, "--force")
+            said = run(target, "restore", backup, "--force", *flags)
             assert said.returncode == 0, (seed + number, said)
             restored = everything(other)
             for key, (kind, contents, _) in expected.items():

@@ -31,7 +31,7 @@ WITHOUT_SCENE = {
     "for the clients of other services": [
         "* /api/*", "* /cache*", "* /jobs/*", "POST /lock", "POST /unlock", "* /queue/*"],
     "for backups and imports": [
-        "POST /v1/kv:commands", "POST /v1/kv:dump", "POST /v1/kv:trail",
+        "POST /v1/kv:commands",
         "POST /v1/queues/{queue}/copy", "POST /v1/queues/{queue}/restore"],
     "for the stream engine": [
         "* /v1/stream-workers/*", "GET /v1/jobs/{job}/state", "POST /v1/queues/{queue}/append"],

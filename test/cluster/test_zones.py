@@ -122,7 +122,7 @@ def test_others_take_over_from_a_dead_node_until_it_returns(directory):
 def assert_strict_reads_fail(node):
     for method, path, body in (("GET", "/v1/kv/a?consistency=linearizable&", None),
                                ("GET", "/v1/caches/default/a?", None),
-                               ("POST", "/v1/kv:dump?", b'{"group":1}')):
+                               ("GET", "/v1/queues/a?", None)):
         assert node.client(30).call(method, path + "timeout=200ms", body).status >= 500, path
     done = quorate(node, "kv", "get", "a", "--timeout", "300ms")
     assert (done.returncode, done.stdout) == (3, "")

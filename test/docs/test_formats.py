@@ -101,19 +101,19 @@ def test_a_node_refuses_a_peer_of_a_later_version(single):
     single.wait(lambda: "" if "another version of the protocol" in node.log_text() else "no word")
 
 
-@pytest.mark.parametrize("other", [2, 4])
+@pytest.mark.parametrize("other", [3, 5])
 def test_a_backup_or_an_archive_of_another_format_is_refused(single, tmp_path, other):
     at = ["--node", f"127.0.0.1:{single.nodes[1].http}"]
     old, new = tmp_path / "base-00000001.qb", tmp_path / "base-00000002.qb"
     assert run("backup", old, *at).returncode == 0
-    data = bytearray(old.read_bytes().replace(b'"format":3', b'"format":%d' % other, 1))
-    data[13:17] = crc32c(data[8:13] + data[17:17 + int.from_bytes(data[9:13], "little")])
+    data = bytearray(old.read_bytes())
+    data[8] = other
     new.write_bytes(data)
     for words in (["backup", "verify", new], ["restore", new], ["backup", "verify", tmp_path],
                   ["restore", tmp_path], ["backup", "follow", tmp_path]):
         done = run(*words, *at)
         assert done.returncode == 1, words
-        assert f"{new} has format {other}, and this release reads format 3" in done.stderr, words
+        assert f"{new} has format {other}, and this release reads format 4" in done.stderr, words
 
 
 @pytest.mark.skipif(not ENGINE.exists(), reason="run ./dev build stream")

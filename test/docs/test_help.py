@@ -78,11 +78,13 @@ BEFORE = {
     "keyspace change": "quorate keyspace create orders",
     "keyspace drop": "quorate keyspace create orders",
     "backup verify": "quorate backup monday.qb; quorate backup follow archive --once",
+    "backup forget": "name=$(quorate backup follow other --once | sed -n 's/.*the name //p')",
     "user rm": "quorate user add ada --grant reader --password-stdin < password",
     "token rm": "quorate token create ci --grant reader",
 }
 # Substitutions for values that the cluster generates, and for paths and hosts of other machines.
 INSTEAD = [("1-17-42", "$receipt"), ("--load 17", "--load $load"), ("3:120", "$cursor"),
+           ("5f0c2a91b7d3", "$name"),
            ("/var/backups/quorate", "archive"), ("'{...}'", "'{}'"),
            ("--survivor --node 10.0.0.1:8001", "--survivor --node ${QUORATE_NODES%%,*}"),
            (r"\b(10\.0\.0\.[12]|a|b):800[12]", "$QUORATE_NODES")]

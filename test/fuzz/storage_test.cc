@@ -144,41 +144,30 @@ void run_snapshots(Input& input) {
   }
 }
 
-std::string block_of(cli::BlockKind kind, std::string_view body) {
-  std::string block;
-  Writer writer(block);
-  writer.u8(static_cast<uint8_t>(kind));
-  writer.u32(static_cast<uint32_t>(body.size()));
-  writer.u32(crc32c(body, crc32c(block)));
-  return block.append(body);
-}
-
-// Reads blocks with valid checksums but mutated contents, as another release or a person might
-// write them.
+// Reads a backup with valid checksums but mutated contents, as another release might write it.
 void run_backups(Input& input) {
   using cli::BlockKind;
-  static constexpr std::pair<BlockKind, std::string_view> kBlocks[] = {
-      {BlockKind::kHeader, R"({"format":3,"cluster":"a","groups":1})"},
-      {BlockKind::kGroup, R"({"group":1})"},
-      {BlockKind::kPage, R"({"group":1,"entries":[{"keyspace":0,"kind":"key","key":"a"}]})"},
-      {BlockKind::kComplete, R"({"group":1,"revision":2,"at_ms":3})"},
-      {BlockKind::kKeyspace, R"({"id":0,"name":"default","partitions":1})"},
-      {BlockKind::kIndex, R"({"keyspace":0,"name":"i","path":"/a"})"},
-      {BlockKind::kQueue, R"({"name":"q"})"},
-      {BlockKind::kMessages, R"({"messages":[{"number":1,"body":"a"}]})"},
-      {BlockKind::kEnd, R"({"entries":1,"at_ms":4})"}};
+  cli::Rebuilt empty(1);
+  std::string image(sizeof(uint64_t), '\0');
+  for (const auto source = empty.machine->freeze(); source->next(1'000, image);) {
+  }
+  image = input.changed(image);
+  const std::string entry = input.changed(std::string_view("\0\0\0\0\0\0\0\0\0\1\1", 11));
   const std::string path =
       std::filesystem::temp_directory_path() / ("quorate-fuzz-" + std::to_string(::getpid()));
-  std::string file = "QRBACKUP";
-  for (const auto& [kind, example] : kBlocks) {
-    for (size_t left = (1 + input.byte()) % 3; left > 0; --left) {
-      file += block_of(kind, input.changed(example));
-    }
-  }
-  std::ofstream(path, std::ios::binary) << input.changed(file);
-  if (const Result<cli::Plan> plan = cli::Plan::make(path, {}); plan.ok()) {
-    (void)plan->keyspaces();
-    (void)plan->indexes();
+  auto file = cli::BlockWriter::create(path, cli::BlockWriter::Mode::kWhole);
+  ASSERT(file.ok());
+  const auto bytes = static_cast<uint32_t>(image.size());
+  const bool is_written =
+      file->write_header({"7", 1, 0, {5, {0, 3}}, {{0, 0}, {2, bytes}}}).ok() &&
+      file->write({BlockKind::kLog, 1, 3u - input.byte() % 4, 1u + input.byte() % 4, entry}).ok() &&
+      file->write({BlockKind::kSnapshot, 1, 0, bytes, image}).ok() && file->finish().ok();
+  ASSERT(is_written);
+  const std::string changed = input.changed(*cli::read_file(path));
+  std::ofstream(path, std::ios::binary) << changed;
+  cli::Progress silent;
+  if (const Result<cli::Plan> plan = cli::Plan::make(path, {}, "default", silent); plan.ok()) {
+    (void)plan->rebuild(plan->groups() - 1, silent);
   }
   std::filesystem::remove(path);
 }

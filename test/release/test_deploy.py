@@ -28,6 +28,8 @@ def metrics_of(cluster):
     subprocess.run(["redis-cli", "-p", str(cluster.nodes[1].resp), "set", "b", "1"], check=True,
                    capture_output=True, timeout=30)
     client.post("/cluster/backups")
+    client.put("/cluster/backup/archives/a", b'{"indexes":[]}')
+    cluster.wait(lambda: "" if b"quorate_archive" in client.get("/metrics").body else "no archive")
     text = client.get("/metrics").body.decode()
     client.close()
     return set(re.findall(r"^(quorate_[a-z0-9_]+)[ {]", text, re.M))

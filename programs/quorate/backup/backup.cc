@@ -2,16 +2,18 @@
 #include "programs/quorate/backup/backup.h"
 
 // quorate backup: saves a running cluster to one file, or continuously to an archive that also has
-// every later change of a key. It also verifies and restores both kinds of backup.
-#include <algorithm>
+// the log of every later change. It also verifies and restores both kinds of backup.
+#include <unistd.h>
+
 #include <boost/json/serialize.hpp>
 #include <csignal>
 #include <filesystem>
 
+#include "base/text.h"
 #include "cli/commands.h"
 #include "cli/requests.h"
-#include "programs/quorate/backup/cluster_copy.h"
-#include "programs/quorate/backup/follower.h"
+#include "programs/quorate/backup/archiver.h"
+#include "programs/quorate/backup/backup_job.h"
 #include "programs/quorate/backup/plan.h"
 #include "programs/quorate/backup/restore.h"
 
@@ -20,88 +22,86 @@ namespace {
 
 namespace json = boost::json;
 
-// Runs the command `kRun` only if its argument is a local path. Without this check, a URL or "-"
-// would silently be used as a file name.
+// Runs the command `kRun` unless its argument is a URL, which would be taken for a file name.
 template <Exit (*kRun)(Session&)>
 Exit with_local_path(Session& session) {
   const std::string& path = session.arguments().words[0];
-  if (path == "-" || path.find("://") != std::string::npos) {
+  if (path.find("://") != std::string::npos) {
     return session.usage_error("'" + path +
-                               "' is not a local path: backups cannot use standard input or "
-                               "output, or a URL. Use a file, and copy it with another tool");
+                               "' is not a local path. Use - and a pipe, for example: quorate "
+                               "backup - | aws s3 cp - s3://bucket/monday.qb");
   }
   return kRun(session);
 }
 
 // ---- create, follow ----------------------------------------------------------------------------
 
-struct Copied {
-  uint64_t entries = 0;
-  uint64_t queues = 0;
-  uint64_t messages = 0;
-  SettingsCount settings = {};
+struct Written {
+  uint64_t at_ms = 0;
+  uint64_t bytes = 0;
 };
 
-Result<Copied> copy_all(Session& session, const std::string& path) {
-  Result<BackupWriter> file = BackupWriter::open(path);
+Result<Written> write_backup(Session& session, const std::string& path) {
+  Result<BlockWriter> file = BlockWriter::create(path, BlockWriter::Mode::kWhole);
   RETURN_IF_ERROR(file);
-  Result<ClusterShape> shape = shape_of(session);
-  RETURN_IF_ERROR(shape);
-  ClusterCopy copy(session, std::move(*file), std::move(*shape));
+  Progress progress(&session.io());
+  BackupJob job(session, std::move(*file), {session.arguments().has("--survivor")}, progress);
   for (;;) {
-    const Result<bool> whole = copy.step();
-    RETURN_IF_ERROR(whole);
-    if (*whole) {
-      return Copied{copy.entries(), copy.queues().queues(), copy.queues().messages(),
-                    copy.settings()};
+    const Result<bool> is_complete = job.step();
+    RETURN_IF_ERROR(is_complete);
+    if (*is_complete) {
+      return Written{job.at_ms(), job.bytes()};
     }
   }
 }
 
-// Copies the data of the one node that --node names, after the majority was lost. The client must
-// not fail over to another node, whose replicas may be older or empty.
-Result<Copied> copy_survivor(Session& session, const std::string& path) {
-  client::Options options = session.client_options();
-  options.others = nullptr;
-  Session survivor(session.arguments(), options, "backup help create", session.io());
-  return copy_all(survivor, path);
-}
-
-Exit create(Session& session) {
-  const std::string& path = session.arguments().words[0];
-  const bool is_survivor = session.arguments().has("--survivor");
-  if (is_survivor && session.client_options().nodes.size() != 1) {
-    return session.usage_error("--survivor copies one node: name it by --node HOST:PORT");
+Exit create(Session& asked) {
+  const std::string& path = asked.arguments().words[0];
+  const bool is_survivor = asked.arguments().has("--survivor");
+  client::Options options = asked.client_options();
+  if (is_survivor && options.nodes.size() != 1) {
+    return asked.usage_error("--survivor copies one node: name it by --node HOST:PORT");
   }
-  const Result<Copied> copied =
-      is_survivor ? copy_survivor(session, path) : copy_all(session, path);
-  if (!copied.ok()) {
-    return session.fail(copied.status());
+  if (path == "-" && asked.io().out_is_terminal) {
+    return asked.usage_error("standard output is a terminal; redirect it, or name a file");
+  }
+  // The client must not fail over from a survivor to a node whose replicas are older or empty.
+  options.others = is_survivor ? nullptr : options.others;
+  Io io = asked.io();
+  io.out = path == "-" || path == "/dev/stdout" ? io.error : io.out;
+  Session session(asked.arguments(), options, "backup help create", io);
+  (void)std::signal(SIGPIPE, SIG_IGN);  // so that the nodes are told to release their snapshots
+  const Result<Written> written = write_backup(session, path);
+  if (!written.ok()) {
+    return session.fail(written.status());
   }
   // Tell the cluster, which reports the time of the last backup as a metric. A failure is ignored,
   // because the backup itself is complete.
   if (!is_survivor) {
-    (void)session.call({.method = "POST", .target = "/cluster/backups", .idempotent = true});
+    (void)session.call({.method = "POST", .target = "/cluster/backups"});
   }
-  json::object said = {
-      {"entries", copied->entries}, {"queues", copied->queues}, {"messages", copied->messages}};
-  copied->settings.write(said);
+  const json::object said = {{"bytes", written->bytes}, {"as_of_ms", written->at_ms}};
   session.print(session.json() ? json::serialize(said) + "\n"
-                               : "ok, " + std::to_string(copied->entries) + " entries" +
-                                     describe_queues(copied->queues, copied->messages) +
-                                     copied->settings.text() + " in " + path + "\n");
+                               : "ok, " + size_text(written->bytes) + ", as of " +
+                                     time_text(written->at_ms) + "\n");
   return Exit::kDone;
 }
 
 volatile bool stop_was_asked = false;
 
-Result<Follower::Options> read_follow_options(const Arguments& arguments) {
+Result<Archiver::Options> read_follow_options(const Arguments& arguments) {
   const Result<Duration> every =
       parse_span(arguments.value("--base-every").value_or("24h"), "--base-every");
   const Result<Duration> keep = parse_span(arguments.value("--keep").value_or("0s"), "--keep");
   RETURN_IF_ERROR(every);
   RETURN_IF_ERROR(keep);
-  return Follower::Options{.directory = arguments.words[0],
+  if (arguments.words[0] == "-") {
+    return Status(Code::kInvalidArgument, "an archive is a directory, so it cannot go to a pipe");
+  }
+  if (*every < Duration::seconds(1)) {
+    return Status(Code::kInvalidArgument, "--base-every must be at least 1s");
+  }
+  return Archiver::Options{.directory = arguments.words[0],
                            .base_every_ms = static_cast<uint64_t>(every->millis()),
                            .keep_ms = static_cast<uint64_t>(keep->millis()),
                            .once = arguments.has("--once")};
@@ -110,94 +110,85 @@ Result<Follower::Options> read_follow_options(const Arguments& arguments) {
 // Runs the archiver. SIGINT and SIGTERM only set a flag, so that the archiver can finish its
 // current step and sync its files before it exits.
 Exit follow(Session& session) {
-  const Result<Follower::Options> options = read_follow_options(session.arguments());
+  const Result<Archiver::Options> options = read_follow_options(session.arguments());
   if (!options.ok()) {
     return session.usage_error(options.status().message());
   }
   for (const int signal : {SIGINT, SIGTERM}) {
     (void)std::signal(signal, [](int) { stop_was_asked = true; });
   }
-  Follower follower(session, *options);
-  const Status status = follower.run(stop_was_asked);
+  Archiver archiver(session, *options);
+  const Status status = archiver.run(stop_was_asked);
   return status.ok() ? Exit::kDone : session.fail(status);
+}
+
+Exit forget(Session& session) {
+  const std::string& name = session.arguments().words[0];
+  const Result<client::Answer> answer = session.call(
+      {.method = "DELETE", .target = "/cluster/backup/archives/" + percent_encode(name)});
+  return show(session, answer, [](const json::object&) { return "ok\n"; });
 }
 
 // ---- verify ------------------------------------------------------------------------------------
 
-Exit verify_file(Session& session, const std::string& path) {
-  const Result<Contents> contents = read_contents(path);
-  if (!contents.ok()) {
-    return session.fail(contents.status());
-  }
-  json::object said = {
-      {"groups", contents->begins.size()},   {"keyspaces", contents->keyspaces.size()},
-      {"indexes", contents->indexes.size()}, {"entries", contents->entries},
-      {"queues", contents->queues},          {"messages", contents->messages}};
-  contents->settings.write(said);
-  session.print(session.json() ? json::serialize(said) + "\n"
-                               : "whole: " + std::to_string(contents->begins.size()) + " groups, " +
-                                     std::to_string(contents->keyspaces.size()) + " keyspaces, " +
-                                     std::to_string(contents->indexes.size()) + " indexes, " +
-                                     std::to_string(contents->entries) + " entries" +
-                                     describe_queues(contents->queues, contents->messages) +
-                                     contents->settings.text() + "\n");
-  return Exit::kDone;
+void print_range(Session& session, uint64_t from_ms, uint64_t to_ms) {
+  const json::object said = {{"from_ms", from_ms}, {"to_ms", to_ms}};
+  session.print(session.json()     ? json::serialize(said) + "\n"
+                : from_ms == to_ms ? "intact, as of " + time_text(from_ms) + "\n"
+                                   : "intact from " + time_text(from_ms) + " to " +
+                                         time_text(to_ms) + "\n");
 }
 
-// The result of checking the changes that follow one base backup. Any time from that base up to
-// `to_ms` can be restored. `problem` says why the range ends early, if it does.
-struct Stretched {
-  uint64_t to_ms = 0;
-  Status problem;
-};
-
-Stretched check_stretch(const std::string& path, uint64_t end) {
-  Plan::Wishes wishes{.takes_less = true};
-  if (end != 0) {
-    wishes.point.at_ms = end;
-  }
-  const Result<Plan> plan = Plan::make(path, wishes);
-  if (!plan.ok()) {
-    return {0, plan.status()};
-  }
-  return {end != 0 && plan->shortfall().ok() ? end : plan->known_ms(), plan->shortfall()};
-}
-
-Exit verify_archive(Session& session, const std::string& path) {
+// Checks each base, and the logs from it to the next base. Prints the ranges that can be restored.
+Status verify_archive(Session& session, const std::string& path, Progress& progress) {
   const Result<Archive> archive = Archive::open(path);
-  if (!archive.ok()) {
-    return session.fail(archive.status());
-  }
-  std::vector<uint64_t> begins;
-  Status problem = archive->bases().empty()
+  RETURN_IF_ERROR(archive);
+  Status problem = archive->bases.empty()
                        ? Status(Code::kNotFound, "no base backup found in " + path)
-                       : Status();
-  for (const Archive::Base& base : archive->bases()) {
-    const Result<Contents> contents = read_contents(base.path);
-    problem = contents.ok() ? problem : contents.status();
-    if (contents.ok()) {
-      begins.push_back(contents->end_ms);
+                       : Status::success();
+  std::map<uint64_t, Plan> plans;
+  for (const auto& [number, base] : archive->bases) {
+    Result<Plan> plan = Plan::of_base(base, Plan::Depth::kVerify, progress);
+    problem = plan.ok() ? problem : plan.status();
+    if (plan.ok()) {
+      plans.emplace(number, std::move(*plan));
     }
   }
-  for (size_t number = 0; number < begins.size(); ++number) {
-    const uint64_t end = number + 1 < begins.size() ? begins[number + 1] - 1 : 0;
-    const Stretched stretch = check_stretch(path, end);
-    problem = stretch.problem.ok() ? problem : stretch.problem;
-    if (stretch.to_ms < begins[number]) {
-      continue;
+  uint64_t from_ms = 0;
+  for (auto at = plans.begin(); at != plans.end(); ++at) {
+    Plan& plan = at->second;
+    from_ms = from_ms == 0 ? plan.as_of_ms() : from_ms;
+    const bool is_last = std::next(at) == plans.end();
+    const std::optional<uint64_t> until_ms =
+        is_last ? std::nullopt : std::optional(std::next(at)->second.as_of_ms());
+    const Status status = plan.extend(*archive, at->first, until_ms, Plan::Depth::kVerify, progress);
+    // The log may not have reached a new base yet.
+    const bool is_joined = status.ok() || status.code() == Code::kPreconditionFailed;
+    problem = is_joined ? problem : status;
+    if (is_last || !status.ok()) {
+      progress.clear();
+      print_range(session, std::exchange(from_ms, 0), plan.as_of_ms());
     }
-    const json::object said = {{"from_ms", begins[number]}, {"to_ms", stretch.to_ms}};
-    session.print(session.json() ? json::serialize(said) + "\n"
-                                 : "whole from " + time_text(begins[number]) + " to " +
-                                       time_text(stretch.to_ms) + "\n");
   }
-  return problem.ok() ? Exit::kDone : session.fail(problem);
+  return problem;
 }
 
 Exit verify(Session& session) {
   const std::string& path = session.arguments().words[0];
-  return std::filesystem::is_directory(path) ? verify_archive(session, path)
-                                             : verify_file(session, path);
+  Progress progress(&session.io());
+  std::error_code ignored;
+  if (std::filesystem::is_directory(path, ignored)) {
+    const Status status = verify_archive(session, path, progress);
+    progress.clear();
+    return status.ok() ? Exit::kDone : session.fail(status);
+  }
+  const Result<Plan> plan = Plan::of_base(path, Plan::Depth::kVerify, progress);
+  progress.clear();
+  if (!plan.ok()) {
+    return session.fail(plan.status());
+  }
+  print_range(session, plan->as_of_ms(), plan->as_of_ms());
+  return Exit::kDone;
 }
 
 // ---- the table ---------------------------------------------------------------------------------
@@ -213,39 +204,48 @@ constexpr Flag kRestoreFlags[] = {
     {"--keyspace", "NAME", "restore only this keyspace"},
     {"--prefix", "PREFIX", "restore only missing keys with this prefix"},
     {"--shift-ends", "", "restore keys and messages with the TTL that they had left"},
-    {"--no-queues", "", "leave out queues; an archive has them as of its last base"},
+    {"--no-queues", "", "leave out the queues"},
     {"--force", "", "restore into a non-empty cluster, overwriting its values"}};
 
 const Command kCommands[] = {
-    {"create", "FILE", "Write all keys, queues and settings to one file, while the cluster runs.",
-     "Each group is copied as it was at one moment. A queue is copied with the messages that were\n"
-     "in it during the whole copy. The file appears when it is complete.\n"
-     "If FILE has a dot or a slash, you can leave out 'create'. Example:\n"
+    {"create", "FILE|-", "Write the whole state of a running cluster to one file.",
+     "The backup has every write that was acknowledged before the time that it prints. The file is\n"
+     "compressed, and appears when it is complete. With -, it goes to standard output.\n"
+     "If FILE has a dot or a slash, you can leave out 'create'. Examples:\n"
      "  quorate backup monday.qb\n"
+     "  quorate backup - > monday.qb\n"
      "If a majority of the nodes was lost for good, save the data of a surviving node:\n"
      "  quorate backup rescue.qb --survivor --node 10.0.0.1:8001",
      kCreateFlags, 1, 1, with_local_path<create>},
-    {"follow", "DIR", "Keep an archive: a backup, and every change since then.",
-     "You can restore any moment since the first base: quorate restore DIR --at TIME. Stop it "
-     "with\n"
-     "ctrl-C; when you start it again, it continues where its files end. Examples:\n"
+    {"follow", "DIR", "Keep an archive: a backup, and the log of every change since then.",
+     "You can restore any moment since the first base: quorate restore DIR --at TIME. While no\n"
+     "archiver runs, the cluster keeps the log for it, up to storage.backup_log_max. Examples:\n"
      "  quorate backup follow /var/backups/quorate --keep 7d\n"
      "  quorate backup follow /var/backups/quorate --once    # from cron",
      kFollowFlags, 1, 1, with_local_path<follow>},
+    {"forget",
+     "ARCHIVE",
+     "Stop keeping the log for an archive that is no longer updated.",
+     "'quorate backup follow' prints the name of its archive, and 'quorate cluster status' names\n"
+     "those that lag. The files of the archive are not touched. Example:\n"
+     "  quorate backup forget 5f0c2a91b7d3",
+     {},
+     1,
+     1,
+     forget},
     {"verify",
-     "FILE|DIR",
+     "FILE|DIR|-",
      "Check every checksum of a backup or an archive, and that nothing is missing.",
-     "For an archive, it also prints which moments can be restored. Examples:\n"
+     "It prints which moments can be restored, and fails if an archive has a gap. Examples:\n"
      "  quorate backup verify monday.qb\n  quorate backup verify /var/backups/quorate",
      {},
      1,
      1,
      with_local_path<verify>},
-    {"restore", "FILE|DIR", "Restore a backup, or a moment of an archive, into an empty cluster.",
-     "The cluster can have any size. Versions and revisions start again at 1. Unacknowledged "
-     "messages\n"
-     "are delivered again. Existing users, tokens, caches and stream jobs are not changed.\n"
-     "Stream jobs do not run until you call 'quorate stream resume'.\n"
+    {"restore", "FILE|DIR|-", "Restore a backup, or a moment of an archive, into an empty cluster.",
+     "The cluster can have any number of nodes. Existing users and tokens are not changed. Stream\n"
+     "jobs do not run until you call 'quorate stream resume'. With -, the backup is read from\n"
+     "standard input into a temporary file in $TMPDIR or /var/tmp.\n"
      "'quorate restore FILE' is the same. Examples:\n"
      "  quorate restore monday.qb --node 10.0.0.1:8001\n"
      "  quorate restore /var/backups/quorate --at 2026-01-31T10:00:00Z\n"
@@ -262,10 +262,10 @@ std::span<const Command> backup_commands() { return kCommands; }
 Exit backup_main(const std::vector<std::string>& words, Io& io) {
   constexpr std::string_view kIntro =
       "Backups of a running cluster: one file with checksums, or an archive of every change.";
-  // "quorate backup FILE" is short for "quorate backup create FILE", but only if FILE has a dot or
-  // a slash. Any other word is more likely a misspelt command.
+  // "quorate backup FILE" is short for "quorate backup create FILE", but only if FILE is - or has a
+  // dot or a slash. Any other word is more likely a misspelt command.
   const auto is_command = [](const std::string& word) {
-    return word.starts_with("-") || word.find_first_of("./") == std::string::npos;
+    return word != "-" && (word.starts_with("-") || word.find_first_of("./") == std::string::npos);
   };
   if (words.empty() || is_command(words[0])) {
     return run_command("backup", kIntro, kCommands, words, io);

@@ -4,177 +4,265 @@
 #include <fcntl.h>
 #include <sys/stat.h>
 #include <unistd.h>
+#include <zstd.h>
 
+#include <boost/json/serialize.hpp>
 #include <filesystem>
+#include <random>
 
 #include "base/codec.h"
 #include "base/crc.h"
+#include "base/limits.h"
 #include "cli/requests.h"
-#include "cli/session.h"
 
 namespace quorate::cli {
 namespace {
 
+namespace json = boost::json;
+
 constexpr std::string_view kBackupMagic = "QRBACKUP";
-constexpr std::string_view kChangeMagic = "QRCHANGE";
-static_assert(kBackupMagic.size() == kChangeMagic.size());
-constexpr size_t kHeadBytes = 1 + 4 + 4;
-// The size limit of a block when reading. It is generous, because a page of keys may exceed its
-// target size by one value of the maximum size, and JSON encoding enlarges it further.
-constexpr uint32_t kBodyBytesMax = 64 * 1024 * 1024;
+constexpr size_t kPreambleBytes = kBackupMagic.size() + 2 * sizeof(uint32_t);
+constexpr size_t kBlockHeadBytes = 1 + 4 + 8 + 4 + 4 + 4 + 4 + 4;
+constexpr size_t kBodyBytesMax = 2 * limits::kEntryBytesMax;
+// The fastest level still shrinks typical data to a third or less.
+constexpr int kCompressionLevel = 1;
 
-std::string part_of(const std::string& path) { return path + ".part"; }
-
-uint32_t checksum(std::string_view kind_and_length, std::string_view body) {
-  return crc32c(body, crc32c(kind_and_length));
+std::string encode_header(const FileHeader& header) {
+  json::object body = header.position.to_json();
+  body["cluster"] = header.cluster;
+  body["partitions"] = header.partitions;
+  body["timeline"] = header.timeline;
+  json::array snapshots;
+  for (const FileHeader::Snapshot& snapshot : header.snapshots) {
+    snapshots.push_back(json::object{{"index", snapshot.index}, {"bytes", snapshot.bytes}});
+  }
+  body["snapshots"] = std::move(snapshots);
+  return json::serialize(body);
 }
 
-Status append_block(std::FILE* file, const Block& block, const std::string& path) {
-  std::string head;
-  Writer writer(head);
-  writer.u8(static_cast<uint8_t>(block.kind));
-  writer.u32(static_cast<uint32_t>(block.body.size()));
-  writer.u32(checksum(head, block.body));
-  RETURN_IF_ERROR(write_file(file, head, path));
-  return write_file(file, block.body, path);
-}
-
-Status make_durable(std::FILE* file, const std::string& path) {
-  return std::fflush(file) == 0 && ::fsync(::fileno(file)) == 0 ? Status::success()
-                                                                : write_error(path);
+FileHeader decode_header(std::string_view text) {
+  const json::object body = parse_object(text);
+  FileHeader header{get_bytes(body, "cluster"), get_number(body, "partitions"),
+                    get_number(body, "timeline"), Position::from_json(body)};
+  for (const json::value& each : get_list(body, "snapshots")) {
+    const json::object snapshot = each.is_object() ? each.get_object() : json::object();
+    header.snapshots.push_back({get_number(snapshot, "index"), get_number(snapshot, "bytes")});
+  }
+  return header;
 }
 
 }  // namespace
 
-Result<BackupWriter> BackupWriter::open(const std::string& path) {
-  RETURN_IF_ERROR(check_no_directory(path));
-  // The rename at the end would replace a pipe or a device with a file.
-  if (std::error_code error; std::filesystem::is_other(path, error)) {
-    return Status(Code::kInvalidArgument,
-                  path + " is not a regular file: a backup cannot be streamed");
+Position Position::from_json(const json::object& json) {
+  Position position{get_number(json, "at_ms")};
+  for (const json::value& index : get_list(json, "indexes")) {
+    position.indexes.push_back(index.is_int64() ? static_cast<uint64_t>(index.get_int64()) : 0);
   }
-  Result<File> file = create_file(part_of(path));
-  RETURN_IF_ERROR(file);
-  // Only the owner may read the file, because it contains all data of the cluster.
-  (void)::fchmod(::fileno(file->get()), S_IRUSR | S_IWUSR);
-  BackupWriter writer(std::move(*file), path);
-  RETURN_IF_ERROR(write_file(writer.file_.get(), kBackupMagic, part_of(path)));
+  return position;
+}
+
+json::object Position::to_json() const {
+  return {{"at_ms", at_ms}, {"indexes", json::array(indexes.begin(), indexes.end())}};
+}
+
+Result<std::vector<LogEntry>> decode_entries(std::string_view body) {
+  std::vector<LogEntry> entries;
+  Reader reader(body);
+  do {
+    entries.push_back({reader.u8(), reader.stamp(), reader.bytes()});
+  } while (reader.ok() && reader.left() > 0);
+  if (!reader.ok()) {
+    return Status(Code::kCorrupted, "cannot decode a page of log entries");
+  }
+  return entries;
+}
+
+// ---- writing ------------------------------------------------------------------------------------
+
+Result<BlockWriter> BlockWriter::create(const std::string& path, Mode mode) {
+  BlockWriter writer;
+  writer.path_ = path == "-" ? "standard output" : path;
+  writer.mode_ = mode;
+  writer.seed_ = static_cast<uint32_t>(random_id());
+  struct stat about {};
+  writer.is_pipe_ = path == "-" || (::stat(path.c_str(), &about) == 0 && !S_ISREG(about.st_mode));
+  const std::string name = writer.is_pipe_ || mode == Mode::kGrowing ? path : path + ".part";
+  if (name != path) {
+    (void)::unlink(name.c_str());  // a file that an interrupted backup has left
+  }
+  const int flags = O_WRONLY | O_CLOEXEC | (writer.is_pipe_ ? 0 : O_CREAT | O_EXCL);
+  const int opened =
+      path == "-" ? ::dup(STDOUT_FILENO) : ::open(name.c_str(), flags, S_IRUSR | S_IWUSR);
+  writer.file_.reset(opened < 0 ? nullptr : ::fdopen(opened, "wb"));
+  if (writer.file_ == nullptr) {
+    return write_error(writer.path_);
+  }
+  writer.unfinished_ = writer.is_pipe_ ? "" : name;
   return writer;
 }
 
-BackupWriter::~BackupWriter() {
-  if (file_ != nullptr) {
-    (void)std::remove(part_of(path_).c_str());
+BlockWriter::~BlockWriter() {
+  if (file_ != nullptr && !unfinished_.empty()) {
+    (void)::unlink(unfinished_.c_str());
   }
 }
 
-Status BackupWriter::write(BlockKind kind, std::string_view body) {
-  if (failure_.ok()) {
-    failure_ = append_block(file_.get(), {kind, std::string(body)}, part_of(path_));
-  }
-  return failure_;
+Status BlockWriter::append(std::string_view bytes) {
+  bytes_ += bytes.size();
+  return write_file(file_.get(), bytes, path_);
 }
 
-Status BackupWriter::finish() {
-  if (failure_.ok()) {
-    failure_ = make_durable(file_.get(), part_of(path_));
-  }
-  if (failure_.ok() && std::rename(part_of(path_).c_str(), path_.c_str()) != 0) {
-    failure_ = write_error(path_);
-  }
-  RETURN_IF_ERROR(failure_);
-  file_.reset();
-  failure_ = sync_path(std::filesystem::path(path_).parent_path().string());
-  return failure_;
+Status BlockWriter::write_header(const FileHeader& header) {
+  std::string preamble(kBackupMagic);
+  Writer(preamble).u32(kBackupFormat);
+  Writer(preamble).u32(seed_);
+  RETURN_IF_ERROR(append(preamble));
+  return write({.kind = BlockKind::kHeader, .body = encode_header(header)});
 }
 
-Result<ChangeWriter> ChangeWriter::open(const std::string& path) {
-  File file(std::fopen(path.c_str(), "wbx"));
-  if (file == nullptr) {
-    return write_error(path);
+// The checksum of a block's head begins with the file's random seed, so that a block of another
+// file is never accepted.
+Status BlockWriter::write(const Block& block) {
+  std::string packed(ZSTD_compressBound(block.body.size()), '\0');
+  const size_t packed_bytes = ZSTD_compress(packed.data(), packed.size(), block.body.data(),
+                                            block.body.size(), kCompressionLevel);
+  if (ZSTD_isError(packed_bytes) != 0) {
+    return Status(Code::kInternal, std::string("zstd: ") + ZSTD_getErrorName(packed_bytes));
   }
-  (void)::fchmod(::fileno(file.get()), S_IRUSR | S_IWUSR);
-  RETURN_IF_ERROR(write_file(file.get(), kChangeMagic, path));
-  return ChangeWriter(std::move(file), path);
+  packed.resize(packed_bytes);
+  std::string head;
+  Writer writer(head);
+  writer.u8(static_cast<uint8_t>(block.kind));
+  writer.u32(block.group);
+  writer.u64(block.position);
+  writer.u32(block.count);
+  writer.u32(static_cast<uint32_t>(block.body.size()));
+  writer.u32(static_cast<uint32_t>(packed.size()));
+  writer.u32(crc32c(packed));
+  writer.u32(crc32c(head, seed_));
+  RETURN_IF_ERROR(append(head));
+  return append(packed);
 }
 
-Status ChangeWriter::write(BlockKind kind, std::string_view body) {
-  bytes_ += kHeadBytes + body.size();
-  if (failure_.ok()) {
-    failure_ = append_block(file_.get(), {kind, std::string(body)}, path_);
+Status BlockWriter::sync() {
+  if (std::fflush(file_.get()) != 0 || (!is_pipe_ && ::fsync(::fileno(file_.get())) != 0)) {
+    return write_error(path_);
   }
-  return failure_;
+  if (mode_ == Mode::kGrowing && !unfinished_.empty()) {
+    RETURN_IF_ERROR(sync_path(std::filesystem::path(path_).parent_path().string()));
+    unfinished_.clear();
+  }
+  return Status::success();
 }
 
-Status ChangeWriter::sync() {
-  if (failure_.ok()) {
-    failure_ = make_durable(file_.get(), path_);
+Status BlockWriter::finish() {
+  RETURN_IF_ERROR(write({.kind = BlockKind::kEnd}));
+  RETURN_IF_ERROR(sync());
+  if (is_pipe_) {
+    return Status::success();
   }
-  return failure_;
+  if (std::rename(unfinished_.c_str(), path_.c_str()) != 0) {
+    return write_error(path_);
+  }
+  unfinished_.clear();
+  return sync_path(std::filesystem::path(path_).parent_path().string());
 }
 
-Result<BackupReader> BackupReader::open(const std::string& path) {
-  RETURN_IF_ERROR(check_readable(path));
-  File file(std::fopen(path.c_str(), "rb"));
-  if (file == nullptr) {
-    return Status(Code::kNotFound, "cannot read " + path);
+// ---- reading ------------------------------------------------------------------------------------
+
+Result<BlockReader> BlockReader::open(const std::string& path) {
+  BlockReader reader;
+  reader.path_ = path == "-" ? "standard input" : path;
+  if (path != "-") {
+    RETURN_IF_ERROR(check_readable(path));
   }
-  char bytes[kBackupMagic.size()];
-  const size_t read = std::fread(bytes, 1, sizeof(bytes), file.get());
-  const std::string_view magic(bytes, read);
-  if (magic != kBackupMagic && magic != kChangeMagic) {
-    return Status(Code::kCorrupted, path + " is not a backup");
+  reader.file_.reset(path == "-" ? ::fdopen(::dup(STDIN_FILENO), "rb")
+                                 : std::fopen(path.c_str(), "rb"));
+  if (reader.file_ == nullptr) {
+    return Status(Code::kNotFound, "cannot read " + reader.path_);
   }
-  BackupReader reader(std::move(file), path, magic == kChangeMagic);
-  RETURN_IF_ERROR(reader.check_format());
+  RETURN_IF_ERROR(reader.read_header());
   return reader;
 }
 
-// Checks the format version in the header block, then rewinds to that block. A damaged or missing
-// header is not an error here: the caller finds it when it reads the blocks with next().
-Status BackupReader::check_format() {
-  const Result<std::optional<Block>> first = next();
-  if (std::fseek(file_.get(), kBackupMagic.size(), SEEK_SET) != 0) {
-    return Status(Code::kInvalidArgument, "cannot read " + path_ + ": it must be a regular file");
+Status BlockReader::read_header() {
+  const Result<std::string> preamble = read(kPreambleBytes);
+  if (!preamble.ok() || !preamble->starts_with(kBackupMagic)) {
+    return Status(Code::kCorrupted, path_ + " is not a backup of Quorate");
   }
-  if (!first.ok() || !first->has_value() || (*first)->kind != BlockKind::kHeader) {
-    return Status::success();
+  Reader reader(std::string_view(*preamble).substr(kBackupMagic.size()));
+  if (const uint32_t format = reader.u32(); format != kBackupFormat) {
+    return Status(Code::kPreconditionFailed, path_ + " has format " + std::to_string(format) +
+                                                 ", and this release reads format " +
+                                                 std::to_string(kBackupFormat) +
+                                                 ": use the release that wrote it");
   }
-  const boost::json::value header = parse_json((*first)->body);
-  const uint64_t format = header.is_object() ? get_number(header.get_object(), "format") : 0;
-  if (format == kBackupFormat || format == 0) {  // 0: no format field, so not a newer release
-    return Status::success();
+  seed_ = reader.u32();
+  const Result<std::optional<Block>> first = next(Depth::kDecompress);
+  RETURN_IF_ERROR(first);
+  if (!first->has_value() || (*first)->kind != BlockKind::kHeader) {
+    return damaged();
   }
-  return Status(Code::kPreconditionFailed, path_ + " has format " + std::to_string(format) +
-                                               ", and this release reads format " +
-                                               std::to_string(kBackupFormat) +
-                                               ": use the release that wrote it");
+  header_ = decode_header((*first)->body);
+  return Status::success();
 }
 
-Status BackupReader::damaged(uint64_t at) const {
-  return Status(Code::kCorrupted, path_ + " is damaged or truncated at byte " + std::to_string(at));
+Result<std::string> BlockReader::read(size_t bytes) {
+  std::string buffer(bytes, '\0');
+  if (std::fread(buffer.data(), 1, bytes, file_.get()) != bytes) {
+    return damaged();
+  }
+  offset_ += bytes;
+  return buffer;
 }
 
-Result<std::optional<Block>> BackupReader::next() {
-  const auto begin = static_cast<uint64_t>(std::ftell(file_.get()));
-  char head[kHeadBytes];
-  const size_t read = std::fread(head, 1, sizeof(head), file_.get());
-  if (read == 0) {
-    return std::optional<Block>();
+Result<std::optional<Block>> BlockReader::next(Depth depth) {
+  block_offset_ = offset_;
+  if (std::ungetc(std::fgetc(file_.get()), file_.get()) == EOF) {
+    return std::ferror(file_.get()) != 0 ? Result<std::optional<Block>>(damaged())
+                                         : Result<std::optional<Block>>(std::optional<Block>());
   }
-  Reader reader(std::string_view(head, read));
-  const uint8_t kind = reader.u8();
-  const uint32_t length = reader.u32();
-  const uint32_t told = reader.u32();
-  if (!reader.ok() || length > kBodyBytesMax) {
-    return damaged(begin);
+  const Result<std::string> head = read(kBlockHeadBytes);
+  RETURN_IF_ERROR(head);
+  Reader reader(*head);
+  Block block{static_cast<BlockKind>(reader.u8()), reader.u32(), reader.u64(), reader.u32()};
+  const uint32_t body_bytes = reader.u32();
+  const uint32_t packed_bytes = reader.u32();
+  const uint32_t packed_crc = reader.u32();
+  const std::string_view checked = std::string_view(*head).substr(0, kBlockHeadBytes - 4);
+  if (reader.u32() != crc32c(checked, seed_) || body_bytes > kBodyBytesMax || packed_bytes == 0 ||
+      packed_bytes > ZSTD_compressBound(kBodyBytesMax)) {
+    return damaged();
   }
-  Block block{static_cast<BlockKind>(kind), std::string(length, '\0')};
-  if (std::fread(block.body.data(), 1, length, file_.get()) != length ||
-      checksum(std::string_view(head, 1 + 4), block.body) != told) {
-    return damaged(begin);
+  depth = block.kind == BlockKind::kMark ? Depth::kDecompress : depth;
+  if (depth == Depth::kSkip) {
+    RETURN_IF_ERROR(seek(offset_ + packed_bytes - 1));
+    RETURN_IF_ERROR(read(1));  // a seek also succeeds beyond the end of the file
+    return std::optional(std::move(block));
   }
-  return std::optional<Block>(std::move(block));
+  const Result<std::string> packed = read(packed_bytes);
+  if (!packed.ok() || crc32c(*packed) != packed_crc) {
+    return damaged();
+  }
+  if (depth == Depth::kDecompress) {
+    block.body.resize(body_bytes);
+    if (ZSTD_decompress(block.body.data(), body_bytes, packed->data(), packed_bytes) != body_bytes) {
+      return damaged();
+    }
+  }
+  return std::optional(std::move(block));
+}
+
+Status BlockReader::seek(uint64_t offset) {
+  offset_ = offset;
+  return ::fseeko(file_.get(), static_cast<off_t>(offset), SEEK_SET) == 0
+             ? Status::success()
+             : Status(Code::kInvalidArgument, "cannot seek in " + path_);
+}
+
+Status BlockReader::damaged() const {
+  return Status(Code::kCorrupted,
+                path_ + " is damaged or truncated at byte " + std::to_string(block_offset_));
 }
 
 Status sync_path(const std::string& path) {
@@ -185,6 +273,11 @@ Status sync_path(const std::string& path) {
     (void)::close(opened);
   }
   return status;
+}
+
+uint64_t random_id() {
+  std::random_device source;
+  return std::uniform_int_distribution<uint64_t>(1, INT64_MAX)(source);
 }
 
 }  // namespace quorate::cli

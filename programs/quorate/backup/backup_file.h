@@ -1,114 +1,136 @@
 // SPDX-License-Identifier: Apache-2.0
-// Reads and writes the files of backups and archives. A file is a sequence of blocks, each with a
-// checksum. Only one block is in memory at a time. The format is in docs/formats/backup.md.
-//
-//   file  = "QRBACKUP" or "QRCHANGE", block...
-//   block = kind u8, length u32, crc32c u32 of kind, length and body; body (JSON)
+// Reads and writes the files of backups and archives. A file is a sequence of compressed blocks
+// with checksums. It is written from front to back, so it can go through a pipe. Only one block is
+// in memory at a time. The format is in docs/formats/backup.md.
 #pragma once
 
+#include <boost/json/object.hpp>
+#include <cstdint>
 #include <optional>
 #include <string>
 #include <string_view>
+#include <vector>
 
 #include "base/status.h"
+#include "base/time.h"
 #include "cli/files.h"
 
 namespace quorate::cli {
 
-// The version of the file format. The header block of each file has it in the field `format`.
-inline constexpr uint64_t kBackupFormat = 3;
+inline constexpr uint32_t kBackupFormat = 4;
+
+// A position in the logs of all groups. It covers every write that was acknowledged before `at_ms`.
+struct Position {
+  uint64_t at_ms = 0;
+  std::vector<uint64_t> indexes = {};  // by group, beginning with the meta group
+
+  [[nodiscard]] static Position from_json(const boost::json::object& json);
+  [[nodiscard]] boost::json::object to_json() const;
+};
+
+// The first block of every file. A log file has no position and no snapshots.
+struct FileHeader {
+  struct Snapshot {
+    uint64_t index = 0;  // zero if the group has no snapshot, and its log begins at index 1
+    uint64_t bytes = 0;
+  };
+  std::string cluster = {};
+  uint64_t partitions = 0;  // of the default keyspace
+  // In an archive, the files without a gap between them share this number.
+  uint64_t timeline = 0;
+  Position position = {};
+  std::vector<Snapshot> snapshots = {};  // by group
+};
 
 enum class BlockKind : char {
   kHeader = 'H',
-  kKeyspace = 'K',
-  kGroup = 'G',  // starts the copy of a group; discards any earlier pages of that group
-  kPage = 'P',
-  kComplete = 'C',  // ends the copy of a group, and gives its revision
-  kIndex = 'I',
-  kQueue = 'Q',     // starts a queue, and gives its name and settings
-  kMessages = 'M',  // messages of the queue that the last kQueue block names
-  kAccess = 'A',    // a user or token
-  kCache = 'R',     // the settings of a cache region
-  kJob = 'J',       // a stream job
+  kSnapshot = 'S',  // the bytes of a group's snapshot from `position` on
+  kLog = 'L',       // `count` log entries of a group, from the index `position` on
+  kMark = 'M',      // in a log file: a Position that the archive has reached
   kEnd = 'E',
-  // The following kinds appear only in an archive's files of changes.
-  kChanges = 'L',
-  kTimes = 'T',  // for each group, the time up to which the archive has all changes
 };
 
 struct Block {
   BlockKind kind = BlockKind::kEnd;
-  std::string body;
+  uint32_t group = 0;
+  uint64_t position = 0;
+  uint32_t count = 0;  // the entries of a kLog block, or the bytes of a kSnapshot block
+  std::string body = {};
 };
 
-// Writes a backup under a temporary name. finish() syncs the file and renames it to `path`. If the
-// writer is destroyed before that, it deletes the temporary file.
-//
-// A failed write, for example on a full disk, may leave part of a block in the file. The writer is
-// then "broken": every later call returns the same error.
-class BackupWriter {
- public:
-  ~BackupWriter();
-  BackupWriter(BackupWriter&&) = default;
-  BackupWriter& operator=(BackupWriter&&) = delete;
-
-  [[nodiscard]] static Result<BackupWriter> open(const std::string& path);
-  [[nodiscard]] Status write(BlockKind kind, std::string_view body);
-  [[nodiscard]] Status finish();
-  [[nodiscard]] const std::string& path() const { return path_; }
-  [[nodiscard]] bool is_broken() const { return !failure_.ok(); }
-
- private:
-  BackupWriter(File file, std::string path) : file_(std::move(file)), path_(std::move(path)) {}
-
-  File file_;
-  std::string path_;
-  Status failure_;
+// An entry in the body of a kLog block.
+struct LogEntry {
+  uint8_t kind = 0;  // a raft::EntryKind
+  Stamp at = {};
+  std::string_view payload = {};
 };
+// Fails unless `body` has at least one entry and nothing else.
+[[nodiscard]] Result<std::vector<LogEntry>> decode_entries(std::string_view body);
 
-// Appends blocks to a file of changes. The file has its final name from the start, so a crash may
-// leave its last block truncated. After a failed write or sync, the writer is "broken": every later
-// call returns the same error.
-class ChangeWriter {
+// After a failed write the file may end in part of a block, so the writer must be discarded.
+class BlockWriter {
  public:
-  // REQUIRES: the file does not exist.
-  [[nodiscard]] static Result<ChangeWriter> open(const std::string& path);
-  [[nodiscard]] Status write(BlockKind kind, std::string_view body);
+  enum class Mode : uint8_t {
+    kWhole,    // the file gets its name in finish(); "-" and pipes are written directly
+    kGrowing,  // readers see it at once; it is removed again unless sync() has succeeded
+  };
+  // Creates a file that only its owner can read.
+  [[nodiscard]] static Result<BlockWriter> create(const std::string& path, Mode mode);
+  BlockWriter(BlockWriter&&) = default;
+  BlockWriter& operator=(BlockWriter&&) = delete;
+  ~BlockWriter();
+
+  // REQUIRES: it is called first, and only once.
+  [[nodiscard]] Status write_header(const FileHeader& header);
+  [[nodiscard]] Status write(const Block& block);
   [[nodiscard]] Status sync();
+  [[nodiscard]] Status finish();
   [[nodiscard]] uint64_t bytes() const { return bytes_; }
-  [[nodiscard]] bool is_broken() const { return !failure_.ok(); }
 
  private:
-  ChangeWriter(File file, std::string path) : file_(std::move(file)), path_(std::move(path)) {}
+  BlockWriter() = default;
+  [[nodiscard]] Status append(std::string_view bytes);
 
   File file_;
   std::string path_;
+  std::string unfinished_;  // the file to remove if the writer is destroyed now
+  Mode mode_ = Mode::kWhole;
+  bool is_pipe_ = false;
+  uint32_t seed_ = 0;
   uint64_t bytes_ = 0;
-  Status failure_;
 };
 
-class BackupReader {
+class BlockReader {
  public:
-  // Returns kPreconditionFailed if the file has a format that this release does not know.
-  [[nodiscard]] static Result<BackupReader> open(const std::string& path);
-  // Returns the next block, or nullopt at the end of the file. Returns kCorrupted if the block is
-  // damaged or truncated; the caller must then stop reading.
-  [[nodiscard]] Result<std::optional<Block>> next();
-  // True if this is a file of changes and not a backup.
-  [[nodiscard]] bool is_of_changes() const { return is_of_changes_; }
+  // Says how much of a block's body next() reads.
+  enum class Depth : uint8_t { kSkip, kVerify, kDecompress };
+
+  // Reads the header. "-" is standard input, which supports neither kSkip nor seek().
+  [[nodiscard]] static Result<BlockReader> open(const std::string& path);
+
+  // Returns nothing at the end of the file. A mark always comes with its body.
+  [[nodiscard]] Result<std::optional<Block>> next(Depth depth);
+  [[nodiscard]] Status seek(uint64_t offset);
+  [[nodiscard]] uint64_t offset() const { return offset_; }
+  [[nodiscard]] const FileHeader& header() const { return header_; }
+  // Returns the error for damage in the block that was read last.
+  [[nodiscard]] Status damaged() const;
 
  private:
-  BackupReader(File file, std::string path, bool is_of_changes)
-      : file_(std::move(file)), path_(std::move(path)), is_of_changes_(is_of_changes) {}
-  [[nodiscard]] Status check_format();
-  [[nodiscard]] Status damaged(uint64_t at) const;
+  BlockReader() = default;
+  [[nodiscard]] Status read_header();
+  [[nodiscard]] Result<std::string> read(size_t bytes);
 
   File file_;
   std::string path_;
-  bool is_of_changes_ = false;
+  uint32_t seed_ = 0;
+  uint64_t offset_ = 0;
+  uint64_t block_offset_ = 0;
+  FileHeader header_;
 };
 
-// Calls fsync on a file, or on a directory to make its new and renamed entries durable.
+// Syncs a file or a directory.
 [[nodiscard]] Status sync_path(const std::string& path);
+[[nodiscard]] uint64_t random_id();
 
 }  // namespace quorate::cli

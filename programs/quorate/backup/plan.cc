@@ -3,451 +3,408 @@
 
 #include <algorithm>
 #include <filesystem>
-#include <utility>
 
+#include "base/hash.h"
 #include "cli/requests.h"
 #include "kv/keyspaces.h"
-#include "programs/quorate/backup/cluster_copy.h"
+#include "kv/state.h"
+#include "meta/state.h"
+#include "raft/types.h"
+#include "server/all_services.h"
 
 namespace quorate::cli {
-
-namespace json = boost::json;
-
 namespace {
 
-// Returns true if the change was made at or before the restore point.
-bool is_by(const RestorePoint& point, uint64_t group, const json::object& change) {
-  if (point.at_ms.has_value()) {
-    return get_number(change, "at_ms") <= *point.at_ms;
-  }
-  const auto revision = point.revisions.find(group);
-  return revision == point.revisions.end() || get_number(change, "revision") <= revision->second;
+const state::Registry& all_machines() {
+  static const state::Registry kRegistry = [] {
+    state::Registry registry;
+    server::add_all(registry, nullptr);
+    return registry;
+  }();
+  return kRegistry;
 }
 
-// Returns true if the base backup has no data from after the restore point.
-bool is_by(const RestorePoint& point, const Contents& base) {
-  if (point.at_ms.has_value()) {
-    return base.end_ms <= *point.at_ms;
-  }
-  return std::all_of(base.complete.begin(), base.complete.end(), [&point](const auto& each) {
-    const auto revision = point.revisions.find(each.first);
-    return revision == point.revisions.end() || each.second <= revision->second;
-  });
+uint64_t revision_of(const Rebuilt& rebuilt) {
+  return rebuilt.service<kv::State>(state::ServiceId::kKv).revision().value();
 }
 
-// "--at 120" names a revision but no group, and is parsed as group 0. This assigns that revision to
-// group 1, or returns an error if the cluster has several groups.
-Result<RestorePoint> placed(RestorePoint point, uint64_t groups) {
-  const auto alone = point.revisions.find(0);
-  if (alone == point.revisions.end()) {
-    return point;
+// Ends an entry after the command that reaches a revision.
+class UntilRevision final : public state::Pace {
+ public:
+  UntilRevision(const Rebuilt& rebuilt, uint64_t revision)
+      : rebuilt_(rebuilt), revision_(revision) {}
+  bool may_go_on() override { return revision_of(rebuilt_) < revision_; }
+
+ private:
+  const Rebuilt& rebuilt_;
+  const uint64_t revision_;
+};
+
+// Applies the next entry exactly as a replica does (node/group_state.h).
+Status apply_entry(const LogEntry& entry, Rebuilt& rebuilt, state::Pace* pace = nullptr) {
+  rebuilt.stamp = std::max(rebuilt.stamp, entry.at);
+  const state::ApplyContext context{rebuilt.stamp, ++rebuilt.applied};
+  const auto kind = static_cast<raft::EntryKind>(entry.kind);
+  uint32_t done = 0;
+  if (kind == raft::EntryKind::kNoop) {
+    rebuilt.machine->on_new_leader(context);
   }
-  if (groups != 1) {
-    return Status(Code::kInvalidArgument,
-                  "--at: each of " + std::to_string(groups) +
-                      " groups has its own revisions; give GROUP:REVISION, or a time");
-  }
-  point.revisions = {{1, alone->second}};
-  return point;
+  return kind == raft::EntryKind::kCommand
+             ? rebuilt.machine->apply_some(entry.payload, context, nullptr, pace, done)
+             : Status::success();
 }
 
-std::string key_of(const json::object& entry) { return get_bytes(entry, "key"); }
+Status begins_later(uint64_t at_ms) {
+  return Status(Code::kPreconditionFailed, "the backup begins at " + time_text(at_ms));
+}
 
 }  // namespace
 
-bool is_row(const json::object& entry) {
-  return entry.contains("row") || entry.contains("row_base64");
+Rebuilt::Rebuilt(uint32_t group)
+    : machine(std::make_unique<state::GroupMachine>(all_machines(), GroupId(group))) {}
+
+std::string Rebuilt::apply(state::ServiceId service, std::string_view command, Stamp at) {
+  state::BatchWriter batch;
+  batch.add({.service = service, .body = command, .level = machine->level()});
+  stamp = std::max(stamp, at);
+  if (const Status status = machine->apply(batch.build(), {stamp, ++applied}, this); !status.ok()) {
+    on_answer(0, status, {});
+  }
+  return std::move(answer_);
 }
 
-// ---- making it ---------------------------------------------------------------------------------
-
-Result<Plan> Plan::make(const std::string& path, const Wishes& wishes) {
-  Plan plan;
-  Result<RestorePoint> point = wishes.point;
-  if (!std::filesystem::is_directory(path)) {
-    if (!wishes.point.is_newest()) {
-      return Status(Code::kInvalidArgument,
-                    "--at is for archives: " + path + " is a single backup");
-    }
-    Result<Contents> contents = read_contents(path);
-    RETURN_IF_ERROR(contents);
-    RETURN_IF_ERROR(plan.take_base(std::move(*contents)));
-  } else {
-    const Result<Archive> archive = Archive::open(path);
-    RETURN_IF_ERROR(archive);
-    RETURN_IF_ERROR(plan.choose_base(*archive, wishes.point));
-    point = placed(wishes.point, plan.base_.groups);
-    RETURN_IF_ERROR(point);
-    plan.shortfall_ = plan.read_trail(*archive, *point);
-    RETURN_IF_ERROR(wishes.takes_less ? Status::success() : plan.shortfall_);
+void Rebuilt::on_answer(size_t, const Status& status, std::string_view answer) {
+  answer_ = answer;
+  if (!status.ok()) {
+    answer_.clear();
+    state::encode_status(status, answer_);
   }
-  plan.name_databases();
-  if (wishes.keyspace.has_value()) {
-    RETURN_IF_ERROR(plan.choose_keyspace(*wishes.keyspace, *point));
+}
+
+// ---- choosing the blocks ------------------------------------------------------------------------
+
+Result<Plan> Plan::make(const std::string& path, const RestorePoint& point,
+                        const std::string& keyspace, Progress& progress) {
+  std::error_code ignored;
+  const bool is_archive = std::filesystem::is_directory(path, ignored);
+  const Result<Archive> archive =
+      is_archive ? Archive::open(path) : Result<Archive>(Archive{.directory = path, .bases = {{0, path}}});
+  RETURN_IF_ERROR(archive);
+  if (archive->bases.empty()) {
+    return Status(Code::kNotFound, "no base backup found in " + path);
+  }
+  if (point.is_newest() && !is_archive) {
+    return of_base(path, Depth::kVerify, progress);
+  }
+  if (point.revisions.empty()) {
+    return make_for_time(*archive, point.at_ms, progress);
+  }
+  // Only a replay reveals revisions. kAlreadyExists means that a base is beyond one of them.
+  Status status;
+  for (auto base = archive->bases.rbegin(); base != archive->bases.rend(); ++base) {
+    Result<Plan> plan = of_base(base->second, Depth::kVerify, progress);
+    RETURN_IF_ERROR(plan);
+    const Status extended = plan->extend(*archive, base->first, {}, Depth::kVerify, progress);
+    status = plan->stop_at_revisions(point, keyspace, progress);
+    if (status.ok()) {
+      return plan;
+    }
+    if (status.code() != Code::kAlreadyExists) {
+      return status.code() == Code::kNotFound && is_archive && !extended.ok() ? extended : status;
+    }
+  }
+  return Status(Code::kPreconditionFailed, status.message());
+}
+
+// If the best base is damaged, an older one and the logs after it can stand in for it.
+Result<Plan> Plan::make_for_time(const Archive& archive, std::optional<uint64_t> at_ms,
+                                 Progress& progress) {
+  Status failure;
+  uint64_t begin_ms = 0;
+  for (auto base = archive.bases.rbegin(); base != archive.bases.rend(); ++base) {
+    const Result<BlockReader> file = BlockReader::open(base->second);
+    begin_ms = file.ok() ? file->header().position.at_ms : begin_ms;
+    if (file.ok() && at_ms.value_or(UINT64_MAX) < begin_ms) {
+      continue;
+    }
+    Result<Plan> plan = of_base(base->second, Depth::kVerify, progress);
+    if (!plan.ok()) {
+      failure = failure.ok() ? plan.status() : failure;
+      continue;
+    }
+    const Status status = plan->extend(archive, base->first, at_ms, Depth::kVerify, progress);
+    if (!status.ok()) {
+      return failure.ok() ? status : failure;
+    }
+    if (at_ms.value_or(UINT64_MAX) < plan->end_.at_ms) {
+      plan->limit_ms_ = at_ms;
+    }
     return plan;
   }
-  for (const auto& [group, revision] : plan.base_.complete) {
-    const bool is_named = point->revisions.empty() || point->revisions.contains(group);
-    if (!is_named) {
-      return Status(
-          Code::kInvalidArgument,
-          "--at has no revision for group " + std::to_string(group) +
-              "; name every group, or choose a keyspace that is stored only in the named groups");
+  return failure.ok() ? begins_later(begin_ms) : failure;
+}
+
+Result<Plan> Plan::of_base(const std::string& path, Depth depth, Progress& progress) {
+  Result<BlockReader> file = BlockReader::open(path);
+  RETURN_IF_ERROR(file);
+  Plan plan;
+  const FileHeader& header = plan.header_ = file->header();
+  if (header.snapshots.size() < 2 || header.snapshots.size() != header.position.indexes.size()) {
+    return Status(Code::kCorrupted, path + " is a part of an archive; name its directory instead");
+  }
+  plan.files_ = {path};
+  plan.end_ = header.position;
+  for (const FileHeader::Snapshot& snapshot : header.snapshots) {
+    plan.groups_.emplace_back().last_index = snapshot.index;
+  }
+  std::error_code unknown;
+  const uint64_t bytes = std::filesystem::file_size(path, unknown);
+  progress.begin("verifying the backup", unknown ? 0 : bytes);
+  for (bool has_ended = false; !has_ended;) {
+    const uint64_t offset = file->offset();
+    const Result<std::optional<Block>> block = file->next(depth);
+    RETURN_IF_ERROR(block);
+    has_ended = block->has_value() && (*block)->kind == BlockKind::kEnd;
+    if (!block->has_value() || (!has_ended && !plan.add_block(**block, {0, offset}))) {
+      return file->damaged();
     }
+    progress.add(file->offset() - offset);
   }
-  return plan;
+  const Result<std::optional<Block>> beyond = file->next(depth);
+  bool is_whole = beyond.ok() && !beyond->has_value();
+  for (uint32_t number = 0; number < plan.groups(); ++number) {
+    is_whole = is_whole && plan.groups_[number].snapshot_bytes == header.snapshots[number].bytes &&
+               plan.groups_[number].last_index == header.position.indexes[number];
+  }
+  return is_whole ? Result<Plan>(std::move(plan)) : Result<Plan>(file->damaged());
 }
 
-// Chooses the newest base backup that is intact and not later than the restore point.
-Status Plan::choose_base(const Archive& archive, const RestorePoint& wanted) {
-  Status damage;
-  std::string begins;
-  for (size_t number = archive.bases().size(); number > 0; --number) {
-    Result<Contents> contents = read_contents(archive.bases()[number - 1].path);
-    if (!contents.ok()) {
-      damage = contents.status();
-      continue;
-    }
-    const Result<RestorePoint> point = placed(wanted, contents->groups);
-    RETURN_IF_ERROR(point);
-    if (is_by(*point, *contents)) {
-      return take_base(std::move(*contents));
-    }
-    begins = time_text(contents->end_ms);
+// Returns false if something is missing before the block. Log blocks may overlap, because an
+// archiver that was killed repeats what it had not synced.
+bool Plan::add_block(const Block& block, Place place) {
+  if (block.group >= groups()) {
+    return false;
   }
-  RETURN_IF_ERROR(damage);
-  return Status(Code::kPreconditionFailed,
-                begins.empty() ? "this archive has no base backup"
-                               : "the archive begins later: its oldest base is from " + begins);
-}
-
-Status Plan::take_base(Contents contents) {
-  base_ = std::move(contents);
-  to_ms_ = base_.end_ms;
-  times_ = base_.times;
-  through_ = base_.complete;
-  seen_ = base_.complete;
-  for (const json::object& keyspace : base_.keyspaces) {
-    name_keyspace(keyspace, true);
-  }
-  for (const json::object& index : base_.indexes) {
-    indexes_[{get_number(index, "keyspace"), get_bytes(index, "index")}] = index;
-  }
-  return Status::success();
-}
-
-void Plan::name_keyspace(const json::object& keyspace, bool exists) {
-  Named& named = keyspaces_[get_number(keyspace, "id")];
-  const uint64_t revision = get_number(keyspace, "revision");
-  named.by_revision[revision] = keyspace;
-  if (exists) {
-    named.exists = true;
-    named.revision = revision;
-  }
-}
-
-// Adds the Redis databases 1 to 15 to the keyspaces. They always exist, so the backup does not list
-// them. Only those with keys or indexes are added; the others have nothing to restore.
-void Plan::name_databases() {
-  for (redis::Db db = 1; db < redis::kDatabases; ++db) {
-    const uint64_t id = kv::keyspace_of({}, db).value();
-    const auto index = indexes_.lower_bound({id, ""});
-    if (base_.places.contains(id) || (index != indexes_.end() && index->first.first == id)) {
-      name_keyspace({{"name", kv::name_of_database(db)}, {"id", id}, {"database", db}}, true);
-    }
-  }
-}
-
-Status Plan::read_trail(const Archive& archive, const RestorePoint& point) {
-  Status damage;
-  for (size_t at = archive.first_after(base_.complete); at < archive.changes().size(); ++at) {
-    const std::string& path = archive.changes()[at].path;
-    changes_.push_back(path);
-    const Status read = read_changes(path, [&](BlockKind kind, const json::object& body) {
-      if (kind == BlockKind::kKeyspace) {
-        name_keyspace(body, false);
-      } else if (kind == BlockKind::kChanges) {
-        take_stretch(stretch_of(body), body, point);
-      } else if (kind == BlockKind::kHeader || kind == BlockKind::kTimes) {
-        for (const Stretch& stretch : stretches_of(body)) {
-          take_stretch(stretch, {}, point);
-        }
-      }
-      return Status::success();
-    });
-    // A damaged file is normal: a killed archiver leaves a truncated one, and the next file repeats
-    // the lost changes. So keep only the last error before a gap, which is the likely cause.
-    damage = gaps_.empty() ? read : damage;
-  }
-  const Result<Revisions>& archived = archive.archived();
-  for (const auto& [group, revision] : archived.ok() ? *archived : Revisions()) {
-    take_stretch({group, revision, revision, 0}, {}, point);
-  }
-  Status reached = check_reached(point, gaps_.empty() && archived.ok() ? Status() : damage);
-  if (!point.is_newest()) {
-    return reached;
-  }
-  reached = reached.ok() ? archived.status() : reached;
-  return reached.ok() ? reached
-                      : reached.saying(reached.message() + "; --at " + time_text(known_ms()) +
-                                       " restores the earlier changes");
-}
-
-// Adds one block of changes to the plan. A block that ends before the revision that its group has
-// reached is a duplicate and is skipped. A block that begins after that revision reveals a gap,
-// which is recorded.
-void Plan::take_stretch(const Stretch& stretch, const json::object& body,
-                        const RestorePoint& point) {
-  const auto seen = seen_.find(stretch.group);
-  if (seen == seen_.end() || stretch.through < seen->second) {
-    return;
-  }
-  if (stretch.after > seen->second) {
-    gaps_.try_emplace(stretch.group, "the changes of group " + std::to_string(stretch.group) +
-                                         " from revision " + std::to_string(seen->second) + " to " +
-                                         std::to_string(stretch.after) + " are missing");
-    return;
-  }
-  uint64_t& time = times_[stretch.group];
-  time = std::max(time, stretch.to_ms);
-  std::vector<json::object>& command = begun_[stretch.group];
-  for (const json::value& each : get_list(body, "changes")) {
-    const json::object& change = each.get_object();
-    const uint64_t before =
-        command.empty() ? through_.at(stretch.group) : get_number(command.back(), "revision");
-    if (get_number(change, "revision") <= before || passed_[stretch.group]) {
-      continue;
-    }
-    command.push_back(change);
-    if (!change.contains("more")) {
-      take_command(stretch.group, std::exchange(command, {}), point);
-    }
-  }
-  seen->second = stretch.through;
-}
-
-// Adds the changes of one command to the plan, unless the last of them is after the restore point.
-// They are taken all or none, so that a restore never contains half a transaction.
-void Plan::take_command(uint64_t group, const std::vector<json::object>& changes,
-                        const RestorePoint& point) {
-  passed_[group] = !is_by(point, group, changes.back());
-  if (passed_[group]) {
-    return;
-  }
-  through_[group] = get_number(changes.back(), "revision");
-  to_ms_ = std::max(to_ms_, get_number(changes.back(), "at_ms"));
-  for (const json::object& change : changes) {
-    take_change(group, change);
-  }
-}
-
-void Plan::take_change(uint64_t group, const json::object& change) {
-  const std::string type = get_bytes(change, "type");
-  const uint64_t keyspace = get_number(change, "keyspace");
-  if (type == "message") {
-    return;
-  }
-  base_.places[keyspace].insert(group);
-  if (type == "touch") {
-    touched_[{keyspace, key_of(change)}] = {get_number(change, "revision"),
-                                            get_number(change, "expires_at_ms")};
-  } else if (type == "put" || type == "delete" || type == "expire") {
-    touched_.erase({keyspace, key_of(change)});
-  } else if (type == "settle") {
-    Named& named = keyspaces_[keyspace];
-    named.exists = true;
-    named.revision = std::max(named.revision, get_number(change, "settings"));
-  } else if (type == "drop") {
-    keyspaces_[keyspace].exists = false;
-    std::erase_if(indexes_, [keyspace](const auto& it) { return it.first.first == keyspace; });
-  } else if (type == "index") {
-    indexes_[{keyspace, get_bytes(change, "index")}] = change;
-  } else if (type == "unindex") {
-    indexes_.erase({keyspace, get_bytes(change, "index")});
-  }
-}
-
-uint64_t Plan::time_of(uint64_t group) const {
-  const auto time = times_.find(group);
-  return time == times_.end() ? 0 : time->second;
-}
-
-uint64_t Plan::known_ms() const {
-  uint64_t known = UINT64_MAX;
-  for (const auto& [group, revision] : base_.complete) {
-    known = std::min(known, time_of(group));
-  }
-  return base_.complete.empty() ? base_.end_ms : known;
-}
-
-// Returns true if the archive has all changes of `group` up to the restore point. That is certain
-// if a later change was read. Otherwise the group's recorded time or revision must reach the point.
-// When restoring the newest state, it is enough that the group has no gap.
-bool Plan::has_reached(const RestorePoint& point, uint64_t group) const {
-  const auto passed = passed_.find(group);
-  if (passed != passed_.end() && passed->second) {
+  Group& group = groups_[block.group];
+  if (block.kind == BlockKind::kSnapshot && block.position == group.snapshot_bytes) {
+    group.snapshot.push_back(place);
+    group.snapshot_bytes += block.count;
     return true;
   }
-  if (point.at_ms.has_value()) {
-    return time_of(group) >= *point.at_ms;
+  if (block.kind != BlockKind::kLog || block.position > group.last_index + 1) {
+    return false;
   }
-  const auto named = point.revisions.find(group);
-  return named == point.revisions.end() ? !point.is_newest() || !gaps_.contains(group)
-                                        : seen_.at(group) >= named->second;
+  if (block.position + block.count > group.last_index + 1) {
+    group.log.push_back(place);
+    group.last_index = block.position + block.count - 1;
+  }
+  return true;
 }
 
-Status Plan::check_reached(const RestorePoint& point, const Status& damage) const {
-  for (const auto& [group, revision] : base_.complete) {
-    if (has_reached(point, group)) {
-      continue;
+// Damage matters only if entries are missing as a result. The end of a file may be torn, because
+// the archiver was killed; the next file then begins early enough.
+Status Plan::extend(const Archive& archive, uint64_t base, std::optional<uint64_t> until_ms,
+                    Depth depth, Progress& progress) {
+  progress.begin("verifying the archive");
+  const uint64_t wanted_ms = until_ms.value_or(UINT64_MAX);
+  Status cause;
+  for (auto log = archive.logs.upper_bound(base); log != archive.logs.end(); ++log) {
+    if (end_.at_ms >= wanted_ms) {
+      break;
     }
-    const auto gap = gaps_.find(group);
-    std::string text = "the archive covers group " + std::to_string(group) + " up to " +
-                       time_text(time_of(group)) + ", revision " + std::to_string(seen_.at(group));
-    text += gap == gaps_.end() ? "" : "; " + gap->second;
-    text += damage.ok() ? "" : "; " + damage.message();
-    const bool is_whole = gap == gaps_.end() && damage.ok();
-    return Status(is_whole ? Code::kPreconditionFailed : Code::kCorrupted, text);
-  }
-  return Status::success();
-}
-
-Status Plan::choose_keyspace(const std::string& name, const RestorePoint& point) {
-  for (const auto& [id, named] : keyspaces_) {
-    if (named.exists && !named.by_revision.empty() &&
-        get_bytes(named.by_revision.begin()->second, "name") == name) {
-      only_ = id;
-      for (const uint64_t group : base_.places[id]) {
-        if (!point.revisions.empty() && !point.revisions.contains(group)) {
-          return Status(Code::kInvalidArgument, "--at has no revision for group " +
-                                                    std::to_string(group) + ", where keys of '" +
-                                                    name + "' are");
-        }
-      }
-      return Status::success();
+    const uint64_t before_ms = end_.at_ms;
+    const Status status = add_log_file(log->second, until_ms, depth, progress);
+    cause = cause.ok() || end_.at_ms > before_ms ? status : cause;
+    if (status.code() == Code::kPreconditionFailed || status.code() == Code::kNotFound) {
+      break;
     }
   }
-  return Status(Code::kNotFound, "there was no keyspace '" + name + "' then");
-}
-
-// ---- what is in it -----------------------------------------------------------------------------
-
-bool Plan::is_wanted(uint64_t keyspace) const {
-  const auto named = keyspaces_.find(keyspace);
-  return named != keyspaces_.end() && named->second.exists &&
-         (!only_.has_value() || *only_ == keyspace);
-}
-
-// Returns the keyspaces with the settings that they had at the restore point. If the archive has
-// only later versions of a keyspace's settings, the oldest of those is used.
-std::vector<json::object> Plan::keyspaces() const {
-  std::vector<json::object> found;
-  for (const auto& [id, named] : keyspaces_) {
-    if (!is_wanted(id) || named.by_revision.empty()) {
-      continue;
-    }
-    auto at = named.by_revision.upper_bound(named.revision);
-    at = at == named.by_revision.begin() ? at : std::prev(at);
-    found.push_back(at->second);
+  const std::optional<Archived>& archived = archive.archived;
+  bool has_end = archived.has_value() && archived->timeline == header_.timeline &&
+                 archived->reached.indexes.size() == groups() &&
+                 archived->reached.at_ms <= end_.at_ms;
+  for (uint32_t number = 0; has_end && number < groups(); ++number) {
+    has_end = archived->reached.indexes[number] <= groups_[number].last_index;
   }
-  return found;
-}
-
-std::vector<Plan::IndexWish> Plan::indexes() const {
-  std::vector<IndexWish> wishes;
-  for (const auto& [place, index] : indexes_) {
-    if (!is_wanted(place.first)) {
-      continue;
-    }
-    IndexWish& wish = wishes.emplace_back(IndexWish{place.first, {}});
-    for (const char* const name : {"index", "field", "unique"}) {
-      if (const json::value* const value = index.if_contains(name)) {
-        wish.body[name] = *value;
-      }
-    }
-  }
-  return wishes;
-}
-
-// ---- replay ------------------------------------------------------------------------------------
-
-Status Plan::replay(const SeeEntry& see) const {
-  RETURN_IF_ERROR(replay_base(see));
-  Revisions done = base_.complete;
-  for (const std::string& path : changes_) {
-    RETURN_IF_ERROR(replay_changes(path, done, see));
-  }
-  return Status::success();
-}
-
-// If the key was touched after `revision`, returns the entry with the expiry time of that touch.
-json::object Plan::with_end(uint64_t keyspace, json::object entry, uint64_t revision) const {
-  const auto touched = touched_.find({keyspace, key_of(entry)});
-  if (touched != touched_.end() && touched->second.revision > revision) {
-    entry["expires_at_ms"] = touched->second.expires_at_ms;
-  }
-  return entry;
-}
-
-Status Plan::replay_base(const SeeEntry& see) const {
-  Result<BackupReader> file = BackupReader::open(base_.path);
-  RETURN_IF_ERROR(file);
-  for (size_t number = 0;; ++number) {
-    const Result<std::optional<Block>> block = file->next();
-    RETURN_IF_ERROR(block);
-    if (!block->has_value()) {
-      return Status::success();
-    }
-    if ((*block)->kind != BlockKind::kPage) {
-      continue;
-    }
-    const json::value body = parse_json((*block)->body);
-    const auto begin = base_.begins.find(get_number(body.get_object(), "group"));
-    if (begin == base_.begins.end() || number < begin->second) {
-      continue;
-    }
-    for (const json::value& each : get_list(body.get_object(), "entries")) {
-      const uint64_t keyspace = get_number(each.get_object(), "keyspace");
-      if (is_wanted(keyspace) || is_row(each.get_object())) {
-        RETURN_IF_ERROR(see(begin->first, keyspace, with_end(keyspace, each.get_object(), 0)));
-      }
-    }
-  }
-}
-
-// Replays one file of changes. `done` has the last replayed revision of each group, so that
-// duplicates are skipped. A damaged block is not an error here: make() has already checked that all
-// required changes are readable.
-Status Plan::replay_changes(const std::string& path, Revisions& done, const SeeEntry& see) const {
-  const Status read = read_changes(path, [&](BlockKind kind, const json::object& body) {
-    const Stretch stretch = stretch_of(body);
-    const auto at = done.find(stretch.group);
-    if (kind != BlockKind::kChanges || at == done.end() || stretch.after > at->second) {
-      return Status::success();
-    }
-    for (const json::value& each : get_list(body, "changes")) {
-      json::object change = each.get_object();
-      const uint64_t revision = get_number(change, "revision");
-      const uint64_t keyspace = get_number(change, "keyspace");
-      const std::string type = get_bytes(change, "type");
-      if (revision <= at->second || revision > through_.at(stretch.group)) {
-        continue;
-      }
-      at->second = revision;
-      // Rows (elements of collections) do not name their keyspace, so all of them are passed on.
-      const bool is_of_key = type == "put" || type == "delete" || type == "expire";
-      if (!is_row(change) && (!is_of_key || !is_wanted(keyspace))) {
-        continue;
-      }
-      if (type != "put" && type != "row") {
-        change["gone"] = true;
-      }
-      RETURN_IF_ERROR(
-          see(stretch.group, keyspace, with_end(keyspace, std::move(change), revision)));
-    }
+  if (end_.at_ms >= wanted_ms || (has_end && !until_ms.has_value())) {
     return Status::success();
+  }
+  const std::string limit = "--at can restore up to " + time_text(end_.at_ms);
+  if (has_end || base == 0) {
+    return Status(Code::kPreconditionFailed, "the backup ends before that time; " + limit);
+  }
+  const std::string why = !cause.ok()            ? cause.message()
+                          : archived.has_value() ? "its last log files are missing"
+                                                 : "its file 'archived' is missing or damaged";
+  return Status(Code::kCorrupted, "the archive has a gap: " + why + "; " + limit);
+}
+
+// Returns kNotFound if entries are missing before a block of this file.
+Status Plan::add_log_file(const std::string& path, std::optional<uint64_t> until_ms, Depth depth,
+                          Progress& progress) {
+  Result<BlockReader> file = BlockReader::open(path);
+  RETURN_IF_ERROR(file);
+  const Status gap(Code::kNotFound, "log entries are missing before " + path);
+  if (file->header().cluster != header_.cluster || file->header().timeline != header_.timeline) {
+    return gap;
+  }
+  files_.push_back(path);
+  while (end_.at_ms < until_ms.value_or(UINT64_MAX)) {
+    const Place place{static_cast<uint32_t>(files_.size() - 1), file->offset()};
+    const Result<std::optional<Block>> block = file->next(depth);
+    if (!block.ok() || !block->has_value()) {
+      return block.status();
+    }
+    progress.add(file->offset() - place.offset);
+    if ((*block)->kind != BlockKind::kMark) {
+      RETURN_IF_ERROR(add_block(**block, place) ? Status::success() : gap);
+      continue;
+    }
+    Position mark = Position::from_json(parse_object((*block)->body));
+    mark.indexes.resize(groups(), UINT64_MAX);
+    for (uint32_t number = 0; number < groups(); ++number) {
+      RETURN_IF_ERROR(mark.indexes[number] <= groups_[number].last_index ? Status::success() : gap);
+      mark.indexes[number] = std::max(mark.indexes[number], end_.indexes[number]);
+    }
+    end_ = mark.at_ms > end_.at_ms ? mark : end_;
+  }
+  return Status::success();
+}
+
+// The other groups stop at the time when the last of the named ones has reached its revision.
+Status Plan::stop_at_revisions(const RestorePoint& point, const std::string& keyspace,
+                               Progress& progress) {
+  uint64_t limit_ms = header_.position.at_ms;
+  for (const auto& [named, revision] : point.revisions) {
+    uint64_t group = named;
+    if (group == 0 && (keyspace == kv::kDefaultKeyspace || kv::database_named(keyspace) != 0)) {
+      group = 1;
+    } else if (group == 0) {  // a keyspace begins in the group that owns the slot of its name
+      const Result<Rebuilt> meta = rebuild(0, progress);
+      RETURN_IF_ERROR(meta);
+      const meta::Map& map = meta->service<meta::State>(state::ServiceId::kMeta).map();
+      group = map.group_of_slot(slot_of(keyspace)).value();
+    }
+    if (group >= groups()) {
+      return Status(Code::kPreconditionFailed, "the backup has no group " + std::to_string(group));
+    }
+    const Result<uint64_t> at_ms = find_revision(static_cast<uint32_t>(group), revision, progress);
+    RETURN_IF_ERROR(at_ms);
+    limit_ms = std::max(limit_ms, *at_ms);
+  }
+  limit_ms_ = limit_ms;
+  return Status::success();
+}
+
+// Returns the time at which the group reaches the revision, or zero if its snapshot has it.
+Result<uint64_t> Plan::find_revision(uint32_t group, uint64_t wanted, Progress& progress) {
+  const std::string name =
+      "revision " + std::to_string(wanted) + " of group " + std::to_string(group);
+  Result<Rebuilt> rebuilt = load_snapshot(group, progress);
+  RETURN_IF_ERROR(rebuilt);
+  if (revision_of(*rebuilt) > wanted) {
+    return Status(Code::kAlreadyExists, "the backup begins after " + name);
+  }
+  Revision found{wanted};
+  uint64_t at_ms = 0;
+  RETURN_IF_ERROR(replay(group, *rebuilt, progress, [&](const LogEntry& entry) -> Result<bool> {
+    const bool is_before = revision_of(*rebuilt) < wanted;
+    RETURN_IF_ERROR(apply_entry(entry, *rebuilt));
+    at_ms = is_before ? static_cast<uint64_t>(rebuilt->stamp.millis()) : at_ms;
+    found.exceeded_at = revision_of(*rebuilt) > wanted ? rebuilt->applied.value() : UINT64_MAX;
+    return found.exceeded_at == UINT64_MAX;
+  }));
+  if (revision_of(*rebuilt) < wanted) {
+    return Status(Code::kNotFound, "the backup ends before " + name);
+  }
+  revisions_[group] = found;
+  return at_ms;
+}
+
+// ---- replaying them -----------------------------------------------------------------------------
+
+Result<Rebuilt> Plan::rebuild(uint32_t group, Progress& progress) const {
+  Result<Rebuilt> rebuilt = load_snapshot(group, progress);
+  RETURN_IF_ERROR(rebuilt);
+  const auto revision = revisions_.find(group);
+  RETURN_IF_ERROR(replay(group, *rebuilt, progress, [&](const LogEntry& entry) -> Result<bool> {
+    if (revision != revisions_.end() && rebuilt->applied.value() + 1 == revision->second.exceeded_at) {
+      UntilRevision pace(*rebuilt, revision->second.wanted);
+      RETURN_IF_ERROR(pace.may_go_on() ? apply_entry(entry, *rebuilt, &pace) : Status::success());
+      return false;
+    }
+    if (static_cast<uint64_t>(entry.at.millis()) > limit_ms_.value_or(UINT64_MAX)) {
+      return false;
+    }
+    RETURN_IF_ERROR(apply_entry(entry, *rebuilt));
+    return true;
+  }));
+  return rebuilt;
+}
+
+Status Plan::read_blocks(const std::vector<Place>& places, Progress& progress,
+                         const OnBlock& on_block) const {
+  std::optional<BlockReader> file;
+  for (size_t at = 0; at < places.size(); ++at) {
+    if (at == 0 || places[at].file != places[at - 1].file) {
+      Result<BlockReader> opened = BlockReader::open(files_[places[at].file]);
+      RETURN_IF_ERROR(opened);
+      file.emplace(std::move(*opened));
+    }
+    RETURN_IF_ERROR(file->seek(places[at].offset));
+    const Result<std::optional<Block>> block = file->next(Depth::kDecompress);
+    if (!block.ok() || !block->has_value()) {
+      return file->damaged();
+    }
+    progress.add((*block)->body.size());
+    if (const Result<bool> goes_on = on_block(**block); !goes_on.ok() || !*goes_on) {
+      return goes_on.status();
+    }
+  }
+  return Status::success();
+}
+
+Result<Rebuilt> Plan::load_snapshot(uint32_t group, Progress& progress) const {
+  Rebuilt rebuilt(group);
+  rebuilt.applied = Index(header_.snapshots[group].index);
+  if (rebuilt.applied.none()) {
+    return rebuilt;
+  }
+  progress.begin("loading group " + std::to_string(group), groups_[group].snapshot_bytes);
+  rebuilt.machine->restore_begin();
+  RETURN_IF_ERROR(
+      read_blocks(groups_[group].snapshot, progress, [&](const Block& block) -> Result<bool> {
+        Reader reader(block.body);
+        if (block.position == 0) {
+          rebuilt.stamp = reader.stamp();  // the body of a snapshot begins with its timestamp
+        }
+        RETURN_IF_ERROR(rebuilt.machine->restore_piece(reader.rest()));
+        return true;
+      }));
+  RETURN_IF_ERROR(rebuilt.machine->restore_end());
+  return rebuilt;
+}
+
+// Passes each entry after `rebuilt.applied` to `on_entry`, which must apply it or end the replay.
+Status Plan::replay(uint32_t group, const Rebuilt& rebuilt, Progress& progress,
+                    const OnEntry& on_entry) const {
+  progress.begin("replaying the log of group " + std::to_string(group));
+  return read_blocks(groups_[group].log, progress, [&](const Block& block) -> Result<bool> {
+    const Result<std::vector<LogEntry>> entries = decode_entries(block.body);
+    RETURN_IF_ERROR(entries);
+    if (entries->size() != block.count || block.position > rebuilt.applied.value() + 1) {
+      return Status(Code::kCorrupted, "the files have changed during the restore");
+    }
+    for (uint64_t at = rebuilt.applied.value() + 1 - block.position; at < block.count; ++at) {
+      if (rebuilt.applied.value() >= end_.indexes[group]) {
+        return false;
+      }
+      if (Result<bool> goes_on = on_entry((*entries)[at]); !goes_on.ok() || !*goes_on) {
+        return goes_on;
+      }
+    }
+    return true;
   });
-  return read.code() == Code::kCorrupted ? Status::success() : read;
 }
 
 }  // namespace quorate::cli

@@ -1,120 +1,116 @@
 // SPDX-License-Identifier: Apache-2.0
-// Plan: selects the data that restores a cluster to a restore point (a time, or a revision in each
-// group): a base backup, the later changes up to that point, and the keyspaces and indexes that
-// existed then. Making a plan reads all these files once, so that damage is found before anything
-// is written to the cluster.
+// Plan: the blocks of a backup or an archive that lead to one moment, and the replay that turns
+// them into the state of each group. Making a plan verifies all these blocks, so that damage is
+// found before anything is written to a cluster.
 #pragma once
 
-#include <boost/json/object.hpp>
+#include <cstdint>
 #include <functional>
 #include <map>
+#include <memory>
 #include <optional>
 #include <string>
-#include <utility>
 #include <vector>
 
-#include "base/status.h"
 #include "programs/quorate/backup/archive.h"
+#include "programs/quorate/backup/backup_file.h"
+#include "programs/quorate/backup/progress.h"
 #include "programs/quorate/backup/restore_point.h"
+#include "state/group_machine.h"
 
 namespace quorate::cli {
 
-// A keyspace id, and the name of a key or an index in that keyspace.
-using PlacedKey = std::pair<uint64_t, std::string>;
+// The state of one group, rebuilt in this process.
+class Rebuilt final : private state::AnswerSink {
+ public:
+  // Creates an empty group.
+  explicit Rebuilt(uint32_t group);
 
-// Returns true if the entry is not a key but an internal table row, such as one element of a list
-// or a hash.
-[[nodiscard]] bool is_row(const boost::json::object& entry);
+  // Applies a command as a further entry, at the time `at` or later. Returns the encoded answer.
+  [[nodiscard]] std::string apply(state::ServiceId service, std::string_view command, Stamp at);
+  // REQUIRES: the group has this service.
+  template <class M>
+  [[nodiscard]] const M& service(state::ServiceId id) const {
+    return *state::typed<M>(machine->service(id));
+  }
+
+  std::unique_ptr<state::GroupMachine> machine;
+  Index applied;
+  Stamp stamp;
+
+ private:
+  void on_answer(size_t ordinal, const Status& status, std::string_view answer) override;
+
+  std::string answer_;
+};
 
 class Plan {
  public:
-  struct Wishes {
-    RestorePoint point = {};
-    std::optional<std::string> keyspace = {};  // if set, restore only this keyspace
-    // If the archive ends before `point`, plan as far as it reaches instead of failing.
-    bool takes_less = false;
-  };
-  // `path` is a backup file or an archive directory. Returns kCorrupted if data that is needed is
-  // damaged or missing. Returns kPreconditionFailed if the archive does not cover the restore
-  // point; the message says where the archive begins or ends.
-  [[nodiscard]] static Result<Plan> make(const std::string& path, const Wishes& wishes);
+  using Depth = BlockReader::Depth;
 
-  [[nodiscard]] const Contents& base() const { return base_; }
-  // Returns the keyspaces that existed at the restore point, in the format of GET /v1/keyspaces.
-  [[nodiscard]] std::vector<boost::json::object> keyspaces() const;
-  struct IndexWish {
-    uint64_t keyspace = 0;
-    boost::json::object body;  // the request body for POST /v1/kv:create_index
-  };
-  [[nodiscard]] std::vector<IndexWish> indexes() const;
-  // Returns the last revision of each group that the plan restores.
-  [[nodiscard]] const Revisions& through() const { return through_; }
-  // Returns the time of the newest change that the plan restores, or that of the base if later.
-  [[nodiscard]] uint64_t to_ms() const { return to_ms_; }
-  // Returns the time up to which the archive has the changes of all groups.
-  [[nodiscard]] uint64_t known_ms() const;
-  // With Wishes::takes_less, returns the reason why the plan ends before the restore point. Returns
-  // success if it reaches that point.
-  [[nodiscard]] const Status& shortfall() const { return shortfall_; }
+  // Plans the restore of a backup file, or of the archive in a directory, to `point`. A revision
+  // without a group refers to the keyspace `keyspace`.
+  [[nodiscard]] static Result<Plan> make(const std::string& path, const RestorePoint& point,
+                                         const std::string& keyspace, Progress& progress);
+  // Reads a backup file. The plan ends at the moment of that backup.
+  [[nodiscard]] static Result<Plan> of_base(const std::string& path, Depth depth,
+                                            Progress& progress);
+  // Adds the logs of the archive that follow the base with the number `base`, until the plan has
+  // reached `until_ms` or they end. Without `until_ms`, it fails unless they reach the end of the
+  // archive. The plan remains usable after a failure, up to as_of_ms().
+  [[nodiscard]] Status extend(const Archive& archive, uint64_t base,
+                              std::optional<uint64_t> until_ms, Depth depth, Progress& progress);
 
-  // replay() calls `see` for each entry of the base and then for each change. A later entry for a
-  // key replaces an earlier one. An entry is a JSON object with these fields:
-  //   - for a string: "key", "value" and, if it expires, "expires_at_ms";
-  //   - for a deleted key: "key" and "gone";
-  //   - for a collection: as for a string, but with "head" (its metadata) instead of "value";
-  //   - for an element of a collection: "row" instead of "key", and no keyspace.
-  using SeeEntry =
-      std::function<Status(uint64_t group, uint64_t keyspace, const boost::json::object& entry)>;
-  [[nodiscard]] Status replay(const SeeEntry& see) const;
+  [[nodiscard]] Result<Rebuilt> rebuild(uint32_t group, Progress& progress) const;
+
+  [[nodiscard]] const FileHeader& header() const { return header_; }
+  // The number of groups, including the meta group.
+  [[nodiscard]] uint32_t groups() const { return static_cast<uint32_t>(groups_.size()); }
+  [[nodiscard]] uint64_t as_of_ms() const { return limit_ms_.value_or(end_.at_ms); }
+  // False if the restore point consists of revisions, and has none for this group.
+  [[nodiscard]] bool is_exact(uint32_t group) const {
+    return revisions_.empty() || revisions_.contains(group);
+  }
 
  private:
-  struct Named {
-    std::map<uint64_t, boost::json::object> by_revision;  // each known version of the settings
-    uint64_t revision = 0;  // the version in effect at the restore point
-    bool exists = false;
+  struct Place {
+    uint32_t file = 0;  // a position in files_
+    uint64_t offset = 0;
   };
-  struct Touched {
-    uint64_t revision = 0;
-    uint64_t expires_at_ms = 0;  // 0: never
+  struct Group {
+    std::vector<Place> snapshot;
+    std::vector<Place> log;
+    uint64_t snapshot_bytes = 0;
+    uint64_t last_index = 0;  // the log has no gap up to here
   };
+  struct Revision {
+    uint64_t wanted = 0;
+    uint64_t exceeded_at = UINT64_MAX;  // the index of the entry that goes beyond it
+  };
+  using OnBlock = std::function<Result<bool>(const Block& block)>;
+  // Returns false to end the replay.
+  using OnEntry = std::function<Result<bool>(const LogEntry& entry)>;
 
-  [[nodiscard]] Status choose_base(const Archive& archive, const RestorePoint& point);
-  [[nodiscard]] Status take_base(Contents contents);
-  [[nodiscard]] Status read_trail(const Archive& archive, const RestorePoint& point);
-  void take_stretch(const Stretch& stretch, const boost::json::object& body,
-                    const RestorePoint& point);
-  void take_command(uint64_t group, const std::vector<boost::json::object>& changes,
-                    const RestorePoint& point);
-  void take_change(uint64_t group, const boost::json::object& change);
-  [[nodiscard]] Status check_reached(const RestorePoint& point, const Status& damage) const;
-  [[nodiscard]] bool has_reached(const RestorePoint& point, uint64_t group) const;
-  [[nodiscard]] uint64_t time_of(uint64_t group) const;
-  [[nodiscard]] Status choose_keyspace(const std::string& name, const RestorePoint& point);
-  void name_keyspace(const boost::json::object& keyspace, bool exists);
-  void name_databases();
-  [[nodiscard]] bool is_wanted(uint64_t keyspace) const;
-  [[nodiscard]] Status replay_base(const SeeEntry& see) const;
-  [[nodiscard]] Status replay_changes(const std::string& path, Revisions& done,
-                                      const SeeEntry& see) const;
-  [[nodiscard]] boost::json::object with_end(uint64_t keyspace, boost::json::object entry,
-                                             uint64_t revision) const;
+  [[nodiscard]] static Result<Plan> make_for_time(const Archive& archive,
+                                                  std::optional<uint64_t> at_ms, Progress& progress);
+  [[nodiscard]] bool add_block(const Block& block, Place place);
+  [[nodiscard]] Status add_log_file(const std::string& path, std::optional<uint64_t> until_ms,
+                                    Depth depth, Progress& progress);
+  [[nodiscard]] Status stop_at_revisions(const RestorePoint& point, const std::string& keyspace,
+                                         Progress& progress);
+  [[nodiscard]] Result<uint64_t> find_revision(uint32_t group, uint64_t wanted, Progress& progress);
+  [[nodiscard]] Status read_blocks(const std::vector<Place>& places, Progress& progress,
+                                   const OnBlock& on_block) const;
+  [[nodiscard]] Result<Rebuilt> load_snapshot(uint32_t group, Progress& progress) const;
+  [[nodiscard]] Status replay(uint32_t group, const Rebuilt& rebuilt, Progress& progress,
+                              const OnEntry& on_entry) const;
 
-  Contents base_;
-  std::vector<std::string> changes_;  // paths of the files of changes, in order
-  Revisions through_;
-  Revisions seen_;                        // the files have no gap up to these revisions
-  std::map<uint64_t, uint64_t> times_;    // per group, the time up to which changes are known
-  std::map<uint64_t, std::string> gaps_;  // for each group with a gap, the error message
-  std::map<uint64_t, bool> passed_;       // true once a change after the restore point was read
-  // For each group, the changes read so far of a command whose last change is still to come.
-  std::map<uint64_t, std::vector<boost::json::object>> begun_;
-  uint64_t to_ms_ = 0;
-  Status shortfall_;
-  std::map<uint64_t, Named> keyspaces_;
-  std::map<PlacedKey, boost::json::object> indexes_;
-  // Keys whose last change before the restore point was a touch, which sets only the expiry time.
-  std::map<PlacedKey, Touched> touched_;
-  std::optional<uint64_t> only_;  // if set, the id of the only keyspace to restore
+  FileHeader header_;  // of the base
+  std::vector<std::string> files_;
+  std::vector<Group> groups_;
+  Position end_;                      // no entry beyond it is applied
+  std::optional<uint64_t> limit_ms_;  // nor one with a later timestamp
+  std::map<uint32_t, Revision> revisions_;
 };
 
 }  // namespace quorate::cli

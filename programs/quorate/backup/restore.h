@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// quorate restore: writes the data that a Plan (plan.h) selects from a backup into a cluster.
+// quorate restore: rebuilds the groups of a backup in this process (plan.h), one at a time. An empty
+// cluster of the same shape gets their images (state/restore.h). Any other gets a copy (copy.h).
 #pragma once
 
 #include "cli/session.h"
@@ -7,8 +8,5 @@
 namespace quorate::cli {
 
 [[nodiscard]] Exit restore(Session& session);
-
-// Returns a text such as ", 2 queues with 40 messages", or "" if `queues` is 0.
-[[nodiscard]] std::string describe_queues(uint64_t queues, uint64_t messages);
 
 }  // namespace quorate::cli

@@ -71,8 +71,6 @@ class KvRows {
   [[nodiscard]] Status get(const Asked& asked, const Responder& responder);
 
   // These two serve backups: they read all data, and all recent changes, of one group.
-  [[nodiscard]] Status dump(const Asked& asked, const Responder& responder);
-  [[nodiscard]] Status trail(const Asked& asked, const Responder& responder);
 
   [[nodiscard]] Status commands(const Asked& asked, const Responder& responder);
   [[nodiscard]] Status txn(const Asked& asked, const Responder& responder);
@@ -293,7 +291,6 @@ constexpr Parameter kWatch[] = {
 constexpr Parameter kTxn[] = {kFence, kFenceDomain, kKeyspace, kKeyParameter, kTimeoutParameter};
 constexpr Parameter kCommands[] = {kConsistency, kBound, kKeyspace, kKeyParameter,
                                    kTimeoutParameter};
-constexpr Parameter kDump[] = {kConsistency, kBound, kTimeoutParameter};
 
 constexpr std::string_view kItem =
     R"({"key":"a","value":"1","version":1,"created":7,"modified":7,"bytes":1,)"
@@ -358,27 +355,6 @@ constexpr KvRoute kKvRoutes[] = {
                 R"("group":3,"cursor":"3:8"})"}),
      &KvRows::watch},
     declared<kv::Scan, &kv::Api::scan>(),
-    {reading({Method::kPost, "/v1/kv:dump", kKvGroup,
-              "Read one page of a group's data in all keyspaces, for backups. Repeat with the "
-              "cursor until complete is true. Applying all entries in order gives the state of the "
-              "group at the last page's revision. After precondition_failed, start again.",
-              kDump, Body::kJson, R"({"group":1})",
-              R"({"complete":false,"revision":9,"at_ms":1700000000000,"cursor":"BQ==",)"
-              R"("entries":[{"keyspace":0,"key":"a",)"
-              R"("value":"1","version":1},{"keyspace":0,"key":"b","gone":true}]})",
-              Access::kAdmin, R"({"cursor":"BQ=="})"}),
-     &KvRows::dump},
-    {reading({Method::kPost, "/v1/kv:trail", kKvGroup,
-              "Read the changes of one group after a revision, for backup archives. They cover all "
-              "keyspaces, in order and with timestamps: puts, deletes, expirations, touches, and "
-              "keyspace and index settings. To continue, pass the returned through as after. "
-              "precondition_failed means that the revision is older than the history.",
-              kDump, Body::kJson, R"({"group":1,"after":9})",
-              R"({"through":10,"revision":10,"at_ms":1700000000000,"changes":[)"
-              R"({"type":"put","keyspace":0,"revision":10,"at_ms":1700000000000,"key":"a",)"
-              R"("value":"2","version":2}]})",
-              Access::kAdmin, R"({"limit":1000})"}),
-     &KvRows::trail},
     {{.method = Method::kPost,
       .pattern = "/v1/kv:commands",
       .group = kKvGroup,
@@ -679,166 +655,6 @@ void KvRows::send_item(const kv::Get& get, const Responder& responder, Status st
   if (!status.ok()) {
     fail_from(responder, status, origin);
   }
-}
-
-// ---- backups: the contents of a group, page by page, and its changes ----------------------------
-
-namespace {
-
-// The size of a page of a dump or trail. Base64 makes it a third larger, and the response must stay
-// below the size limit of clients.
-constexpr uint64_t kDumpPageBytes = 4 * 1024 * 1024;
-
-// Returns the cursor for the next page, which is the next Dump query, encoded and in base64.
-std::string cursor_of(const kv::Dumped& dumped) {
-  std::string bytes;
-  kv::encode(kv::Query(kv::Dump{.after = dumped.after,
-                                .is_behind = true,
-                                .is_done = dumped.is_done,
-                                .since = dumped.since,
-                                .bytes_max = kDumpPageBytes}),
-             bytes);
-  return base64_encode(bytes);
-}
-
-// Decodes the cursor that cursor_of() made, or returns the query for the first page if there is
-// none. The result points into `bytes`.
-Result<kv::Dump> read_cursor(const std::optional<std::string>& text, std::string& bytes) {
-  if (!text.has_value()) {
-    return kv::Dump{.bytes_max = kDumpPageBytes};
-  }
-  bytes = base64_decode(*text).value_or("");
-  Result<kv::Query> query = kv::decode_query(bytes);
-  if (!query.ok() || !std::holds_alternative<kv::Dump>(*query)) {
-    return Status(Code::kInvalidArgument, "'cursor' must be the cursor of the previous page");
-  }
-  return std::get<kv::Dump>(*query);
-}
-
-// Writes the stored value of a key. For a collection, that is an internal record (its head). It
-// goes into the field "head" instead of "value", so that no client mistakes it for a string.
-void write_stored(redis::Type type, std::string_view value, JsonWriter& json) {
-  write_bytes(type == redis::Type::kString ? "value" : "head", value, json);
-  if (type != redis::Type::kString) {
-    json.field("key_type", redis::name_of(type));
-  }
-}
-
-void write_entry(const kv::Dumped::Entry& entry, JsonWriter& json) {
-  json.begin_object();
-  if (!entry.is_row) {
-    json.field("keyspace", entry.keyspace.value());
-  }
-  write_bytes(entry.is_row ? "row" : "key", entry.key, json);
-  if (!entry.item.found()) {
-    json.field("gone", true).end_object();
-    return;
-  }
-  write_stored(entry.item.type, entry.item.value, json);
-  if (!entry.is_row) {
-    json.field("version", entry.item.version);
-  }
-  if (entry.item.expires != Stamp::never()) {
-    json.field("expires_at_ms", entry.item.expires.millis());
-  }
-  json.end_object();
-}
-
-// Reads the number of a group that holds keys.
-Result<GroupId> read_group(const boost::json::object& body, uint64_t groups) {
-  const Result<std::optional<uint64_t>> group = number_field(body, "group");
-  RETURN_IF_ERROR(group);
-  if (group->value_or(0) == 0 || **group > groups) {
-    return Status(Code::kInvalidArgument, "'group' must be the number of a group that holds keys");
-  }
-  return GroupId(static_cast<uint32_t>(**group));
-}
-
-void write_entry(const kv::Trailed::Entry& entry, JsonWriter& json) {
-  using Kind = kv::Change::Kind;
-  const kv::Change& change = entry.change;
-  json.begin_object().field("type", name_of(change.kind));
-  json.field("keyspace", entry.keyspace.value());
-  json.field("revision", change.revision.value()).field("at_ms", entry.at.millis());
-  if (change.kind == Kind::kIndex || change.kind == Kind::kUnindex) {
-    write_bytes("index", change.key, json);
-  } else if (change.kind == Kind::kRow || change.kind == Kind::kUnrow) {
-    write_bytes("row", change.key, json);
-  } else if (!change.key.empty()) {
-    write_bytes("key", change.key, json);
-  }
-  if (change.kind == Kind::kIndex) {
-    write_bytes("field", change.value, json);
-    json.field("unique", change.version != 0);
-  } else if (change.kind == Kind::kPut || change.kind == Kind::kRow) {
-    write_stored(change.type, change.value, json);
-  }
-  if (change.kind == Kind::kPut || change.kind == Kind::kTouch) {
-    json.field("version", change.version);
-  } else if (change.kind == Kind::kSettle) {
-    json.field("settings", change.version);
-  }
-  if (entry.expires != Stamp::never()) {
-    json.field("expires_at_ms", entry.expires.millis());
-  }
-  if (entry.has_more) {
-    json.field("more", true);
-  }
-  json.end_object();
-}
-
-}  // namespace
-
-// Returns the changes of one group in all keyspaces. The router has already checked that the caller
-// is an administrator.
-Status KvRows::trail(const Asked& asked, const Responder& responder) {
-  Reading read;
-  const kv::ReadOptions options = read(read_read_options(asked.request));
-  const auto body = read(read_body(asked.request, {"group", "after", "limit"}));
-  const GroupId group = read(read_group(body, api_.proposer().groups()));
-  const auto after = read(number_field(body, "after"));
-  const uint64_t limit = read(number_field(body, "limit")).value_or(0);
-  RETURN_IF_ERROR(read.status());
-  if (!after) {
-    return Status(Code::kInvalidArgument, "'after' must be a revision of the group");
-  }
-  const kv::Trail trail{.after = Revision(*after), .limit = limit, .bytes_max = kDumpPageBytes};
-  api_.trail(
-      group, trail, options,
-      answer<kv::Trailed>(responder, [](const kv::Trailed& trailed, JsonWriter& json, Stamp) {
-        json.field("through", trailed.through.value());
-        json.field("revision", trailed.revision.value());
-        json.field("at_ms", trailed.at.millis());
-        json.key("changes").begin_array();
-        for (const kv::Trailed::Entry& entry : trailed.entries) {
-          write_entry(entry, json);
-        }
-        json.end_array();
-      }));
-  return Status::success();
-}
-
-Status KvRows::dump(const Asked& asked, const Responder& responder) {
-  Reading read;
-  const kv::ReadOptions options = read(read_read_options(asked.request));
-  const auto body = read(read_body(asked.request, {"group", "cursor"}));
-  const GroupId group = read(read_group(body, api_.proposer().groups()));
-  std::string bytes;
-  const kv::Dump dump = read(read_cursor(read(text_field(body, "cursor")), bytes));
-  RETURN_IF_ERROR(read.status());
-  api_.dump(group, dump, options,
-            answer<kv::Dumped>(responder, [](const kv::Dumped& dumped, JsonWriter& json, Stamp) {
-              json.field("complete", dumped.is_done && dumped.since == dumped.revision);
-              json.field("revision", dumped.since.value());
-              json.field("at_ms", dumped.at.millis());
-              json.field("cursor", std::string_view(cursor_of(dumped)));
-              json.key("entries").begin_array();
-              for (const kv::Dumped::Entry& entry : dumped.entries) {
-                write_entry(entry, json);
-              }
-              json.end_array();
-            }));
-  return Status::success();
 }
 
 // ---- transactions -------------------------------------------------------------------------------

@@ -31,32 +31,6 @@ TEST_F(KeyspacesOverHttp, one_is_made_used_changed_and_dropped) {
   EXPECT_EQ(say(Method::kPut, "/v1/kv/c?keyspace=orders", "1").status, 404);
 }
 
-TEST_F(KeyspacesOverHttp, a_trail_tells_all_that_changed_in_a_group) {
-  say(Method::kPost, "/v1/keyspaces", R"({"name":"one","keys_max":9})");
-  say(Method::kPut, "/v1/kv/k?keyspace=one", "v");
-  const Response made = say(Method::kPost, "/v1/kv/k/touch?keyspace=one&ttl=1h");
-  ASSERT_EQ(made.status, 200) << made.body;
-  say(Method::kPost, "/v1/kv:create_index?keyspace=one", R"({"index":"i","field":"f"})");
-  say(Method::kDelete, "/v1/kv/k?keyspace=one");
-  std::string types;
-  for (int group = 1; group <= 2; ++group) {
-    const Response trail =
-        say(Method::kPost, "/v1/kv:trail", R"({"after":0,"group":)" + std::to_string(group) + "}");
-    ASSERT_EQ(trail.status, 200) << trail.body;
-    const boost::json::value body = boost::json::parse(trail.body);
-    EXPECT_EQ(body.at("through"), body.at("revision"));
-    for (const boost::json::value& change : body.at("changes").as_array()) {
-      types += std::string(change.at("type").as_string()) + " ";
-      EXPECT_GT(change.at("at_ms").as_int64(), 0);
-      EXPECT_EQ(change.at("type") == "touch", change.as_object().contains("expires_at_ms"));
-    }
-  }
-  EXPECT_EQ(types, "settle settle put touch index delete ");
-  EXPECT_EQ(say(Method::kPost, "/v1/kv:trail", R"({"group":1})").status, 400);
-  EXPECT_EQ(say(Method::kPost, "/v1/kv:trail", R"({"group":99,"after":0})").status, 400);
-  EXPECT_EQ(say(Method::kPost, "/v1/kv:trail", R"({"group":1,"after":99})").status, 400);
-}
-
 TEST_F(KeyspacesOverHttp, every_verb_takes_one) {
   say(Method::kPost, "/v1/keyspaces", R"({"name":"s","partitions":2})");
   const std::string in = "?keyspace=s";
@@ -86,37 +60,6 @@ TEST_F(KeyspacesOverHttp, one_partition_takes_transactions_and_revisions_over_al
   const auto watch = begin(router_, Method::kGet, "/v1/kv:watch?keyspace=one&after=1");
   timer_.fire(50);
   EXPECT_NE(watch->caught->bytes.find("\"revision\":3"), std::string::npos);
-}
-
-TEST_F(KeyspacesOverHttp, a_group_is_dumped_with_all_its_keyspaces) {
-  say(Method::kPost, "/v1/keyspaces", R"({"name":"a","partitions":2})");
-  for (const char* target : {"/v1/kv/1", "/v1/kv/2?ttl=10s", "/v1/kv/3?keyspace=a"}) {
-    say(Method::kPut, target, target);
-  }
-  size_t entries = 0;
-  for (int group = 1; group <= 2; ++group) {
-    boost::json::object query = {{"group", group}};
-    for (bool complete = false; !complete;) {
-      const Response page = say(Method::kPost, "/v1/kv:dump", boost::json::serialize(query));
-      ASSERT_EQ(page.status, 200) << page.body;
-      const boost::json::value body = boost::json::parse(page.body);
-      entries += body.at("entries").as_array().size();
-      complete = body.at("complete").as_bool();
-      query["cursor"] = body.at("cursor");
-    }
-  }
-  EXPECT_EQ(entries, 3u);
-  for (const char* wrong : {"{}", R"({"group":0})", R"({"group":3})", R"({"group":1,"cursor":"x"})",
-                            R"({"group":1,"cursor":"AAA="})"}) {
-    EXPECT_EQ(say(Method::kPost, "/v1/kv:dump", wrong).status, 400) << wrong;
-  }
-}
-
-TEST_F(KeyspacesOverHttp, backups_and_archives_only_read) {
-  for (const Router::Route& route : router_.routes()) {
-    const std::string_view pattern = route.text.pattern;
-    EXPECT_EQ(route.text.reads, pattern == "/v1/kv:dump" || pattern == "/v1/kv:trail") << pattern;
-  }
 }
 
 TEST_F(KeyspacesOverHttp, wrong_requests_are_refused) {

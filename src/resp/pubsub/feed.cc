@@ -143,23 +143,22 @@ void Feed::read_replica(GroupId group, const kv::State& state, Revision after) {
   kv::Trailed page{.through = after, .revision = end};
   std::deque<std::string> texts;
   kv::PageRoom room(kPageBytes);
-  history.visit(after, [&](const kv::History::Entry& entry) {
+  const bool is_complete = history.visit(after, [&](const kv::History::Entry& entry) {
     kv::Change change = entry.change;
     const std::string_view value = is_message(change.kind) ? change.value : "";
     if (!room.try_reserve(kPageBytes / kPageChanges + change.key.size() + value.size())) {
       return false;
     }
     page.through = change.revision;
-    if (change.kind != kv::Change::Kind::kRow && change.kind != kv::Change::Kind::kUnrow) {
       const std::string_view text = texts.emplace_back(change.key).append(value);
       change.value = text.substr(change.key.size());
       change.key = text.substr(0, change.key.size());
       change.previous = {};
       change.had_previous = false;
       page.entries.push_back({entry.keyspace, change});
-    }
     return true;
   });
+  page.through = is_complete ? end : page.through;
   deliver(group, after, page);
 }
 
@@ -179,7 +178,7 @@ void Feed::ask_leader(GroupId group, Revision after) {
     }
     end_question(group, page.ok());
   };
-  kv_.trail(group, {after, kPageChanges, kPageBytes, true, only_messages_},
+  kv_.trail(group, {after, kPageChanges, kPageBytes, only_messages_},
             {.mode = state::kWithNotification}, lifetime_.guard(on_answer));
 }
 

@@ -85,6 +85,9 @@ std::string Console::answer(std::string_view question) const {
       question.starts_with(static_cast<char>(kAsksForCursor))) {
     return redis_ ? redis_(question) : "";
   }
+  if (question.starts_with(static_cast<char>(kAsksForBackup))) {
+    return backups_ ? backups_(question) : "";
+  }
   if (question.starts_with(static_cast<char>(kAsksForMetrics))) {
     std::string text;
     admin_.metrics().write(text);

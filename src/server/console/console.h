@@ -38,6 +38,10 @@ class Console {
   // Sets the handler for other nodes' requests about this node's Redis clients: the lines of CLIENT
   // LIST (kAsksForClients), and the position of a SCAN cursor (kAsksForCursor).
   void set_redis(std::function<std::string(std::string_view)> redis) { redis_ = std::move(redis); }
+  // Sets the handler for other nodes' requests for snapshots and log entries (kAsksForBackup).
+  void set_backups(std::function<std::string(std::string_view)> backups) {
+    backups_ = std::move(backups);
+  }
   // Adds the console's routes to `router`.
   void bind(http::Router& router) {
     live_.bind(router);
@@ -67,6 +71,7 @@ class Console {
   Live live_;
   BusyLocks busy_locks_;
   std::function<std::string(std::string_view)> redis_;
+  std::function<std::string(std::string_view)> backups_;
 };
 
 }  // namespace quorate::server

@@ -60,6 +60,7 @@ inline constexpr uint8_t kAsksForTransfer = 3;  // transfer.h
 inline constexpr uint8_t kAsksForClients = 5;   // the lines of CLIENT LIST
 inline constexpr uint8_t kAsksForMetrics = 6;   // the text for Prometheus
 inline constexpr uint8_t kAsksForCursor = 7;    // a SCAN cursor (u64); returns its position
+inline constexpr uint8_t kAsksForBackup = 32;  // server/backup/backups.h
 // Kind 4 is kAsksForCache (server/node_caches.h).
 
 struct SampleQuestion {

@@ -53,6 +53,7 @@ bool is_free_for_new(const Lock& lock, const Acquire::Item& item) {
 }  // namespace
 
 Answer State::apply(const Command& command, const ApplyContext& context) {
+  numbers_.last_token = std::max(numbers_.last_token, Token(context.token_floor));
   Answer answer = std::visit([&](const auto& fields) { return run(fields, context); }, command);
   grant_waiters(context.at);
   return answer;

@@ -87,6 +87,7 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
     return table_.restore_piece(piece, this);
   }
   [[nodiscard]] Status restore_end() { return table_.restore_end(); }
+  [[nodiscard]] bool is_in_use() const { return holds_ > 0; }
   [[nodiscard]] uint64_t digest() const;
   void check_invariants() const;
   [[nodiscard]] uint64_t work() const { return table_.work(); }

@@ -62,6 +62,7 @@ struct Restore {
                                      "Append the messages of a backup to a queue. They keep their "
                                      "numbers if the queue has not used those yet.",
                                  .rights = rights::kAdmin,
+                                 .http = "POST /v1/queues/{queue...}/restore",
                                  .word = "-"};
   // The maximum is half the range of an id, so that ids assigned after a restore cannot overflow.
   static constexpr Rule kNumber = {.max = INT64_MAX,

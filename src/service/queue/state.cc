@@ -387,6 +387,9 @@ Answer State::run(const Consume& command, const ApplyContext& context) {
     const Course before = course_of(*queue, id);
     ++queue->counts().delivered;
     queue->counts().redelivered += before.deliveries == 0 ? 0 : 1;
+    // After a restore, no receipt of the old cluster may match a new delivery.
+    queue->record.last_delivery =
+        std::max(queue->record.last_delivery, DeliveryNumber(context.token_floor));
     const Course course = {.state = MessageState::kInFlight,
                            .deliveries = before.deliveries + 1,
                            .delivery = ++queue->record.last_delivery,

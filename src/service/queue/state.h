@@ -90,6 +90,7 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   void restore_begin() override;
   [[nodiscard]] Status restore_piece(std::string_view piece);
   [[nodiscard]] Status restore_end();
+  [[nodiscard]] bool is_in_use() const { return !queues_.empty(); }
   [[nodiscard]] uint64_t digest() const { return table_.digest(); }
   void check_invariants() const;
   [[nodiscard]] uint64_t work() const { return table_.work(); }

@@ -76,6 +76,7 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
     return table_.restore_piece(piece, this);
   }
   [[nodiscard]] Status restore_end();
+  [[nodiscard]] bool is_in_use() const { return !book_.runs().empty(); }
   [[nodiscard]] uint64_t digest() const { return table_.digest(); }
   void check_invariants() const;
   [[nodiscard]] uint64_t work() const { return table_.work(); }

@@ -1,0 +1,337 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/quorate/backup/archiver.h"
+
+#include <sys/file.h>
+
+#include <algorithm>
+#include <boost/json/serialize.hpp>
+#include <filesystem>
+#include <thread>
+
+#include "base/text.h"
+#include "programs/quorate/backup/plan.h"
+
+namespace quorate::cli {
+namespace {
+
+constexpr std::chrono::milliseconds kAskInterval{500};
+constexpr std::chrono::milliseconds kSyncInterval{400};
+constexpr std::chrono::seconds kReportInterval{10};
+constexpr std::chrono::milliseconds kRetryPause{500};
+// The log and a base backup take turns for this long, so that neither starves the other.
+constexpr std::chrono::milliseconds kTurnLength{100};
+// A new log file is started at this size, so that tools which copy the archive skip the old ones.
+constexpr uint64_t kLogFileBytesMax = 64ull * 1024 * 1024;
+
+}  // namespace
+
+Status Archiver::run(const volatile bool& stop) {
+  RETURN_IF_ERROR(open());
+  bool is_waiting = false;
+  while (!stop) {
+    const Result<bool> is_idle = turn();
+    if (!is_idle.ok()) {
+      roll_back();
+      if (options_.once || row_of(is_idle.status().code()).retry == Retry::kNo) {
+        return is_idle.status();
+      }
+      if (!std::exchange(is_waiting, true)) {
+        say("waiting", is_idle.status().to_string());
+      }
+      std::this_thread::sleep_for(kRetryPause);
+    } else if (*is_idle && options_.once) {
+      break;
+    } else if (*is_idle) {
+      if (is_waiting && archive_.archived->reached.at_ms == written_.reached.at_ms) {
+        is_waiting = false;
+        say("following", "the archive is up to date again");
+      }
+      std::this_thread::sleep_until(ask_at_);
+    }
+  }
+  base_.reset();
+  if (needs_timeline_) {
+    return gap_;
+  }
+  RETURN_IF_ERROR(sync());
+  RETURN_IF_ERROR(report());
+  RETURN_IF_ERROR(prune());
+  if (base_ms_ != 0) {
+    say("archived", "up to " + time_text(std::max(written_.reached.at_ms, base_ms_)));
+  }
+  return options_.once ? gap_ : Status::success();
+}
+
+Status Archiver::open() {
+  std::error_code error;
+  std::filesystem::create_directories(options_.directory, error);
+  Result<File> lock = create_file(options_.directory + "/lock");
+  RETURN_IF_ERROR(lock);
+  lock_ = std::move(*lock);
+  if (::flock(::fileno(lock_.get()), LOCK_EX | LOCK_NB) != 0) {
+    return Status(Code::kAlreadyExists, "another archiver is writing to " + options_.directory);
+  }
+  for (std::filesystem::directory_iterator at(options_.directory, error), end; !error && at != end;
+       at.increment(error)) {
+    if (at->path().filename().string().starts_with("base-") && at->path().extension() == ".part") {
+      (void)std::remove(at->path().c_str());  // an earlier archiver was killed during a backup
+    }
+  }
+  Result<Archive> archive = Archive::open(options_.directory);
+  RETURN_IF_ERROR(archive);
+  archive_ = std::move(*archive);
+  written_ = archive_.archived.value_or(Archived());
+  needs_timeline_ = !archive_.archived.has_value();
+  return check_files();
+}
+
+// Makes sure that the newest base and the logs after it are there, without reading their data.
+Status Archiver::check_files() {
+  if (archive_.bases.empty()) {
+    return Status::success();
+  }
+  const auto& [number, path] = *archive_.bases.rbegin();
+  Result<Plan> plan = Plan::of_base(path, Plan::Depth::kSkip, silent_);
+  if (plan.status().code() == Code::kPreconditionFailed) {
+    return plan.status();
+  }
+  if (!plan.ok()) {
+    say("damaged", plan.status().message() + ". Starting a new base backup");
+    return Status::success();
+  }
+  written_.cluster = plan->header().cluster;
+  if (archive_.archived.has_value() && plan->header().timeline != written_.timeline) {
+    return Status::success();  // the gap is known, and the base after it was interrupted
+  }
+  base_ms_ = plan->header().position.at_ms;
+  if (const Status status = plan->extend(archive_, number, {}, Plan::Depth::kSkip, silent_);
+      !status.ok()) {
+    note_gap(status.message());
+  }
+  return Status::success();
+}
+
+Result<bool> Archiver::turn() {
+  const bool is_done = options_.once && marks_ > 0 && !needs_timeline_;
+  if (!target_.has_value() && !is_done && (needs_timeline_ || Clock::now() >= ask_at_)) {
+    RETURN_IF_ERROR(ask_target());
+  }
+  RETURN_IF_ERROR(copy_log());
+  if (needs_timeline_) {
+    return false;
+  }
+  if (Clock::now() >= sync_at_) {
+    RETURN_IF_ERROR(sync());
+  }
+  if (Clock::now() >= report_at_) {
+    RETURN_IF_ERROR(report());
+    RETURN_IF_ERROR(prune());
+  }
+  RETURN_IF_ERROR(copy_base());
+  return !target_.has_value() && base_ == nullptr && base_ms_ != 0 && marks_ > 0;
+}
+
+// ---- the log ------------------------------------------------------------------------------------
+
+Status Archiver::ask_target() {
+  ask_at_ = Clock::now() + kAskInterval;
+  const Result<FileHeader> cluster = ask_position(session_);
+  RETURN_IF_ERROR(cluster);
+  if (!written_.cluster.empty() && written_.cluster != cluster->cluster) {
+    return Status(Code::kPreconditionFailed,
+                  options_.directory +
+                      " is the archive of another cluster. A restored cluster needs a new archive");
+  }
+  if (!needs_timeline_ &&
+      !std::ranges::equal(written_.reached.indexes, cluster->position.indexes, std::less_equal())) {
+    note_gap("the cluster has lost writes that the archive contains");
+  }
+  if (needs_timeline_) {
+    RETURN_IF_ERROR(begin_timeline(*cluster));
+  }
+  target_ = cluster->position;
+  return Status::success();
+}
+
+Status Archiver::begin_timeline(const FileHeader& cluster) {
+  constexpr size_t kNameBytes = 12;
+  RETURN_IF_ERROR(sync());
+  log_.reset();
+  base_.reset();
+  base_ms_ = 0;
+  marks_ = 0;
+  Archived begun{.cluster = cluster.cluster,
+                 .name = written_.name,
+                 .timeline = random_id(),
+                 .gap_ms = gap_.ok() ? written_.gap_ms : cluster.position.at_ms,
+                 .reached = cluster.position,
+                 .stamps = std::vector<uint64_t>(cluster.position.indexes.size())};
+  if (begun.name.empty()) {
+    begun.name = client::new_idempotency_key().substr(0, kNameBytes);
+  }
+  RETURN_IF_ERROR(archive_.save(begun));
+  written_ = begun;
+  needs_timeline_ = false;
+  RETURN_IF_ERROR(report());
+  say("archive", "the cluster keeps its log for this archive, under the name " + written_.name);
+  return Status::success();
+}
+
+// Nothing that could be restored is lost if the timeline has no base yet.
+void Archiver::note_gap(const std::string& why) {
+  if (base_ms_ != 0) {
+    gap_ = Status(Code::kCorrupted, why);
+    say("gap", why + ". Starting a new base backup");
+  }
+  needs_timeline_ = true;
+  target_.reset();
+}
+
+Status Archiver::copy_log() {
+  const Clock::time_point turn_end = Clock::now() + kTurnLength;
+  while (target_.has_value() && Clock::now() < turn_end) {
+    bool is_reached = true;
+    for (uint32_t group = 0; group < target_->indexes.size(); ++group) {
+      uint64_t& index = written_.reached.indexes[group];
+      if (index >= target_->indexes[group]) {
+        continue;
+      }
+      Target target("/cluster/backup/log");
+      target.add("group", std::to_string(group));
+      target.add("stamp", std::to_string(written_.stamps[group]));
+      const Result<LogPage> page = ask_log(session_, target, group, index, target_->indexes[group]);
+      if (page.status().code() == Code::kPreconditionFailed ||
+          page.status().code() == Code::kCorrupted) {
+        note_gap("the archive has a gap after " + time_text(written_.reached.at_ms) + ": " +
+                 page.status().message());
+        return Status::success();
+      }
+      RETURN_IF_ERROR(page);
+      RETURN_IF_ERROR(write(page->block));
+      index += page->block.count;
+      written_.stamps[group] = static_cast<uint64_t>(page->last_at.micros());
+      is_reached = is_reached && index >= target_->indexes[group];
+    }
+    if (is_reached) {
+      RETURN_IF_ERROR(
+          write({.kind = BlockKind::kMark, .body = boost::json::serialize(target_->to_json())}));
+      written_.reached.at_ms = std::max(written_.reached.at_ms, target_->at_ms);
+      target_.reset();
+      ++marks_;
+    }
+  }
+  return Status::success();
+}
+
+Status Archiver::write(const Block& block) {
+  if (!log_.has_value()) {
+    Result<BlockWriter> file =
+        BlockWriter::create(archive_.new_log_path(), BlockWriter::Mode::kGrowing);
+    RETURN_IF_ERROR(file);
+    log_.emplace(std::move(*file));
+    RETURN_IF_ERROR(
+        log_->write_header({.cluster = written_.cluster, .timeline = written_.timeline}));
+  }
+  return log_->write(block);
+}
+
+Status Archiver::sync() {
+  sync_at_ = Clock::now() + kSyncInterval;
+  if (!log_.has_value()) {
+    return Status::success();
+  }
+  RETURN_IF_ERROR(log_->sync());
+  RETURN_IF_ERROR(archive_.save(written_));
+  if (log_->bytes() >= kLogFileBytesMax) {
+    log_.reset();
+  }
+  return Status::success();
+}
+
+Status Archiver::report() {
+  boost::json::object body = archive_.archived->reached.to_json();
+  body["gap_ms"] = archive_.archived->gap_ms;
+  const Result<client::Answer> answer =
+      session_.call({.method = "PUT",
+                     .target = "/cluster/backup/archives/" + percent_encode(written_.name),
+                     .body = boost::json::serialize(body)});
+  // These two mean that an earlier attempt has arrived at the same time.
+  const Code code = answer.status().code();
+  if (code == Code::kPreconditionFailed || code == Code::kAlreadyExists) {
+    return Status::success();
+  }
+  report_at_ = answer.ok() ? Clock::now() + kReportInterval : report_at_;
+  return answer.status();
+}
+
+// After a failed write or sync, the end of the file cannot be trusted. So the next file repeats
+// everything since the last sync.
+void Archiver::roll_back() {
+  log_.reset();
+  base_.reset();
+  target_.reset();
+  marks_ = 0;
+  written_ = archive_.archived.value_or(written_);
+}
+
+// ---- base backups -------------------------------------------------------------------------------
+
+Status Archiver::copy_base() {
+  const bool is_due = base_ms_ == 0 || written_.reached.at_ms >= base_ms_ + options_.base_every_ms;
+  if (base_ == nullptr && is_due) {
+    RETURN_IF_ERROR(sync());
+    log_.reset();
+    base_path_ = archive_.new_base_path();
+    Result<BlockWriter> file = BlockWriter::create(base_path_, BlockWriter::Mode::kWhole);
+    RETURN_IF_ERROR(file);
+    base_ = std::make_unique<BackupJob>(session_, std::move(*file),
+                                        BackupJob::Options{.timeline = written_.timeline}, silent_);
+  }
+  for (const auto turn_end = Clock::now() + kTurnLength; base_ != nullptr && Clock::now() < turn_end;) {
+    const Result<bool> is_complete = base_->step();
+    const Code code = is_complete.status().code();
+    if (code == Code::kNotFound || code == Code::kPreconditionFailed || code == Code::kCorrupted) {
+      // A node has lost a snapshot or the log after it. Another attempt gets a new snapshot.
+      return Status(Code::kUnavailable, is_complete.status().message());
+    }
+    RETURN_IF_ERROR(is_complete);
+    if (*is_complete) {
+      base_ms_ = base_->at_ms();
+      say("base", base_path_ + ", " + size_text(base_->bytes()) + ", as of " + time_text(base_ms_));
+      base_.reset();
+      (void)session_.call({.method = "POST", .target = "/cluster/backups"});
+    }
+  }
+  return Status::success();
+}
+
+// Keeps the newest base that is older than the period, and everything after it. The oldest files go
+// first, so that an interruption leaves no gap.
+Status Archiver::prune() {
+  if (options_.keep_ms == 0 || written_.reached.at_ms < options_.keep_ms) {
+    return Status::success();
+  }
+  Result<Archive> files = Archive::open(options_.directory);
+  RETURN_IF_ERROR(files);
+  uint64_t first_kept = 0;
+  for (const auto& [number, path] : files->bases) {
+    const Result<BlockReader> base = BlockReader::open(path);
+    if (base.ok() && base->header().position.at_ms <= written_.reached.at_ms - options_.keep_ms) {
+      first_kept = number;
+    }
+  }
+  files->bases.merge(files->logs);
+  for (const auto& [number, path] : files->bases) {
+    if (number < first_kept && std::remove(path.c_str()) != 0) {
+      return write_error(path);
+    }
+  }
+  return Status::success();
+}
+
+void Archiver::say(const std::string& event, const std::string& text) {
+  const boost::json::object line = {{"event", event}, {"text", text}};
+  session_.print((session_.json() ? boost::json::serialize(line) : event + ": " + text) + "\n");
+}
+
+}  // namespace quorate::cli

@@ -1,0 +1,78 @@
+// SPDX-License-Identifier: Apache-2.0
+// Archiver: keeps an archive up to date. It copies the committed log of every group, takes a new
+// base backup now and then, and removes what is no longer needed.
+//
+// It asks the cluster for its position, copies the logs up to there, and writes that position as a
+// mark. Only what has been synced is reported to the cluster, which keeps the log after it.
+//
+//   1. The file `archived` never names an entry that is not durable in a log file.
+//   2. The entries after a base are in log files with higher numbers.
+//   3. If entries are lost, the archiver says so and begins a new timeline with a new base.
+#pragma once
+
+#include <chrono>
+#include <cstdint>
+#include <memory>
+#include <optional>
+#include <string>
+
+#include "cli/session.h"
+#include "programs/quorate/backup/archive.h"
+#include "programs/quorate/backup/backup_job.h"
+
+namespace quorate::cli {
+
+class Archiver {
+ public:
+  struct Options {
+    std::string directory;
+    uint64_t base_every_ms = 0;
+    uint64_t keep_ms = 0;  // zero: keep everything
+    bool once = false;     // end when the archive has everything up to the start
+  };
+
+  Archiver(Session& session, Options options) : session_(session), options_(std::move(options)) {}
+
+  // Runs until `stop` is set. With `once`, it fails if it has found a gap.
+  [[nodiscard]] Status run(const volatile bool& stop);
+
+ private:
+  using Clock = std::chrono::steady_clock;
+
+  [[nodiscard]] Status open();
+  [[nodiscard]] Status check_files();
+  // Returns true if there is nothing more to do for the moment.
+  [[nodiscard]] Result<bool> turn();
+  [[nodiscard]] Status ask_target();
+  [[nodiscard]] Status begin_timeline(const FileHeader& cluster);
+  void note_gap(const std::string& why);
+  [[nodiscard]] Status copy_log();
+  [[nodiscard]] Status write(const Block& block);
+  [[nodiscard]] Status sync();
+  [[nodiscard]] Status report();
+  [[nodiscard]] Status copy_base();
+  [[nodiscard]] Status prune();
+  // Forgets everything that was not synced.
+  void roll_back();
+  void say(const std::string& event, const std::string& text);
+
+  Session& session_;
+  const Options options_;
+  File lock_;
+  Archive archive_;
+  Archived written_;  // like archive_.archived, but including what is not synced yet
+  bool needs_timeline_ = false;
+  Status gap_;
+  std::optional<Position> target_;  // the position up to which the log is being copied
+  uint64_t marks_ = 0;              // written by this process
+  std::optional<BlockWriter> log_;
+  Progress silent_;
+  std::unique_ptr<BackupJob> base_;
+  std::string base_path_;
+  uint64_t base_ms_ = 0;  // the time of the newest base of this timeline; zero if it has none
+  Clock::time_point ask_at_;
+  Clock::time_point sync_at_;
+  Clock::time_point report_at_;
+};
+
+}  // namespace quorate::cli

@@ -1,0 +1,153 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/quorate/backup/backup_job.h"
+
+#include <algorithm>
+#include <set>
+#include <thread>
+
+namespace quorate::cli {
+
+Result<FileHeader> ask_position(Session& session, bool is_survivor) {
+  const Result<client::Answer> answer = session.call(
+      {.target = is_survivor ? "/cluster/backup/position?survivor" : "/cluster/backup/position"});
+  RETURN_IF_ERROR(answer);
+  const boost::json::object body = object_of(answer);
+  FileHeader header{.cluster = get_bytes(body, "cluster"),
+                    .partitions = get_number(body, "partitions"),
+                    .position = Position::from_json(body)};
+  if (header.position.indexes.empty()) {
+    return Status(Code::kInternal, "the response is not the position of a cluster");
+  }
+  return header;
+}
+
+Result<LogPage> ask_log(Session& session, Target target, uint32_t group, uint64_t after,
+                        uint64_t through) {
+  target.add("after", std::to_string(after)).add("through", std::to_string(through));
+  Result<client::Answer> answer = session.call({.target = target.text()});
+  RETURN_IF_ERROR(answer);
+  const Result<std::vector<LogEntry>> entries = decode_entries(answer->body);
+  RETURN_IF_ERROR(entries);
+  const auto count = static_cast<uint32_t>(entries->size());
+  return LogPage{{BlockKind::kLog, group, after + 1, count, std::move(answer->body)},
+                 entries->back().at};
+}
+
+// A failure is ignored, because a node also releases the snapshots after a timeout.
+BackupJob::~BackupJob() {
+  client::Options options = session_.client_options();
+  options.timeout = std::min(options.timeout, Duration::seconds(1));
+  client::HttpClient http(options);
+  for (const uint64_t node : std::set<uint64_t>(nodes_.begin(), nodes_.end())) {
+    Target target("/cluster/backup/close");
+    target.add("backup", std::to_string(id_)).add("node", std::to_string(node));
+    if (node != 0) {
+      (void)http.call({.method = "POST", .target = target.text(), .idempotent = true});
+    }
+  }
+}
+
+Result<bool> BackupJob::step() {
+  if (phase_ != Phase::kStart && group_ < nodes_.size()) {
+    RETURN_IF_ERROR(phase_ == Phase::kOpen  ? open_snapshot()
+                    : phase_ == Phase::kLog ? copy_log()
+                                            : copy_snapshot());
+    return false;
+  }
+  group_ = 0;
+  if (phase_ == Phase::kStart) {
+    const Result<FileHeader> cluster = ask_position(session_, options_.is_survivor);
+    RETURN_IF_ERROR(cluster);
+    nodes_.resize(cluster->position.indexes.size());
+    progress_.begin("taking snapshots");
+    phase_ = Phase::kOpen;
+  } else if (phase_ == Phase::kOpen) {
+    RETURN_IF_ERROR(fix_position());
+    progress_.begin("copying the log");
+    phase_ = Phase::kLog;
+  } else if (phase_ == Phase::kLog) {
+    uint64_t bytes = 0;
+    for (const FileHeader::Snapshot& snapshot : header_.snapshots) {
+      bytes += snapshot.bytes;
+    }
+    progress_.begin("copying snapshots", bytes);
+    phase_ = Phase::kSnapshots;
+  } else {
+    RETURN_IF_ERROR(file_.finish());
+    return true;
+  }
+  return false;
+}
+
+Target BackupJob::target_of_group(std::string_view step) const {
+  Target target("/cluster/backup/" + std::string(step));
+  target.add("backup", std::to_string(id_)).add("group", std::to_string(group_));
+  target.add("node", std::to_string(nodes_[group_]));
+  return options_.is_survivor ? target.add("survivor", "true") : target;
+}
+
+Status BackupJob::open_snapshot() {
+  constexpr uint64_t kPauseMillisMax = 50;
+  const Result<client::Answer> answer =
+      session_.call({.method = "POST", .target = target_of_group("open").text()});
+  RETURN_IF_ERROR(answer);
+  const boost::json::object opened = object_of(answer);
+  nodes_[group_] = get_number(opened, "node");
+  progress_.add(0);
+  if (get_flag(opened, "ready")) {
+    header_.snapshots.push_back({get_number(opened, "index"), get_number(opened, "bytes")});
+    next_group();
+  } else {
+    std::this_thread::sleep_for(std::chrono::milliseconds(std::min(++copied_, kPauseMillisMax)));
+  }
+  return Status::success();
+}
+
+Status BackupJob::fix_position() {
+  Result<FileHeader> cluster = ask_position(session_, options_.is_survivor);
+  RETURN_IF_ERROR(cluster);
+  cluster->snapshots = std::move(header_.snapshots);
+  cluster->timeline = options_.timeline;
+  header_ = std::move(*cluster);
+  if (header_.position.indexes.size() != nodes_.size()) {
+    return Status(Code::kPreconditionFailed, "another cluster has answered during the backup");
+  }
+  for (size_t group = 0; group < nodes_.size(); ++group) {
+    uint64_t& index = header_.position.indexes[group];
+    index = std::max(index, header_.snapshots[group].index);
+  }
+  return file_.write_header(header_);
+}
+
+Status BackupJob::copy_log() {
+  const uint64_t after = header_.snapshots[group_].index + copied_;
+  const uint64_t through = header_.position.indexes[group_];
+  if (after == through) {
+    next_group();
+    return Status::success();
+  }
+  const Result<LogPage> page = ask_log(session_, target_of_group("log"), group_, after, through);
+  RETURN_IF_ERROR(page);
+  copied_ += page->block.count;
+  progress_.add(page->block.body.size());
+  return file_.write(page->block);
+}
+
+Status BackupJob::copy_snapshot() {
+  if (copied_ == header_.snapshots[group_].bytes) {
+    next_group();
+    return Status::success();
+  }
+  Result<client::Answer> piece = session_.call(
+      {.target = target_of_group("snapshot").add("offset", std::to_string(copied_)).text()});
+  RETURN_IF_ERROR(piece);
+  const auto bytes = static_cast<uint32_t>(piece->body.size());
+  if (bytes == 0 || bytes > header_.snapshots[group_].bytes - copied_) {
+    return Status(Code::kInternal, "a snapshot has another size than its node has reported");
+  }
+  progress_.add(bytes);
+  return file_.write({BlockKind::kSnapshot, group_, std::exchange(copied_, copied_ + bytes), bytes,
+                      std::move(piece->body)});
+}
+
+}  // namespace quorate::cli

@@ -1,0 +1,80 @@
+// SPDX-License-Identifier: Apache-2.0
+// BackupJob: copies a running cluster into one backup file, in small steps.
+//
+//   1. Each group opens a snapshot on some node.
+//   2. The cluster reports one position in all logs. That is the moment of the backup.
+//   3. The log from each snapshot up to that position is copied, and then the snapshots.
+//
+// So the amount to copy is fixed after step 2, however fast clients keep writing.
+#pragma once
+
+#include <cstdint>
+#include <string>
+#include <vector>
+
+#include "cli/requests.h"
+#include "cli/session.h"
+#include "programs/quorate/backup/backup_file.h"
+#include "programs/quorate/backup/progress.h"
+
+namespace quorate::cli {
+
+// Returns the identity, the shape and the current position of the cluster.
+[[nodiscard]] Result<FileHeader> ask_position(Session& session, bool is_survivor = false);
+
+// A kLog block as a node has sent it, and the timestamp of its last entry.
+struct LogPage {
+  Block block;
+  Stamp last_at;
+};
+// Fetches some of a group's entries after `after`, up to `through`. `target` is the path
+// /cluster/backup/log with any further parameters.
+[[nodiscard]] Result<LogPage> ask_log(Session& session, Target target, uint32_t group,
+                                      uint64_t after, uint64_t through);
+
+class BackupJob {
+ public:
+  struct Options {
+    bool is_survivor = false;  // copy the files of one node, which has lost its majority
+    uint64_t timeline = 0;
+  };
+
+  BackupJob(Session& session, BlockWriter file, const Options& options, Progress& progress)
+      : session_(session), file_(std::move(file)), options_(options), progress_(progress) {}
+  // Tells the nodes to release the snapshots.
+  ~BackupJob();
+  BackupJob(const BackupJob&) = delete;
+  BackupJob& operator=(const BackupJob&) = delete;
+
+  // Does the next piece of the work, and returns true once the file is complete. After an error the
+  // job must be discarded.
+  [[nodiscard]] Result<bool> step();
+  [[nodiscard]] uint64_t at_ms() const { return header_.position.at_ms; }
+  [[nodiscard]] uint64_t bytes() const { return file_.bytes(); }
+
+ private:
+  enum class Phase : uint8_t { kStart, kOpen, kLog, kSnapshots };
+
+  [[nodiscard]] Status open_snapshot();
+  [[nodiscard]] Status fix_position();
+  [[nodiscard]] Status copy_log();
+  [[nodiscard]] Status copy_snapshot();
+  [[nodiscard]] Target target_of_group(std::string_view step) const;
+  void next_group() {
+    ++group_;
+    copied_ = 0;
+  }
+
+  Session& session_;
+  BlockWriter file_;
+  const Options options_;
+  Progress& progress_;
+  const uint64_t id_ = random_id();
+  FileHeader header_;
+  std::vector<uint64_t> nodes_;  // for each group, the node that has opened its snapshot, or zero
+  Phase phase_ = Phase::kStart;
+  uint32_t group_ = 0;
+  uint64_t copied_ = 0;  // entries or bytes of the current group in this phase; or attempts to open
+};
+
+}  // namespace quorate::cli

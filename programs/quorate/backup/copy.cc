@@ -1,0 +1,504 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/quorate/backup/copy.h"
+
+#include <algorithm>
+#include <boost/json/serialize.hpp>
+#include <map>
+
+#include "base/text.h"
+#include "cli/requests.h"
+#include "cli/table.h"
+#include "cli/typed.h"
+#include "kv/api/cli_copy.h"
+#include "kv/api/cli_upload.h"
+#include "kv/keyspaces.h"
+#include "kv/state.h"
+#include "meta/state.h"
+#include "redis/command.h"
+#include "service/cache/regions.h"
+#include "service/queue/spread.h"
+#include "service/queue/state.h"
+#include "service/stream/state.h"
+
+namespace quorate::cli {
+namespace {
+
+namespace cache = service::cache;
+namespace queue = service::queue;
+namespace stream = service::stream;
+using state::ServiceId;
+
+// Runs a query on a rebuilt machine. REQUIRES: the query cannot fail.
+template <class M, class V>
+typename V::Answer query_of(const M& machine, const V& query, Stamp now) {
+  return std::get<typename V::Answer>(machine.query(query, now));
+}
+
+// Runs Redis commands in one keyspace of a rebuilt group, so that read_keys() can read it like a
+// server. They are applied instead of queried, because a query may not take long.
+class RebuiltPeer final : public Peer {
+ public:
+  RebuiltPeer(Rebuilt& group, kv::KeyspaceId keyspace, Stamp now)
+      : group_(group), keyspace_(keyspace), now_(now) {}
+
+  Result<std::vector<ReplyTree>> run(const std::vector<Strings>& commands) override {
+    std::vector<ReplyTree> replies;
+    for (const Strings& command : commands) {
+      std::string words;
+      redis::append_command(std::vector<std::string_view>(command.begin(), command.end()), words);
+      std::string body;
+      kv::encode(kv::Run{.keyspace = kv::parent_keyspace(keyspace_),
+                         .db = kv::db_of(keyspace_),
+                         .commands = words,
+                         .level = state::kFormatLevel},
+                 body);
+      const std::string encoded = group_.apply(ServiceId::kKv, body, now_);
+      const kv::Answer answer = kv::decode_answer(encoded);
+      if (const auto* const status = std::get_if<Status>(&answer)) {
+        return *status;
+      }
+      std::string_view reply = std::get<kv::Ran>(answer).replies;
+      if (!kv::take_reply(reply, replies.emplace_back())) {
+        return Status(Code::kInternal, command.front() + " cannot read a backup");
+      }
+    }
+    return replies;
+  }
+
+ private:
+  Rebuilt& group_;
+  const kv::KeyspaceId keyspace_;
+  const Stamp now_;
+};
+
+// Passes on the commands that rebuild keys, with their expiry times moved by `shift_millis`.
+class ShiftingSink final : public KeySink {
+ public:
+  ShiftingSink(KeySink& target, int64_t shift_millis, Progress& progress)
+      : target_(target), shift_millis_(shift_millis), progress_(progress) {}
+
+  Status add_command(const std::string& key, Strings command) override {
+    const std::string& name = command.front();
+    const size_t time_at = name == "SET" ? 4 : name.ends_with("PEXPIREAT") ? 2 : command.size();
+    if (int64_t millis = 0; time_at < command.size() && read_whole(command[time_at], millis)) {
+      command[time_at] = std::to_string(std::min(millis + shift_millis_, redis::kExpiryMillisMax));
+    }
+    for (const std::string& word : command) {
+      progress_.add(word.size());
+    }
+    return target_.add_command(key, std::move(command));
+  }
+
+ private:
+  KeySink& target_;
+  const int64_t shift_millis_;
+  Progress& progress_;
+};
+
+class Copier {
+ public:
+  Copier(Session& session, const Plan& plan, const CopyOptions& options, Progress& progress,
+         Restored& restored)
+      : session_(session),
+        plan_(plan),
+        options_(options),
+        progress_(progress),
+        restored_(restored),
+        then_(Stamp::from_millis(static_cast<int64_t>(plan.as_of_ms()))),
+        now_(options.shifts_ends ? then_ : wall_time()) {}
+
+  Status run();
+
+ private:
+  static Stamp wall_time() { return Stamp::from_millis(static_cast<int64_t>(now_millis())); }
+
+  Status select_keyspaces(const meta::State& catalogue);
+  Status create_keyspace(kv::Keyspace& keyspace);
+  Status change_keyspace(const std::string& name, const boost::json::object& settings);
+  Status copy_group(uint32_t number);
+  Status copy_keys(Rebuilt& group, const kv::Keyspace& keyspace);
+  Status copy_page(Peer& source, const std::string& keyspace, Strings keys);
+  Status copy_scripts(Rebuilt& group, const kv::Keyspace& keyspace);
+  Status copy_queue(const queue::State& queues, const std::string& name);
+  [[nodiscard]] queue::Restore restore_of(const queue::Copied& page, uint64_t partitions) const;
+  Status copy_jobs(const stream::State& jobs);
+  Status copy_caches(const meta::State& catalogue);
+  Status finish();
+
+  Session& session_;
+  const Plan& plan_;
+  const CopyOptions& options_;
+  Progress& progress_;
+  Restored& restored_;
+  const Stamp then_;  // the moment of the backup
+  const Stamp now_;   // the time against which TTLs are judged
+  std::vector<kv::Keyspace> keyspaces_;
+  // These are set last: the data may exceed a limit, and must not be consumed before it is complete.
+  std::map<std::string, queue::Settings> queue_settings_;
+  std::set<std::pair<std::string, std::string>> indexes_;  // the keyspace and the request body
+};
+
+Status Copier::run() {
+  const Result<Rebuilt> meta = plan_.rebuild(0, progress_);
+  RETURN_IF_ERROR(meta);
+  const auto& catalogue = meta->service<meta::State>(ServiceId::kMeta);
+  RETURN_IF_ERROR(select_keyspaces(catalogue));
+  for (kv::Keyspace& keyspace : keyspaces_) {
+    RETURN_IF_ERROR(options_.prefix.has_value() ? Status::success() : create_keyspace(keyspace));
+  }
+  for (uint32_t number = 1; number < plan_.groups(); ++number) {
+    if (!options_.keyspace.has_value() ||
+        std::ranges::count(keyspaces_.front().partitions, GroupId(number)) > 0) {
+      RETURN_IF_ERROR(copy_group(number));
+    }
+  }
+  RETURN_IF_ERROR(options_.prefix.has_value() ? Status::success() : finish());
+  return options_.keyspace.has_value() ? Status::success() : copy_caches(catalogue);
+}
+
+// ---- keyspaces ----------------------------------------------------------------------------------
+
+Status Copier::select_keyspaces(const meta::State& catalogue) {
+  for (redis::Db db = 0; db < redis::kDatabases; ++db) {
+    kv::Keyspace& database = keyspaces_.emplace_back();
+    database.name = kv::name_of_database(db);
+    database.id = kv::keyspace_of({}, db);
+    for (uint32_t group = 1; group <= plan_.header().partitions; ++group) {
+      database.partitions.emplace_back(group);
+    }
+  }
+  for (const meta::Object& object : catalogue.objects(ServiceId::kKv)) {
+    const Result<kv::KeyspaceSettings> settings = kv::decode_settings(object.options);
+    RETURN_IF_ERROR(settings);
+    if (object.name == kv::kDefaultKeyspace) {
+      keyspaces_.front().settings = *settings;
+    } else if (settings->stage != kv::KeyspaceSettings::Stage::kDropping) {
+      keyspaces_.push_back({object.name, kv::KeyspaceId(static_cast<uint32_t>(object.id)),
+                            object.id, object.partitions, *settings});
+    }
+  }
+  if (!options_.keyspace.has_value()) {
+    return Status::success();
+  }
+  std::erase_if(keyspaces_, [this](const auto& each) { return each.name != *options_.keyspace; });
+  if (keyspaces_.empty()) {
+    return Status(Code::kNotFound,
+                  "there was no keyspace " + shown(*options_.keyspace) + " at that moment");
+  }
+  for (const GroupId group : keyspaces_.front().partitions) {
+    if (!plan_.is_exact(group.value())) {
+      return Status(Code::kPreconditionFailed, "--at has no revision for group " +
+                                                   std::to_string(group.value()) +
+                                                   ", which holds keys of that keyspace");
+    }
+  }
+  return Status::success();
+}
+
+// A keyspace that already exists keeps its settings, with two exceptions. The default keyspace gets
+// those of the backup. And a keyspace without a quota gets the quota of the backup, because an
+// interrupted restore may have created it.
+Status Copier::create_keyspace(kv::Keyspace& keyspace) {
+  boost::json::object settings = {{"compress_above", keyspace.settings.compress_above}};
+  if (keyspace.object == 0) {
+    const bool is_usual = keyspace.settings.compress_above == limits::kKvCompressAboveDefault;
+    return is_usual ? Status::success() : change_keyspace(keyspace.name, settings);
+  }
+  settings["name"] = keyspace.name;
+  settings["partitions"] = std::min<uint64_t>(keyspace.partitions.size(), options_.target_groups);
+  const Status status = post(session_, "/v1/keyspaces", settings).status();
+  if (status.code() != Code::kAlreadyExists) {
+    return status;
+  }
+  const Result<client::Answer> there =
+      session_.call({.target = "/v1/keyspaces/" + percent_encode(keyspace.name)});
+  if (get_number(object_of(there), "keys_max") + get_number(object_of(there), "bytes_max") != 0) {
+    keyspace.settings.keys_max = keyspace.settings.bytes_max = 0;
+  }
+  return there.status();
+}
+
+Status Copier::change_keyspace(const std::string& name, const boost::json::object& settings) {
+  return session_
+      .write({.method = "PUT",
+              .target = "/v1/keyspaces/" + percent_encode(name),
+              .body = boost::json::serialize(settings)})
+      .status();
+}
+
+Status Copier::finish() {
+  for (const kv::Keyspace& keyspace : keyspaces_) {
+    const kv::KeyspaceSettings& settings = keyspace.settings;
+    if (settings.keys_max != 0 || settings.bytes_max != 0) {
+      RETURN_IF_ERROR(change_keyspace(
+          keyspace.name, {{"keys_max", settings.keys_max}, {"bytes_max", settings.bytes_max}}));
+    }
+  }
+  for (const auto& [keyspace, body] : indexes_) {
+    const Target target = Target("/v1/kv:create_index").add("keyspace", keyspace);
+    RETURN_IF_ERROR(post(session_, target.text(), parse_object(body)));
+  }
+  for (const auto& [name, settings] : queue_settings_) {
+    RETURN_IF_ERROR(ask(session_, queue::configure_as(name, settings)));
+  }
+  return Status::success();
+}
+
+// ---- keys ---------------------------------------------------------------------------------------
+
+Status Copier::copy_group(uint32_t number) {
+  Result<Rebuilt> group = plan_.rebuild(number, progress_);
+  RETURN_IF_ERROR(group);
+  progress_.begin("copying group " + std::to_string(number));
+  for (const kv::Keyspace& keyspace : keyspaces_) {
+    if (std::ranges::count(keyspace.partitions, GroupId(number)) > 0) {
+      RETURN_IF_ERROR(copy_keys(*group, keyspace));
+      RETURN_IF_ERROR(options_.prefix.has_value() ? Status::success()
+                                                  : copy_scripts(*group, keyspace));
+    }
+  }
+  if (options_.keyspace.has_value()) {
+    return Status::success();
+  }
+  std::set<std::string> queues;
+  if (options_.has_queues) {
+    list_queues(*group, queues);
+  }
+  for (const std::string& name : queues) {
+    RETURN_IF_ERROR(copy_queue(group->service<queue::State>(ServiceId::kQueue), name));
+  }
+  return copy_jobs(group->service<stream::State>(ServiceId::kStream));
+}
+
+Status Copier::copy_keys(Rebuilt& group, const kv::Keyspace& keyspace) {
+  RebuiltPeer source(group, keyspace.id, now_);
+  std::string begin = options_.prefix.value_or("");
+  const std::string end = kv::prefix_end(begin);
+  for (bool has_more = true; has_more;) {
+    const kv::Scan scan{.keyspace = keyspace.id, .range = {begin, end}, .with_values = false};
+    const kv::Page page = query_of(group.service<kv::State>(ServiceId::kKv), scan, then_);
+    Strings keys;
+    for (const kv::Item& item : page.items) {
+      if (item.expires <= now_) {
+        ++restored_.expired;
+      } else {
+        keys.emplace_back(item.key);
+      }
+    }
+    has_more = !page.resume.empty();
+    begin = std::string(page.resume) + '\0';
+    RETURN_IF_ERROR(copy_page(source, keyspace.name, std::move(keys)));
+  }
+  return Status::success();
+}
+
+Status Copier::copy_page(Peer& source, const std::string& keyspace, Strings keys) {
+  KeyspacePeer target(session_, keyspace);
+  if (options_.keeps_existing) {
+    const Result<Strings> kept = existing_keys(target, keys);
+    RETURN_IF_ERROR(kept);
+    restored_.kept += std::erase_if(
+        keys, [&](const std::string& key) { return std::ranges::binary_search(*kept, key); });
+  }
+  KeyWriter writer(target);
+  ShiftingSink sink(writer, options_.shifts_ends ? (wall_time() - then_).millis() : 0, progress_);
+  RETURN_IF_ERROR(read_keys(source, keys, sink));
+  writer.failures.merge(sink.failures);
+  RETURN_IF_ERROR(writer.finish());
+  restored_.keys += keys.size() - writer.failures.size();
+  if (const auto first = writer.failures.begin(); restored_.failed == 0 && !writer.failures.empty()) {
+    restored_.first_failure = shown(first->first) + " in " + keyspace + ": " + first->second;
+  }
+  restored_.failed += writer.failures.size();
+  return Status::success();
+}
+
+// Copies the Redis settings, scripts and functions of a keyspace, and notes its indexes. Scripts
+// that only EVAL has cached are skipped, because SCRIPT LOAD would exempt them from eviction.
+Status Copier::copy_scripts(Rebuilt& group, const kv::Keyspace& keyspace) {
+  const auto& keys = group.service<kv::State>(ServiceId::kKv);
+  for (const kv::IndexList::Index& index : query_of(keys, kv::Indexes{keyspace.id}, then_).indexes) {
+    boost::json::object body = {{"unique", index.unique}};
+    put_bytes(body, "index", index.name);
+    put_bytes(body, "field", index.path);
+    if (index.stage == kv::IndexStage::kBuilding || index.stage == kv::IndexStage::kReady) {
+      indexes_.emplace(keyspace.name, boost::json::serialize(body));
+    }
+  }
+  if (kv::db_of(keyspace.id) != 0) {
+    return Status::success();  // the databases share the rest with the default keyspace
+  }
+  const std::string prefix = redis::meta_rows_prefix(keyspace.id.value());
+  const std::string settings = prefix + static_cast<char>(redis::MetaRows::kSettings);
+  const std::string scripts = prefix + static_cast<char>(redis::MetaRows::kScripts) + 's';
+  // A stored script begins with an age, which is 0 if it came from SCRIPT LOAD (redis/scripts.cc).
+  const std::string no_age(sizeof(uint64_t), '\0');
+  KeyspacePeer target(session_, keyspace.name);
+  for (auto at = keys.table().at_or_after(prefix); at.valid() && at.key().starts_with(prefix);
+       at.next()) {
+    const std::string value(at.record());
+    if (at.key().starts_with(settings)) {
+      RETURN_IF_ERROR(
+          target.ask({"CONFIG", "SET", std::string(at.key().substr(settings.size())), value}));
+    } else if (at.key().starts_with(scripts) && value.starts_with(no_age)) {
+      RETURN_IF_ERROR(target.ask({"SCRIPT", "LOAD", value.substr(no_age.size())}));
+    }
+  }
+  RebuiltPeer source(group, keyspace.id, now_);
+  const auto libraries = libraries_of(source);
+  RETURN_IF_ERROR(libraries);
+  for (const auto& [library, code] : *libraries) {
+    RETURN_IF_ERROR(target.ask({"FUNCTION", "LOAD", "REPLACE", code}));
+  }
+  return Status::success();
+}
+
+// ---- the other services -------------------------------------------------------------------------
+
+// Copies the partition of a queue that one group holds. The queue is paused meanwhile, so that
+// messages with the same key are delivered in order.
+Status Copier::copy_queue(const queue::State& queues, const std::string& name) {
+  const queue::Settings settings = query_of(queues, queue::Info{name}, then_).settings;
+  // Each partition needs a group of its own, and this cluster may have fewer groups.
+  const uint64_t partitions = std::min<uint64_t>(settings.partitions, options_.target_groups);
+  if (queue_settings_.emplace(name, settings).second) {
+    queue::Configure first = queue::configure_as(name, settings);
+    first.messages_max = first.bytes_max = 0;
+    first.paused = true;
+    first.partitions = partitions;
+    RETURN_IF_ERROR(ask(session_, first));
+    restored_.queues.insert(name);
+  }
+  queue::Copy copy{.queue = name};
+  std::string after_id;
+  for (bool has_more = true; has_more;) {
+    const queue::Copied page = query_of(queues, copy, then_);
+    queue::Restore all = restore_of(page, partitions < settings.partitions ? partitions : 0);
+    all.queue = name;
+    // `through` advances the queue's counter, so it must come with the last messages.
+    const std::vector<queue::Restore::Id> ids = std::exchange(all.ids, {});
+    Status status = ask(session_, all).status();
+    for (size_t at = 0; status.ok() && at < ids.size(); at += limits::kBatchItemsMax) {
+      const auto part = std::span(ids).subspan(at, std::min(ids.size() - at, limits::kBatchItemsMax));
+      status = ask(session_, queue::Restore{.queue = name, .ids = {part.begin(), part.end()}}).status();
+    }
+    if (!status.ok()) {
+      return status.saying(status.message() + "; the queue " + shown(name) +
+                           " is incomplete and paused. Restore into an empty cluster again");
+    }
+    copy.after = page.messages.empty() ? copy.after : page.messages.back().message.id;
+    copy.after_id = page.ids.empty() ? after_id : after_id.assign(page.ids.back().id);
+    copy.through = page.through;
+    has_more = page.more;
+  }
+  return Status::success();
+}
+
+// Converts a page of a queue, without what has expired. `partitions` is the new number of
+// partitions, or zero if it is unchanged. The number of a deduplication id selects the partition
+// that stores it. With fewer partitions a producer's retry may reach any of them, so each gets the
+// id.
+queue::Restore Copier::restore_of(const queue::Copied& page, uint64_t partitions) const {
+  const auto span = [](Stamp from, Stamp to) {
+    return Duration::millis(std::clamp<int64_t>(to.millis() - from.millis(), 0,
+                                                static_cast<int64_t>(limits::kTtlMillisMax)));
+  };
+  queue::Restore restore{.through = page.through};
+  for (const auto& [message, expires_at] : page.messages) {
+    queue::Restore::Message item{.number = message.id,
+                                 .body = message.body,
+                                 .key = message.key,
+                                 .headers = message.headers,
+                                 .priority = message.priority,
+                                 .deliveries = message.deliveries,
+                                 .age = span(message.produced_at, now_)};
+    if (message.state == queue::MessageState::kDead) {
+      item.dead_for = span(message.until, now_);
+    } else if (expires_at != Stamp::never()) {
+      item.ttl = span(now_, expires_at);
+    }
+    if (message.state == queue::MessageState::kDelayed) {
+      item.delay = span(now_, message.until);
+    }
+    if (item.dead_for.has_value() || expires_at == Stamp::never() || item.ttl > Duration()) {
+      restore.messages.push_back(std::move(item));
+    }
+  }
+  for (const queue::Copied::Id& id : page.ids) {
+    const Duration left = std::min(span(now_, id.end), Duration::millis(limits::kQueueDedupMillisMax));
+    for (uint64_t at = 0; left > Duration() && at < std::max<uint64_t>(partitions, 1); ++at) {
+      restore.ids.push_back(
+          {id.id, partitions == 0 ? id.number : queue::MessageId(partitions + at), left});
+    }
+  }
+  return restore;
+}
+
+// A job that exists is not replaced. A new one is held, and has no checkpoint.
+Status Copier::copy_jobs(const stream::State& jobs) {
+  for (const stream::JobPage::Summary& each : query_of(jobs, stream::List(), then_).jobs) {
+    const stream::JobDetails job = query_of(jobs, stream::Info{each.name, each.pool}, then_);
+    const std::string held = "restored from a backup, where it was " + word_for(job.course.state) +
+                             "; 'quorate stream resume' runs it from the beginning";
+    const auto submitted = ask(session_, stream::Submit{.job = job.name,
+                                                        .script = job.script,
+                                                        .pool = job.pool,
+                                                        .interval = job.interval,
+                                                        .failures_max = job.failures_max,
+                                                        .parallel = job.parallel,
+                                                        .runner = job.runner,
+                                                        .held = held});
+    if (submitted.status().code() != Code::kAlreadyExists) {
+      RETURN_IF_ERROR(submitted);
+      restored_.jobs += submitted->created ? 1 : 0;
+    }
+  }
+  return Status::success();
+}
+
+// A cache that has settings keeps them.
+Status Copier::copy_caches(const meta::State& catalogue) {
+  for (const meta::Object& object : catalogue.objects(ServiceId::kCache)) {
+    const Result<cache::Settings> settings = cache::decode_settings(object.options);
+    RETURN_IF_ERROR(settings);
+    if (settings->is_leaving || std::ranges::count(keyspaces_, object.name, &kv::Keyspace::name) == 0) {
+      continue;
+    }
+    const Result<client::Answer> there =
+        session_.call({.target = "/v1/caches/" + percent_encode(object.name)});
+    RETURN_IF_ERROR(there);
+    cache::Configure configure{.region = object.name,
+                               .entries_max = settings->entries_max,
+                               .bytes_max = settings->bytes_max,
+                               .eviction = settings->eviction,
+                               .ttl = settings->ttl,
+                               .backing = settings->backing,
+                               .write_back = settings->write_back};
+    if (!settings->redis.empty()) {
+      configure.redis = settings->redis;
+    }
+    RETURN_IF_ERROR(get_flag(object_of(there), "configured") ? Status::success()
+                                                             : ask(session_, configure).status());
+  }
+  return Status::success();
+}
+
+}  // namespace
+
+void list_queues(const Rebuilt& group, std::set<std::string>& names) {
+  const auto& queues = group.service<queue::State>(ServiceId::kQueue);
+  for (queue::QueuePage page{.more = true}; page.more;) {
+    const std::string after(page.queues.empty() ? "" : page.queues.back().name);
+    page = query_of(queues, queue::List{.after = after}, group.stamp);
+    for (const queue::QueuePage::Summary& each : page.queues) {
+      names.emplace(each.name);
+    }
+  }
+}
+
+Status copy_into_cluster(Session& session, const Plan& plan, const CopyOptions& options,
+                         Progress& progress, Restored& restored) {
+  return Copier(session, plan, options, progress, restored).run();
+}
+
+}  // namespace quorate::cli

@@ -1,0 +1,45 @@
+// SPDX-License-Identifier: Apache-2.0
+// Copy: restores data by sending it to a cluster as a client would. That is much slower than
+// installing the images of groups, and it cannot restore versions, locks or tasks. But it works for
+// a part of a backup, in a cluster that is in use, and with another number of groups.
+#pragma once
+
+#include <cstdint>
+#include <optional>
+#include <set>
+#include <string>
+
+#include "cli/session.h"
+#include "programs/quorate/backup/plan.h"
+
+namespace quorate::cli {
+
+struct CopyOptions {
+  std::optional<std::string> keyspace = {};  // copy only the keys of this keyspace
+  std::optional<std::string> prefix = {};    // and only these, without any settings
+  bool keeps_existing = false;
+  bool shifts_ends = false;  // give keys and messages the TTL that they had left in the backup
+  bool has_queues = true;
+  uint32_t target_groups = 1;
+};
+
+struct Restored {
+  uint64_t keys = 0;
+  uint64_t kept = 0;     // keys that were skipped because the cluster already has them
+  uint64_t expired = 0;  // keys that were skipped because they have expired since the backup
+  std::set<std::string> queues = {};
+  uint64_t jobs = 0;
+  // The number of keys that the cluster rejected, and the error for the first of them. A rejected
+  // key does not stop the restore.
+  uint64_t failed = 0;
+  std::string first_failure = {};
+};
+
+// Adds the names of a group's queues to `names`.
+void list_queues(const Rebuilt& group, std::set<std::string>& names);
+
+[[nodiscard]] Status copy_into_cluster(Session& session, const Plan& plan,
+                                       const CopyOptions& options, Progress& progress,
+                                       Restored& restored);
+
+}  // namespace quorate::cli

@@ -1,0 +1,45 @@
+// SPDX-License-Identifier: Apache-2.0
+// Progress: tells the user how far a long backup or restore has got, on standard error. A terminal
+// gets one line that is rewritten, and a log file gets a new line every few seconds.
+#pragma once
+
+#include <chrono>
+#include <cstdint>
+#include <functional>
+#include <string>
+
+#include "cli/session.h"
+
+namespace quorate::cli {
+
+class Progress {
+ public:
+  // Without `io`, nothing is printed.
+  explicit Progress(Io* io = nullptr);
+  ~Progress() { clear(); }
+  Progress(const Progress&) = delete;
+  Progress& operator=(const Progress&) = delete;
+
+  // Begins a step that handles `total` bytes; zero if that is unknown.
+  void begin(std::string step, uint64_t total = 0);
+  void add(uint64_t bytes);
+  // Erases the line from a terminal, so that other output can follow.
+  void clear();
+
+  // If set, add() calls it.
+  std::function<void()> on_progress;
+
+ private:
+  Io* const io_;
+  const bool is_terminal_;
+  std::chrono::steady_clock::time_point next_at_;
+  std::string step_;
+  uint64_t done_ = 0;
+  uint64_t total_ = 0;
+  bool is_shown_ = false;
+};
+
+// Formats a size, such as "12.5 MB".
+[[nodiscard]] std::string size_text(uint64_t bytes);
+
+}  // namespace quorate::cli

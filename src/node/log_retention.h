@@ -1,0 +1,66 @@
+// SPDX-License-Identifier: Apache-2.0
+// LogRetention: keeps log entries on disk after a snapshot has replaced them, until the backups and
+// archivers that still need them have read them.
+//
+// Raft compacts its log as usual and never sees the retained entries. Only the compaction of the
+// WAL is postponed. It always happens at the index of a snapshot, whose term is known.
+//
+//   | compacted |   retained for readers   | needed by Raft |
+//                       ^ point            ^ point: the newest snapshot
+#pragma once
+
+#include <cstdint>
+#include <deque>
+#include <map>
+#include <optional>
+#include <vector>
+
+#include "base/ids.h"
+#include "wal/wal.h"
+
+namespace quorate::node {
+
+class LogRetention {
+ public:
+  // For each group, the index up to which each of its readers has read the log.
+  using Readers = std::multimap<GroupId, Index>;
+
+  // With `awaits_readers`, all entries are retained until the first call of set_readers().
+  LogRetention(wal::Wal& wal, bool awaits_readers)
+      : wal_(wal), readers_(awaits_readers ? std::nullopt : std::optional(Readers())) {}
+
+  // A durable snapshot covers the log through `index`. Compacts the log now, or once no reader
+  // needs it. REQUIRES: the log has this entry, with this term.
+  void release(GroupId group, Index index, Term term);
+  // Must be called when the group's log was removed, or replaced by a snapshot from its leader.
+  void forget(GroupId group) { groups_.erase(group); }
+  // Compacts what these readers do not need. If more than `bytes_max` are still retained, it also
+  // drops the oldest entries of the groups that retain most. Returns the groups in which a reader
+  // has lost entries since the last call.
+  [[nodiscard]] std::vector<GroupId> set_readers(Readers readers, uint64_t bytes_max);
+
+  [[nodiscard]] uint64_t retained_bytes() const;
+  // Like Wal::bytes_of(), but without the retained entries.
+  [[nodiscard]] uint64_t live_bytes_of(GroupId group) const;
+
+ private:
+  struct Point {
+    Index index;
+    Term term;
+  };
+  struct Retained {
+    std::deque<Point> points;
+    uint64_t bytes = 0;
+  };
+
+  [[nodiscard]] bool is_needed(GroupId group, Index through) const;
+  void compact_unneeded(GroupId group);
+  void compact_oldest(GroupId group);
+
+  wal::Wal& wal_;
+  std::optional<Readers> readers_;      // empty while they are unknown
+  std::map<GroupId, Retained> groups_;  // only those with at least one point
+  std::vector<GroupId> lost_;
+};
+
+}  // namespace quorate::node

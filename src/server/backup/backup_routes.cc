@@ -1,0 +1,273 @@
+// SPDX-License-Identifier: Apache-2.0
+// The HTTP routes through which `quorate backup` and `quorate restore` reach Backups.
+#include <algorithm>
+#include <utility>
+
+#include "base/codec.h"
+#include "http/routes.h"
+#include "server/backup/backups.h"
+
+namespace quorate::server {
+namespace {
+
+using http::In;
+using http::Request;
+using http::Responder;
+using ReadKind = Backups::Read::Kind;
+using StepKind = state::RestoreStep::Kind;
+
+// A larger piece would occupy the event loop of every replica for too long.
+constexpr size_t kRestorePieceBytesMax = 1024 * 1024;
+
+// Reads a query parameter that is a number up to `max`. A missing one is zero.
+Result<uint64_t> number_in(const Request& request, std::string_view name,
+                           uint64_t max = INT64_MAX) {
+  const Result<uint64_t> number = http::parse_number(request.query_value(name).value_or("0"), name);
+  if (number.ok() && *number > max) {
+    return http::wrong("'" + std::string(name) + "' must be at most " + std::to_string(max));
+  }
+  return number;
+}
+
+Result<GroupId> group_in(const Backups& backups, const Request& request) {
+  const Result<uint64_t> number = number_in(request, "group", backups.node().groups());
+  RETURN_IF_ERROR(number);
+  return GroupId(static_cast<uint32_t>(*number));
+}
+
+Backups::Done respond_when_done(const Responder& responder) {
+  return [responder](const Status& status) {
+    if (status.ok()) {
+      http::send_object(responder, [](http::JsonWriter&) {});
+    } else {
+      responder.fail(status);
+    }
+  };
+}
+
+Status get_position(Backups& backups, const Request& request, const Responder& responder) {
+  const Result<bool> is_survivor = http::read_flag(request, "survivor");
+  RETURN_IF_ERROR(is_survivor);
+  backups.find_position(*is_survivor, [&backups, responder](Result<Backups::Position> position) {
+    if (!position.ok()) {
+      return responder.fail(position.status());
+    }
+    http::send_object(responder, [&](http::JsonWriter& json) {
+      json.field("cluster", std::to_string(backups.cluster()));
+      json.field("partitions", backups.node().identity().partitions);
+      json.field("at_ms", position->at.millis()).key("indexes").begin_array();
+      for (const Index index : position->indexes) {
+        json.number(index.value());
+      }
+      json.end_array();
+    });
+  });
+  return Status::success();
+}
+
+void send_read(ReadKind kind, std::string bytes, const Responder& responder) {
+  if (kind == ReadKind::kSnapshot || kind == ReadKind::kLog) {
+    return responder.send({.content_type = "application/octet-stream", .body = std::move(bytes)});
+  }
+  http::send_object(responder, [&](http::JsonWriter& json) {
+    if (Reader reader(bytes); kind == ReadKind::kOpen) {
+      json.field("ready", reader.boolean());
+      json.field("node", reader.varint());
+      json.field("index", reader.varint());
+      json.field("bytes", reader.varint());
+    }
+  });
+}
+
+template <ReadKind kKind>
+Status read_backup(Backups& backups, const Request& request, const Responder& responder) {
+  http::Reading read;
+  const Backups::Read wanted{
+      .kind = kKind,
+      .group = read(group_in(backups, request)),
+      .backup = read(number_in(request, "backup")),
+      .from = read(number_in(request, kKind == ReadKind::kLog ? "after" : "offset")),
+      .through = Index(read(number_in(request, "through"))),
+      .stamp = Stamp::from_micros(static_cast<int64_t>(read(number_in(request, "stamp")))),
+      .is_survivor = read(http::read_flag(request, "survivor"))};
+  const NodeId node(static_cast<uint32_t>(read(number_in(request, "node", UINT32_MAX))));
+  RETURN_IF_ERROR(read.status());
+  if (kKind == ReadKind::kLog ? wanted.through.value() <= wanted.from : wanted.backup == 0) {
+    return http::wrong(kKind == ReadKind::kLog ? "'through' must be greater than 'after'"
+                                               : "'backup' must be a positive number");
+  }
+  backups.read(wanted, node, [responder](Result<std::string> bytes) {
+    if (bytes.ok()) {
+      send_read(kKind, std::move(*bytes), responder);
+    } else {
+      responder.fail(bytes.status());
+    }
+  });
+  return Status::success();
+}
+
+Status put_archive(Backups& backups, const Request& request, const Responder& responder) {
+  http::Reading read;
+  const auto body = read(http::read_body(request, {"at_ms", "gap_ms", "indexes"}));
+  const auto stamp_of = [&](std::string_view name) {
+    const uint64_t millis = read(http::number_field(body, name)).value_or(0);
+    return Stamp::from_millis(static_cast<int64_t>(std::min<uint64_t>(millis, INT64_MAX / 2'000)));
+  };
+  Backups::Archive archive{{stamp_of("at_ms")}, stamp_of("gap_ms")};
+  RETURN_IF_ERROR(read.status());
+  const boost::json::value* const list = body.if_contains("indexes");
+  const auto is_index = [](const auto& each) { return each.is_int64() && each.get_int64() >= 0; };
+  if (list == nullptr || !list->is_array() || !std::ranges::all_of(list->get_array(), is_index) ||
+      list->get_array().size() > backups.node().groups() + 1) {
+    return http::wrong("'indexes' must be a list with a log index for each group");
+  }
+  for (const boost::json::value& index : list->get_array()) {
+    archive.position.indexes.emplace_back(static_cast<uint64_t>(index.get_int64()));
+  }
+  backups.store_archive(request.parameter("archive"), archive, respond_when_done(responder));
+  return Status::success();
+}
+
+Status delete_archive(Backups& backups, const Request& request, const Responder& responder) {
+  backups.remove_archive(request.parameter("archive"), respond_when_done(responder));
+  return Status::success();
+}
+
+template <StepKind kKind>
+Status restore_step(Backups& backups, const Request& request, const Responder& responder) {
+  http::Reading read;
+  const GroupId group = read(group_in(backups, request));
+  const auto level = static_cast<uint8_t>(read(number_in(request, "level", state::kFormatLevel)));
+  const state::RestoreStep step{.kind = kKind,
+                                .id = read(number_in(request, "restore")),
+                                .offset = read(number_in(request, "offset")),
+                                .is_last = read(http::read_flag(request, "last")),
+                                .only_users = read(http::read_flag(request, "only_users")),
+                                .bytes = request.body};
+  RETURN_IF_ERROR(read.status());
+  if (step.id == 0) {
+    return http::wrong("'restore' must be a positive number");
+  }
+  if (step.bytes.size() > (kKind == StepKind::kLoad ? kRestorePieceBytesMax : 0)) {
+    return Status(Code::kTooLarge, "only a piece of an image has a body, of at most 1 MiB");
+  }
+  backups.restore(group, step, level, respond_when_done(responder));
+  return Status::success();
+}
+
+// ---- the table ----------------------------------------------------------------------------------
+
+constexpr http::Parameter kOfGroup = {"group", In::kQuery, "integer", "The Raft group (0)."};
+constexpr http::Parameter kOfBackup = {"backup", In::kQuery, "integer",
+                                       "A random number that identifies the backup."};
+constexpr http::Parameter kOfNode = {"node", In::kQuery, "integer",
+                                     "The node that has opened the snapshot."};
+constexpr http::Parameter kOfSurvivor = {"survivor", In::kQuery, "boolean",
+                                         "Use only the files of this node, without a majority."};
+constexpr http::Parameter kOfOffset = {"offset", In::kQuery, "integer",
+                                       "The position of the first byte (0)."};
+constexpr http::Parameter kOfRestore = {"restore", In::kQuery, "integer",
+                                        "A random number that identifies the restore."};
+constexpr http::Parameter kPositionParameters[] = {kOfSurvivor};
+constexpr http::Parameter kOpenParameters[] = {kOfBackup, kOfGroup, kOfNode, kOfSurvivor};
+constexpr http::Parameter kSnapshotParameters[] = {kOfBackup, kOfGroup, kOfNode, kOfSurvivor,
+                                                   kOfOffset};
+constexpr http::Parameter kLogParameters[] = {
+    kOfBackup,
+    kOfGroup,
+    kOfNode,
+    kOfSurvivor,
+    {"after", In::kQuery, "integer", "The index of the last entry that the client has."},
+    {"through", In::kQuery, "integer", "The index of the last entry that it wants."},
+    {"stamp", In::kQuery, "integer", "The timestamp that the entry at `after` must have."}};
+constexpr http::Parameter kArchiveParameters[] = {
+    {"archive", In::kPath, "string", "The name of the archive."}};
+constexpr http::Parameter kStepParameters[] = {kOfRestore, kOfGroup};
+constexpr http::Parameter kBeginParameters[] = {
+    kOfRestore,
+    kOfGroup,
+    {"only_users", In::kQuery, "boolean",
+     "Keep the data; restore only the users and the token floor."}};
+constexpr http::Parameter kLoadParameters[] = {
+    kOfRestore,
+    kOfGroup,
+    kOfOffset,
+    {"last", In::kQuery, "boolean", "The image ends with this piece."},
+    {"level", In::kQuery, "integer", "The format level of the image (0)."}};
+
+constexpr http::RouteText backup_route(http::Method method, std::string_view pattern,
+                                       std::string_view summary,
+                                       std::span<const http::Parameter> parameters,
+                                       std::string_view answer = "{}") {
+  return {.method = method,
+          .pattern = pattern,
+          .group = "Backups",
+          .summary = summary,
+          .parameters = parameters,
+          .answer_example = answer,
+          .access = http::Access::kAdmin,
+          .answers_raw = answer.empty()};
+}
+constexpr http::RouteText routine(http::RouteText text, http::Body body = http::Body::kNone,
+                                  std::string_view body_example = {}) {
+  text.is_routine = true;
+  text.body = body;
+  text.body_example = body_example;
+  return text;
+}
+
+using http::Method;
+constexpr http::RouteRow<Backups> kBackupRoutes[] = {
+    {backup_route(Method::kGet, "/cluster/backup/position",
+                  "Get a log index for each group. Together they cover every write that was "
+                  "acknowledged before the returned time.",
+                  kPositionParameters,
+                  R"({"cluster":"7","partitions":1,"at_ms":1700000000000,"indexes":[9,4]})"),
+     get_position},
+    {routine(backup_route(Method::kPost, "/cluster/backup/open",
+                          "Take a snapshot of a group, and keep it and the log after it for a "
+                          "backup. Repeat with the returned node until ready is true.",
+                          kOpenParameters, R"({"ready":true,"node":1,"index":4,"bytes":120})")),
+     read_backup<ReadKind::kOpen>},
+    {backup_route(Method::kGet, "/cluster/backup/snapshot", "Read a piece of an open snapshot.",
+                  kSnapshotParameters, ""),
+     read_backup<ReadKind::kSnapshot>},
+    {backup_route(Method::kGet, "/cluster/backup/log",
+                  "Read some committed log entries of a group. precondition_failed means that the "
+                  "cluster no longer has them.",
+                  kLogParameters, ""),
+     read_backup<ReadKind::kLog>},
+    {backup_route(Method::kPost, "/cluster/backup/close",
+                  "Release the snapshots that a node keeps for a backup.", kOpenParameters),
+     read_backup<ReadKind::kClose>},
+    {routine(backup_route(Method::kPut, "/cluster/backup/archives/{archive}",
+                          "Record how far an archive has got. All nodes keep the log after that.",
+                          kArchiveParameters),
+             http::Body::kJson, R"({"at_ms":1700000000000,"gap_ms":0,"indexes":[9,4]})"),
+     put_archive},
+    {backup_route(Method::kDelete, "/cluster/backup/archives/{archive}",
+                  "Stop keeping the log for an archive.", kArchiveParameters),
+     delete_archive},
+    {backup_route(Method::kPost, "/cluster/restore/begin",
+                  "Prepare a group to receive an image. already_exists means that it is not empty.",
+                  kBeginParameters),
+     restore_step<StepKind::kBegin>},
+    {routine(backup_route(Method::kPost, "/cluster/restore/load",
+                          "Send the next piece of a group's image.", kLoadParameters),
+             http::Body::kRaw),
+     restore_step<StepKind::kLoad>},
+    {backup_route(Method::kPost, "/cluster/restore/commit",
+                  "Replace the state of an empty group with its complete image.", kStepParameters),
+     restore_step<StepKind::kCommit>},
+    {backup_route(Method::kPost, "/cluster/restore/cancel",
+                  "Discard the image that a group has received.", kStepParameters),
+     restore_step<StepKind::kCancel>},
+};
+
+}  // namespace
+
+void bind_backups(Backups& backups, http::Router& router) {
+  http::add_routes(kBackupRoutes, &backups, router);
+}
+
+}  // namespace quorate::server

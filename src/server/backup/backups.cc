@@ -1,0 +1,535 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "server/backup/backups.h"
+
+#include <algorithm>
+#include <utility>
+
+#include "base/codec.h"
+#include "server/console/sample.h"
+#include "server/set_metric.h"
+
+namespace quorate::server {
+namespace {
+
+constexpr size_t kSnapshotPieceBytes = 1024 * 1024;
+constexpr Duration kReadTimeout = Duration::seconds(3);
+constexpr Duration kReadersInterval = Duration::millis(500);
+// A backup may stall for this long, for example behind a slow upload, before its files are closed.
+constexpr Duration kBackupSilenceMax = Duration::seconds(600);
+// Each backup keeps old snapshot files on the disk. A further one replaces the longest silent one.
+constexpr size_t kBackupsMax = 8;
+// A backup waits this long for its group to begin a snapshot, plus the time of other snapshots.
+constexpr Duration kSnapshotStartTimeout = Duration::seconds(2);
+// The status warns about an archive that lags by this much.
+constexpr Duration kArchiveLagWarned = Duration::seconds(900);
+
+constexpr std::string_view kArchivePrefix = "archive/";
+
+std::string encode_read(const Backups::Read& read) {
+  std::string bytes;
+  Writer writer(bytes);
+  writer.u8(kAsksForBackup);
+  writer.u8(static_cast<uint8_t>(read.kind));
+  writer.id(read.group);
+  writer.u64(read.backup);
+  writer.varint(read.from);
+  writer.id(read.through);
+  writer.stamp(read.stamp);
+  return bytes;
+}
+
+std::string encode_archive(const Backups::Archive& archive) {
+  std::string bytes;
+  Writer writer(bytes);
+  writer.stamp(archive.position.at);
+  writer.stamp(archive.gap_at);
+  for (const Index index : archive.position.indexes) {
+    writer.id(index);
+  }
+  return bytes;
+}
+
+Backups::Archive decode_archive(std::string_view bytes) {
+  Reader reader(bytes);
+  Backups::Archive archive{{reader.stamp()}, reader.stamp()};
+  while (reader.ok() && reader.left() > 0) {
+    archive.position.indexes.push_back(reader.id<Index>());
+  }
+  return archive;
+}
+
+// Returns the payload of an entry without the commands that the operator has told this node to
+// skip. A restore must not apply them either.
+std::string without_skipped(const raft::Entry& entry, GroupId group,
+                            const std::vector<node::CommandId>& skipped) {
+  const std::string_view payload = entry.payload.view();
+  state::BatchReader reader(payload);
+  state::BatchWriter kept;
+  state::BatchCommand command;
+  for (uint32_t position = 0; reader.next(command); ++position) {
+    if (std::ranges::count(skipped, node::CommandId{group, entry.index, position}) == 0) {
+      kept.add(command);
+    }
+  }
+  return kept.empty() ? std::string(payload.substr(0, 1)) : kept.build();
+}
+
+std::string group_name(GroupId group) { return "group " + std::to_string(group.value()); }
+
+}  // namespace
+
+uint64_t Backups::cluster() const {
+  const meta::Map* const map = parts_.placement.map();
+  return map == nullptr ? 0 : map->settings.identity;
+}
+
+// ---- positions ----------------------------------------------------------------------------------
+
+// The meta group is read before and after the data groups. If it has not changed in between, the
+// catalogue matches the data, as it would after a crash.
+void Backups::find_position(bool is_survivor, UniqueFunction<void(Result<Position>)> done) {
+  if (cluster() == 0) {
+    return done(Status(Code::kUnavailable, "this node has not loaded the cluster map yet"));
+  }
+  Position position{parts_.node.clock().wall(), std::vector<Index>(parts_.node.groups() + 1)};
+  if (!is_survivor) {
+    return ask_index(meta::kMetaGroup,
+                     [this, position, done = std::move(done)](Result<Index> index) mutable {
+                       if (!index.ok()) {
+                         return done(index.status());
+                       }
+                       position.indexes[0] = *index;
+                       ask_data_groups(std::move(position), std::move(done));
+                     });
+  }
+  for (uint32_t number = 0; number < position.indexes.size(); ++number) {
+    const node::Group* const group = parts_.node.group(GroupId(number));
+    if (group == nullptr || group->raft().last_index().none()) {
+      return done(Status(Code::kNotFound, "this node has no data of " +
+                                              group_name(GroupId(number)) +
+                                              ", so it cannot back up the cluster alone"));
+    }
+    position.indexes[number] = group->raft().last_index();
+  }
+  done(position);
+}
+
+void Backups::ask_data_groups(Position position, UniqueFunction<void(Result<Position>)> done) {
+  struct Gathering {
+    Position position;
+    UniqueFunction<void(Result<Position>)> done;
+    size_t left = 0;
+    Status failure = {};
+  };
+  const auto all = std::make_shared<Gathering>(
+      Gathering{std::move(position), std::move(done), parts_.node.groups()});
+  const auto finish = [all](Result<Index> meta) {
+    if (meta.ok() && *meta != all->position.indexes[0]) {
+      meta = Status(Code::kUnavailable, "the catalogue is changing");
+    }
+    const Status failure = all->failure.ok() ? meta.status() : all->failure;
+    all->done(failure.ok() ? Result<Position>(all->position) : Result<Position>(failure));
+  };
+  for (uint32_t number = 1; number <= parts_.node.groups(); ++number) {
+    ask_index(GroupId(number), [this, all, number, finish](Result<Index> index) {
+      all->position.indexes[number] = index.ok() ? *index : Index();
+      all->failure = index.ok() ? all->failure : index.status();
+      if (--all->left == 0) {
+        ask_index(meta::kMetaGroup, finish);
+      }
+    });
+  }
+}
+
+// The answer to any linearizable query names an index that covers all acknowledged writes.
+void Backups::ask_index(GroupId group, UniqueFunction<void(Result<Index>)> done) {
+  const std::string nothing = state::encode_ready_query({});
+  parts_.node.query({.group = group,
+                     .service = group.none() ? state::ServiceId::kMeta : state::ServiceId::kKv,
+                     .mode = {},
+                     .body = nothing,
+                     .timeout = kReadTimeout},
+                    [alive = alive_, done = std::move(done)](const Status& status, std::string_view,
+                                                             const state::Origin& origin) mutable {
+                      if (*alive) {
+                        done(status.ok() ? Result<Index>(origin.index) : Result<Index>(status));
+                      }
+                    });
+}
+
+// ---- choosing a node ----------------------------------------------------------------------------
+
+void Backups::read(const Read& read, NodeId node, Answered done) {
+  if (read.is_survivor) {
+    return done(read_here(read));
+  }
+  read_from(read, node.none() ? sources_of(read.group) : std::vector{node}, {}, std::move(done));
+}
+
+// Returns the live nodes with a replica, best first. This node comes first, so that an operator can
+// choose which node does the work, and the data need not cross the links between nodes.
+std::vector<NodeId> Backups::sources_of(GroupId group) const {
+  std::vector<NodeId> nodes;
+  const auto add = [&](NodeId node) {
+    if (!meta::contains(nodes, node) &&
+        (node == parts_.node.id() || parts_.node.peers().is_alive(node))) {
+      nodes.push_back(node);
+    }
+  };
+  if (parts_.node.group(group) != nullptr) {
+    add(parts_.node.id());
+  }
+  const meta::Map* const map = parts_.placement.map();
+  if (const meta::Group* const entry = map == nullptr ? nullptr : map->group(group)) {
+    std::ranges::for_each(entry->reported.members.voters, add);
+    std::ranges::for_each(entry->wanted, add);
+  }
+  return nodes;
+}
+
+// Tries the nodes in turn. If all fail, an error that may go away is preferred, because that node
+// may have the entries that the others have dropped.
+void Backups::read_from(const Read& read, std::vector<NodeId> nodes, Status failure,
+                        Answered done) {
+  if (nodes.empty()) {
+    return done(failure.ok() ? Status(Code::kUnavailable,
+                                      "no node with " + group_name(read.group) + " responds")
+                             : failure);
+  }
+  const NodeId node = nodes.front();
+  nodes.erase(nodes.begin());
+  auto on_result = [this, read, nodes, failure,
+                    done = std::move(done)](Result<std::string> result) mutable {
+    if (result.ok()) {
+      return done(std::move(result));
+    }
+    read_from(read, std::move(nodes),
+              failure.code() == Code::kUnavailable ? failure : result.status(), std::move(done));
+  };
+  if (node == parts_.node.id()) {
+    return on_result(read_here(read));
+  }
+  parts_.node.requests().ask(
+      node, encode_read(read), kReadTimeout,
+      [alive = alive_, node, on_result = std::move(on_result)](const Status& asked,
+                                                               std::string_view answer) mutable {
+        if (!*alive) {
+          return;
+        }
+        Reader reader(answer);
+        const Status status =
+            asked.ok() ? state::decode_status(reader)
+                       : Status(Code::kUnavailable,
+                                "node " + std::to_string(node.value()) + " does not respond");
+        on_result(status.ok() ? Result<std::string>(std::string(reader.rest()))
+                              : Result<std::string>(status));
+      });
+}
+
+std::string Backups::answer(std::string_view question) {
+  Reader reader(question.substr(1));
+  const Read read{static_cast<Read::Kind>(reader.u8()),
+                  reader.id<GroupId>(),
+                  reader.u64(),
+                  reader.varint(),
+                  reader.id<Index>(),
+                  reader.stamp()};
+  Result<std::string> result = Status(Code::kCorrupted, "cannot decode a request for a backup");
+  if (reader.done() && read.kind <= Read::Kind::kClose) {
+    result = read_here(read);
+  }
+  std::string answer;
+  state::encode_status(result.status(), answer);
+  return result.ok() ? answer.append(*result) : answer;
+}
+
+// ---- reading the local replica ------------------------------------------------------------------
+
+Result<std::string> Backups::read_here(const Read& read) {
+  if (read.kind == Read::Kind::kClose) {
+    backups_.erase(read.backup);
+    return std::string();
+  }
+  const auto backup = backups_.find(read.backup);
+  if (backup != backups_.end()) {
+    backup->second.ends = now_ + kBackupSilenceMax;
+  }
+  node::Group* const group = parts_.node.group(read.group);
+  if (read.kind != Read::Kind::kSnapshot) {
+    if (group == nullptr) {
+      return Status(Code::kNotFound, "this node has no replica of " + group_name(read.group));
+    }
+    return read.kind == Read::Kind::kOpen ? open(read, *group) : read_log(read, *group);
+  }
+  if (backup == backups_.end() || !backup->second.snapshots.contains(read.group) ||
+      backup->second.snapshots[read.group].file == nullptr) {
+    return Status(Code::kNotFound, "node " + std::to_string(parts_.node.id().value()) +
+                                       " no longer has the snapshots of this backup, because it "
+                                       "was restarted or the backup stalled; start it again");
+  }
+  Snapshot& snapshot = backup->second.snapshots[read.group];
+  snapshot.needs_log = false;
+  return snapshot.file->read(read.from, kSnapshotPieceBytes);
+}
+
+Result<std::string> Backups::open(const Read& read, node::Group& group) {
+  if (!read.is_survivor && (!group.state().is_whole() || group.raft().suspect() ||
+                            group.raft().leader().none())) {
+    return Status(Code::kUnavailable, "the replica of " + group_name(read.group) + " is not ready");
+  }
+  if (!backups_.contains(read.backup) && backups_.size() == kBackupsMax) {
+    backups_.erase(std::ranges::min_element(backups_, {}, [](const auto& each) {
+      return each.second.ends;
+    }));
+  }
+  // This may be the first base of a new archive, and the snapshot must not free the archive's log.
+  update_readers();
+  Backup& backup = backups_[read.backup];
+  backup.ends = now_ + kBackupSilenceMax;
+  const Index wanted = read.is_survivor ? Index() : group.applied();
+  Snapshot& snapshot =
+      backup.snapshots.try_emplace(read.group, Snapshot{wanted, now_ + kSnapshotStartTimeout})
+          .first->second;
+  if (!snapshot.is_open && !awaits_new_snapshot(snapshot, group)) {
+    if (!snapshot_index(read.group).none()) {
+      auto file = parts_.node.storage().snapshots().newest(read.group);
+      RETURN_IF_ERROR(file);
+      snapshot.file = std::move(*file);
+    }
+    snapshot.is_open = true;
+    update_readers();
+  }
+  std::string answer;
+  Writer writer(answer);
+  writer.boolean(snapshot.is_open);
+  writer.id(parts_.node.id());
+  writer.id(snapshot.file == nullptr ? Index() : snapshot.file->info().index);
+  writer.varint(snapshot.file == nullptr ? 0 : snapshot.file->info().bytes);
+  return answer;
+}
+
+// Any snapshot and the log after it make a backup. But a new snapshot keeps the backup small and
+// its restore fast, so one is taken unless the disk is nearly full or the attempt fails.
+bool Backups::awaits_new_snapshot(Snapshot& snapshot, node::Group& group) {
+  const bool is_disk_short = parts_.node.peers().report_of(parts_.node.id()).is_short_of_disk;
+  if (is_disk_short || snapshot_index(group.id()) >= snapshot.wanted) {
+    return false;
+  }
+  if (group.is_snapshotting()) {
+    return true;
+  }
+  if (parts_.node.storage().is_snapshotting()) {
+    snapshot.give_up_at = now_ + kSnapshotStartTimeout;
+  } else if (now_ >= snapshot.give_up_at) {
+    return false;
+  } else if (group.start_snapshot()) {
+    snapshot.give_up_at = now_;  // one attempt is enough
+  }
+  return true;
+}
+
+Index Backups::snapshot_index(GroupId group) const {
+  for (const wal::SnapshotInfo& info : parts_.node.storage().snapshots().list()) {
+    if (info.group == group) {
+      return info.index;
+    }
+  }
+  return {};
+}
+
+Result<std::string> Backups::read_log(const Read& read, node::Group& group) {
+  const Index after(read.from);
+  const Index end = read.is_survivor ? group.raft().last_index() : group.log().commit();
+  const Index compacted = parts_.node.storage().wal().compacted(read.group);
+  const std::string entry_name =
+      "entry " + std::to_string(after.value() + 1) + " of " + group_name(read.group);
+  if (after < compacted) {
+    return Status(Code::kPreconditionFailed, "the cluster no longer has " + entry_name);
+  }
+  if (after >= end) {
+    return Status(Code::kUnavailable, entry_name + " has not reached this node yet");
+  }
+  if (read.stamp != Stamp() && after > compacted) {
+    const Result<raft::Entries> known = group.log().read_range(after, after, now_);
+    RETURN_IF_ERROR(known);
+    if (known->front().at != read.stamp) {
+      return Status(Code::kPreconditionFailed, "the cluster has lost writes before " + entry_name);
+    }
+  }
+  const Result<raft::Entries> entries =
+      group.log().read_range(after.next(), std::min(end, read.through), now_);
+  RETURN_IF_ERROR(entries);
+  const std::vector<node::CommandId>& skipped = parts_.node.options().skipped;
+  std::string page;
+  Writer writer(page);
+  for (const raft::Entry& entry : *entries) {
+    writer.u8(static_cast<uint8_t>(entry.kind));
+    writer.stamp(entry.at);
+    if (entry.kind == raft::EntryKind::kCommand && !skipped.empty()) {
+      writer.bytes(without_skipped(entry, read.group, skipped));
+    } else {
+      writer.bytes(entry.payload.view());
+    }
+  }
+  return page;
+}
+
+// ---- archives -----------------------------------------------------------------------------------
+
+void Backups::store_archive(const std::string& name, const Archive& archive, Done done) {
+  const meta::CreateObject create{state::ServiceId::kNode, std::string(kArchivePrefix) + name, 1,
+                                  encode_archive(archive)};
+  meta_.query(meta::GetObject{create.kind, create.name}, {},
+              [this, alive = alive_, create, done = std::move(done)](const meta::Answer& answer,
+                                                                     const state::Origin&) mutable {
+                const auto* const found =
+                    answer.ok() ? std::get_if<meta::ObjectFound>(&*answer) : nullptr;
+                if (!*alive || (!answer.ok() && answer.status().code() != Code::kNotFound)) {
+                  return done(answer.status());
+                }
+                meta::Command command = create;
+                if (found != nullptr) {
+                  command = meta::ChangeObject{create.kind, create.name, found->object.id,
+                                               found->object.options, create.options};
+                }
+                meta_.apply(command, [done = std::move(done)](const meta::Answer& stored,
+                                                              const state::Origin&) mutable {
+                  done(stored.status());
+                });
+              });
+}
+
+void Backups::remove_archive(const std::string& name, Done done) {
+  meta_.apply(meta::DeleteObject{state::ServiceId::kNode, std::string(kArchivePrefix) + name},
+              [done = std::move(done)](const meta::Answer& answer, const state::Origin&) mutable {
+                done(answer.status());
+              });
+}
+
+void Backups::poll(Instant now, uint64_t log_bytes_max) {
+  now_ = now;
+  if (std::exchange(log_bytes_max_, log_bytes_max) == log_bytes_max && now < update_at_) {
+    return;
+  }
+  update_at_ = now + kReadersInterval;
+  std::erase_if(backups_, [now](const auto& each) { return each.second.ends <= now; });
+  update_readers();
+}
+
+// After a start, the local catalogue may lack an archive until it has replayed its log.
+void Backups::load_archives() {
+  const meta::State* const catalogue = parts_.placement.state();
+  const node::Group* const group = parts_.node.group(meta::kMetaGroup);
+  if (catalogue == nullptr || catalogue->map().generation == generation_ ||
+      (!knows_archives_ && group->applied() < group->raft().commit())) {
+    return;
+  }
+  knows_archives_ = true;
+  generation_ = catalogue->map().generation;
+  archives_.clear();
+  for (const meta::Object& object : catalogue->objects(state::ServiceId::kNode)) {
+    if (object.name.starts_with(kArchivePrefix)) {
+      archives_[object.name.substr(kArchivePrefix.size())] = decode_archive(object.options);
+    }
+  }
+}
+
+void Backups::update_readers() {
+  load_archives();
+  node::LogRetention::Readers readers;
+  for (const auto& [name, archive] : archives_) {
+    for (uint32_t number = 0; number < archive.position.indexes.size(); ++number) {
+      readers.emplace(GroupId(number), archive.position.indexes[number]);
+    }
+  }
+  for (const auto& [id, backup] : backups_) {
+    for (const auto& [group, snapshot] : backup.snapshots) {
+      if (snapshot.is_open && snapshot.needs_log) {
+        readers.emplace(group, snapshot.file == nullptr ? Index() : snapshot.file->info().index);
+      }
+    }
+  }
+  // Until the archives are known, assume that one of them needs everything.
+  for (const GroupId group : knows_archives_ ? std::vector<GroupId>() : parts_.node.group_ids()) {
+    readers.emplace(group, parts_.node.storage().wal().compacted(group));
+  }
+  const std::vector<GroupId> lost =
+      parts_.node.storage().retention().set_readers(std::move(readers), log_bytes_max_);
+  for (const GroupId group : knows_archives_ ? lost : std::vector<GroupId>()) {
+    ++log_drops_;
+    parts_.log.warning(
+        "backup", {{"group", group.value()},
+                   {"what", log_bytes_max_ == 0
+                                ? "the disk is nearly full, so log entries were dropped that a "
+                                  "backup or an archiver has not read"
+                                : "storage.backup_log_max is exceeded, so log entries were dropped "
+                                  "that a backup or an archiver has not read"}});
+  }
+}
+
+void Backups::collect(Metrics& metrics) const {
+  set_gauge(metrics, "quorate_backup_log_bytes",
+            "Log that this node keeps only for backups and archivers.",
+            parts_.node.storage().retention().retained_bytes());
+  set_gauge(metrics, "quorate_backup_log_bytes_max", "The limit of quorate_backup_log_bytes.",
+            log_bytes_max_);
+  set_counter(metrics, "quorate_backup_log_drops_total",
+              "Times that this node dropped log entries before a backup or archiver had read them.",
+              log_drops_);
+  const Stamp now = parts_.node.clock().wall();
+  for (const auto& [name, archive] : archives_) {
+    metrics
+        .gauge("quorate_archive_lag_seconds",
+               "Age of the newest moment that the archive is known to contain.",
+               {{"archive", name}})
+        .set(std::max<int64_t>(now.millis() - archive.position.at.millis(), 0) / 1'000);
+    metrics
+        .gauge("quorate_archive_gap_seconds",
+               "When the archiver last found a gap, in seconds since 1970; 0 if never.",
+               {{"archive", name}})
+        .set(archive.gap_at.millis() / 1'000);
+  }
+}
+
+void Backups::add_warnings(std::vector<std::string>& warnings) const {
+  for (const auto& [name, archive] : archives_) {
+    const int64_t lag_millis = parts_.node.clock().wall().millis() - archive.position.at.millis();
+    bool has_gap = false;
+    for (uint32_t number = 0; number < archive.position.indexes.size(); ++number) {
+      has_gap |= archive.position.indexes[number] <
+                 parts_.node.storage().wal().compacted(GroupId(number));
+    }
+    if (has_gap || lag_millis >= kArchiveLagWarned.millis()) {
+      warnings.push_back("The archive " + name + " is " + std::to_string(lag_millis / 1'000) +
+                         " s behind, and this node " +
+                         (has_gap ? "no longer has all the log" : "keeps the log") +
+                         " that it lacks. Start its archiver, or run 'quorate backup forget " +
+                         name + "'.");
+    }
+  }
+}
+
+// ---- restores -----------------------------------------------------------------------------------
+
+void Backups::restore(GroupId group, const state::RestoreStep& step, uint8_t level, Done done) {
+  // The reserve leaves room for a cache that was full when it was backed up.
+  if (!step.bytes.empty() && parts_.node.is_short_of_memory(state::ServiceId::kKv) &&
+      !parts_.node.has_memory_reserve()) {
+    return done(Status(Code::kQuotaExceeded,
+                       "the backup does not fit into the memory limit or the disk of a node"));
+  }
+  const std::string body = state::encode(step);
+  parts_.node.propose(
+      {.group = group,
+       .service = state::ServiceId::kNode,
+       .session = {},
+       .body = body,
+       .level = level},
+      [done = std::move(done)](const Status& status, std::string_view answer,
+                               const state::Origin&) mutable {
+        Reader reader(answer);
+        done(status.ok() ? state::decode_status(reader) : status);
+      });
+}
+
+}  // namespace quorate::server

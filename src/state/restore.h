@@ -1,0 +1,48 @@
+// SPDX-License-Identifier: Apache-2.0
+// RestoreStep: the commands that replace the state of a running group with the image of a backup.
+//
+// The image goes through the Raft log in pieces, so that every replica gets it in the usual way.
+// Each replica loads the pieces into a second, "staged" machine, while the group keeps serving its
+// old state. The last step swaps the two. A client stages all groups before it commits any, so a
+// backup that one group rejects changes nothing.
+//
+//   begin --> load, load, ... load (is_last) --> commit
+//                  `--------------------------> cancel, which the leader proposes after a timeout
+//
+// Every step may be repeated. The staged machine is in no snapshot, so a group takes none while it
+// has one.
+//
+//   step = kind u8, id u64, offset varint, is_last u8, only_users u8, bytes to the end
+#pragma once
+
+#include <cstdint>
+#include <optional>
+#include <string>
+#include <string_view>
+
+#include "base/time.h"
+
+namespace quorate::state {
+
+// A restore that makes no step for this long is cancelled.
+inline constexpr Duration kRestoreTimeout = Duration::seconds(300);
+
+// These are commands of ServiceId::kNode, like ExpireSessions, whose first byte is 0.
+struct RestoreStep {
+  enum class Kind : uint8_t { kBegin = 1, kLoad = 2, kCommit = 3, kCancel = 4 };
+
+  Kind kind = Kind::kBegin;
+  uint64_t id = 0;       // chosen at random by the client; the same in all steps of a restore
+  uint64_t offset = 0;   // for kLoad: the position of `bytes` in the image
+  bool is_last = false;  // for kLoad: the image ends after `bytes`
+  // For kBegin: the group keeps its data, and may be in use. The commit only raises the floor of
+  // its fencing tokens and, in the meta group, adds the users and API tokens of the image.
+  bool only_users = false;
+  std::string_view bytes = {};
+};
+
+[[nodiscard]] std::string encode(const RestoreStep& step);
+// Returns nothing for any other command of ServiceId::kNode.
+[[nodiscard]] std::optional<RestoreStep> decode_restore_step(std::string_view command);
+
+}  // namespace quorate::state
