@@ -7,14 +7,16 @@ namespace quorate {
 namespace {
 
 bool covers(const Caller::Grant& grant, Caller::Place place) {
-  // Redis's databases 1 to 15 are stored under the highest keyspace ids. For permissions they count
-  // as the default keyspace.
+  // Redis's databases 1 to 15 have ids of their own, but the permissions of their keyspace. The
+  // numbering is that of kv::parent_keyspace().
   constexpr uint8_t kKvService = 1;
-  constexpr uint64_t kDatabases = 15;
-  const bool is_database =
-      place.service == kKvService && limits::kKeyspacesMax - place.scope < kDatabases;
+  constexpr uint64_t kExtraDatabases = 15;
+  constexpr uint64_t kFirstDatabase = limits::kKeyspacesMax - kExtraDatabases + 1;
+  const uint64_t scope = place.service == kKvService && place.scope >= kFirstDatabase
+                             ? (place.scope - kFirstDatabase) / kExtraDatabases
+                             : place.scope;
   return (grant.service == Caller::kEveryService || grant.service == place.service) &&
-         (grant.every_scope || grant.scope == (is_database ? Caller::kDefaultScope : place.scope));
+         (grant.every_scope || grant.scope == scope);
 }
 
 // Returns true if every name in [begin, end) has the prefix. The range must not extend beyond

@@ -175,7 +175,7 @@ struct Txn {
   bool operator==(const Txn&) const = default;
 };
 
-inline constexpr Rule kNotDefault = {.min = 1, .max = limits::kKeyspacesMax};
+inline constexpr Rule kNotDefault = {.min = 1, .max = kBeforeDatabases};
 inline constexpr Rule kSettingsRevision = {.min = 1};
 
 // Sends a group the settings of a keyspace. The limits are this group's share of the quota.
@@ -187,7 +187,7 @@ struct SetKeyspace {
   uint64_t keys_max = 0;   // 0 means no quota
   uint64_t bytes_max = 0;  // of keys and values; 0 means no quota
   static void fields(auto& self, auto& io) {
-    io("keyspace", self.keyspace, kInKeyspace);
+    io("keyspace", self.keyspace, kParentKeyspace);
     io("revision", self.revision);
     io("keys_max", self.keys_max);
     io("bytes_max", self.bytes_max);
@@ -204,7 +204,7 @@ struct SetCompression {
   uint64_t revision = 0;
   uint64_t above = 0;  // the threshold in bytes; 0 turns compression off
   static void fields(auto& self, auto& io) {
-    io("keyspace", self.keyspace, kInKeyspace);
+    io("keyspace", self.keyspace, kParentKeyspace);
     io("revision", self.revision, kSettingsRevision);
     io("above", self.above);
   }

@@ -275,7 +275,7 @@ TEST(kv_codec, what_is_over_a_limit_is_refused) {
       {"an empty batch", PutMany{}, Code::kInvalidArgument},
       {"a time to live of nothing", Put{.key = "k", .lifetime = Lifetime::lasting(Duration())},
        Code::kInvalidArgument},
-      {"a keyspace too great", Put{.keyspace = KeyspaceId(limits::kKeyspacesMax + 1), .key = "k"},
+      {"a keyspace too great", Put{.keyspace = KeyspaceId(kDatabaseIdMax + 1), .key = "k"},
        Code::kInvalidArgument},
   };
   for (const LimitRow& row : rows) {

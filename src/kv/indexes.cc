@@ -345,8 +345,7 @@ bool SecondaryIndexes::has_work(KeyspaceId keyspace) const {
 
 // ---- restore, invariants -----------------------------------------------------------------------
 
-bool SecondaryIndexes::derive(const TableKeyParts& parts, std::string_view record, int64_t sign,
-                              bool is_dropped) {
+bool SecondaryIndexes::derive(const TableKeyParts& parts, std::string_view record, int64_t sign) {
   if (parts.name.front() == kDefinition) {
     Index index;
     index.name = parts.name.substr(1);
@@ -367,7 +366,7 @@ bool SecondaryIndexes::derive(const TableKeyParts& parts, std::string_view recor
       return true;
     }
   }
-  return is_dropped;  // a dropped keyspace erases definitions before their entries
+  return false;
 }
 
 void SecondaryIndexes::check_invariants(KeyspaceId keyspace) const {

@@ -56,10 +56,8 @@ class SecondaryIndexes {
   void write_planned();
 
   // Updates the in-memory list of indexes and their entry counts for one table record, during a
-  // restore or an undo (see Keys::derive()). Returns false if the record is malformed. Only a
-  // dropped keyspace may have entries whose index has no definition.
-  [[nodiscard]] bool derive(const TableKeyParts& parts, std::string_view record, int64_t sign,
-                            bool is_dropped);
+  // restore or an undo (see Keys::derive()). Returns false if the record is malformed.
+  [[nodiscard]] bool derive(const TableKeyParts& parts, std::string_view record, int64_t sign);
   void clear() { indexes_.clear(); }
 
   [[nodiscard]] bool empty() const { return indexes_.empty(); }

@@ -207,6 +207,7 @@ void Keys::remove(KeyHandle& handle, Change::Kind kind, bool keeps_rows) {
     log_.bump_wake_count();  // XREADGROUP clients must unblock when their stream is deleted
   }
   work_ += handle.stored.size() / kRemovedPerWork;
+  expired_keys_ += kind == Change::Kind::kExpire && !log_.is_speculating() ? 1 : 0;
   log_.append({.keyspace = handle.keyspace,
                .change = {.kind = kind,
                           .key = handle.name,
@@ -348,8 +349,7 @@ bool Keys::derive(std::string_view key, std::string_view record, int64_t sign) {
     return parts.name == kSpaceName && spaces_.restore(parts.keyspace, record);
   }
   if (parts.kind == RecordKind::kIndex) {
-    const SpaceRecord::Fate fate = spaces_.record(parts.keyspace).fate;
-    return indexes_.derive(parts, record, sign, fate == SpaceRecord::Fate::kIsRemoved);
+    return indexes_.derive(parts, record, sign);
   }
   KeyRecord found;
   if (parts.name.size() > limits::kKeyBytesMax || !parse_key_record(record, found)) {
@@ -401,7 +401,7 @@ void Keys::check_invariants() const {
     } else if (parts.kind == RecordKind::kSpace && !is_mark(parts)) {
       counted.try_emplace(parts.keyspace);
     } else if (parts.kind == RecordKind::kIndex) {
-      ASSERT(!indexes_.of(parts.keyspace).empty() || !spaces_.lives(parts.keyspace));
+      ASSERT(!indexes_.of(parts.keyspace).empty());
     }
   }
   ASSERT(ending == due_.size());

@@ -122,6 +122,8 @@ class Keys {
   [[nodiscard]] uint64_t work() const { return work_; }
   // The budget steps (redis::Budget) that the Redis commands of the current log entry have used.
   [[nodiscard]] uint64_t steps() const { return steps_; }
+  // The keys that this replica has removed because of their TTL. The count is not replicated.
+  [[nodiscard]] uint64_t expired_keys() const { return expired_keys_; }
   // True if the current log entry has done so much work that an incremental command, such as
   // DeleteRange, must stop and leave the rest to a later command.
   [[nodiscard]] bool must_stop() const { return work_ >= limits::kKvWorkBytesMax; }
@@ -162,6 +164,7 @@ class Keys {
   Index entry_;  // log index of the current command
   uint64_t work_ = 0;
   uint64_t steps_ = 0;
+  uint64_t expired_keys_ = 0;
   std::string stored_;  // the value of the current write, if it is compressed or copied
   Due due_;
 };

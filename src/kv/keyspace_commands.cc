@@ -50,7 +50,11 @@ Answer KeyspaceCommands::run(const DropKeyspace& command, const ApplyContext&) {
   }
   record.fate = SpaceRecord::Fate::kIsRemoved;
   spaces_.put(command.keyspace, record);
-  indexes_.drop_all(command.keyspace);
+  // The cleanup of the keyspace covers its databases, including any work on their indexes.
+  for (redis::Db db = 0; db < redis::kDatabases; ++db) {
+    indexes_.drop_all(keyspace_of(command.keyspace, db));
+    needs_cleanup_.erase(keyspace_of(command.keyspace, db));
+  }
   needs_cleanup_.insert(command.keyspace);
   rows_.drop_meta_rows(command.keyspace);
   log_.note(command.keyspace, {.kind = Change::Kind::kDrop});
@@ -99,11 +103,13 @@ Answer KeyspaceCommands::run(const Cleanup& command, const ApplyContext& context
   return Settled{max - left};
 }
 
-// Removes keys, buckets, fences and indexes of a keyspace; returns true if none is left.
-bool KeyspaceCommands::clean_up_dropped(KeyspaceId keyspace, uint64_t& left) {
+// Removes keys, buckets, fences and indexes of a database; returns true if none is left. Index
+// entries go before their definitions, because a snapshot with an undefined index is invalid.
+bool KeyspaceCommands::clear_database(KeyspaceId keyspace, uint64_t& left) {
   const TableKey begins[] = {{keyspace, RecordKind::kKey, {}},
                              {keyspace, RecordKind::kBucket, {}},
                              {keyspace, RecordKind::kSpace, {&kMark, 1}},
+                             {keyspace, RecordKind::kIndex, {&kEntry, 1}},
                              {keyspace, RecordKind::kIndex, {}}};
   for (const TableKey& begin : begins) {
     for (;; --left) {
@@ -121,6 +127,16 @@ bool KeyspaceCommands::clean_up_dropped(KeyspaceId keyspace, uint64_t& left) {
       }
     }
   }
+  return true;
+}
+
+// Returns true if all databases of the keyspace are empty.
+bool KeyspaceCommands::clean_up_dropped(KeyspaceId keyspace, uint64_t& left) {
+  for (redis::Db db = 0; db < redis::kDatabases; ++db) {
+    if (!clear_database(keyspace_of(keyspace, db), left)) {
+      return false;
+    }
+  }
   if (left == 0) {
     return false;  // updating the record below counts as a step
   }
@@ -135,7 +151,7 @@ std::set<KeyspaceId> KeyspaceCommands::with_work() const {
   const std::vector<KeyspaceId> dropped = spaces_.being_removed();
   std::set<KeyspaceId> all(dropped.begin(), dropped.end());
   for (const KeyspaceId keyspace : indexes_.keyspaces()) {
-    if (indexes_.has_work(keyspace)) {
+    if (spaces_.lives(keyspace) && indexes_.has_work(keyspace)) {
       all.insert(keyspace);
     }
   }

@@ -38,6 +38,7 @@ class KeyspaceCommands {
  private:
   Answer store_settings(KeyspaceId keyspace, const SpaceRecord& record, uint64_t revision);
   [[nodiscard]] bool clean_up_dropped(KeyspaceId keyspace, uint64_t& left);
+  [[nodiscard]] bool clear_database(KeyspaceId keyspace, uint64_t& left);
   [[nodiscard]] std::set<KeyspaceId> with_work() const;
 
   Keys& keys_;

@@ -34,7 +34,7 @@ TEST_F(KvKeyspaceCommands, a_dropped_keyspace_goes_in_steps_and_leaves_its_recor
   set("a", R"({"n":1})", second(200));
   EXPECT_EQ(steps_of(DropKeyspace{kShop}), 1u);
   EXPECT_EQ(refusal_of(commands.run(SetKeyspace{kShop, 1}, next())), Code::kNotFound);
-  // The steps remove the key, the index definition, the index entry and the keyspace's record.
+  // The steps remove the key, the index entry, the index definition and the keyspace's record.
   for (int step = 0; step < 4; ++step) {
     EXPECT_TRUE(commands.has_work());
     EXPECT_EQ(steps_of(Cleanup{1}), 1u);
@@ -43,6 +43,41 @@ TEST_F(KvKeyspaceCommands, a_dropped_keyspace_goes_in_steps_and_leaves_its_recor
   EXPECT_FALSE(commands.has_work());
   EXPECT_EQ(table.size(), 1u);
   EXPECT_EQ(spaces.record(kShop).fate, SpaceRecord::Fate::kRemoved);
+}
+
+TEST_F(KvKeyspaceCommands, a_drop_covers_the_databases_of_its_keyspace_and_no_others) {
+  const KeyspaceId own = keyspace_of(kShop, 15);
+  const KeyspaceId neighbour = keyspace_of(kShop + 1, 1);
+  for (const KeyspaceId database : {own, neighbour}) {
+    KeyHandle handle(database, "a");
+    keys.find(handle, next().at);
+    keys.write(handle, R"({"n":1})", Stamp::never());
+  }
+  EXPECT_EQ(spaces.against_quota(kShop).keys, 1);
+  EXPECT_EQ(steps_of(CreateIndex{.keyspace = own, .index = "n", .path = "n"}), 1u);
+  EXPECT_EQ(steps_of(DropKeyspace{kShop}), 1u);
+  EXPECT_EQ(spaces.check_lives(own).code(), Code::kNotFound);
+  while (commands.has_work()) {
+    EXPECT_EQ(steps_of(Cleanup{1}), 1u);
+    keys.check_invariants();
+  }
+  EXPECT_EQ(table.size(), 2u);
+  EXPECT_EQ(spaces.usage(neighbour).keys, 1u);
+}
+
+TEST(KvDatabases, each_has_its_own_id_and_only_the_rights_of_its_keyspace) {
+  const auto service = static_cast<uint8_t>(ServiceId::kKv);
+  for (const uint32_t number : {0u, 1u, 7u, kBeforeDatabases}) {
+    const Caller owner("owner", {{service, false, number, "", rights::kAll}});
+    const Caller other("other", {{service, false, number + 1, "", rights::kAll}});
+    for (redis::Db db = 0; db < redis::kDatabases; ++db) {
+      const KeyspaceId id = keyspace_of(KeyspaceId(number), db);
+      EXPECT_EQ(parent_keyspace(id), KeyspaceId(number));
+      EXPECT_EQ(db_of(id), db);
+      EXPECT_TRUE(owner.may(rights::kRead, {service, id.value()}, "k"));
+      EXPECT_FALSE(other.may(rights::kRead, {service, id.value()}, "k"));
+    }
+  }
 }
 
 TEST_F(KvKeyspaceCommands, work_is_found_again_after_a_restore) {

@@ -25,8 +25,8 @@ Status has_region(const std::string& name) {
 
 Status is_database(const std::string& name) {
   return Status(Code::kInvalidArgument,
-                "'" + name + "' is a database of the default keyspace: it always exists, and " +
-                    "shares the settings of that keyspace");
+                "'" + name + "' is a database of the keyspace '" + parent_name(name) +
+                    "': it exists as long as that keyspace, and shares its settings");
 }
 
 bool is_default(std::string_view name) { return name == kDefaultKeyspace; }
@@ -96,15 +96,27 @@ Result<Keyspace> catalogued(const meta::Answer& answer) {
 
 }  // namespace
 
-std::string name_of_database(uint32_t number) {
-  return number == 0 ? std::string(kDefaultKeyspace) : "db" + std::to_string(number);
+std::string name_of_database(uint32_t number, std::string_view keyspace) {
+  if (number == 0) {
+    return std::string(keyspace);
+  }
+  return (is_default(keyspace) ? "db" : std::string(keyspace) + ":db") + std::to_string(number);
 }
 
 redis::Db database_named(std::string_view name) {
+  name.remove_prefix(name.find(':') + 1);  // npos + 1 is 0
   redis::Db db = 0;
   const bool is_one = name.starts_with("db") && !name.starts_with("db0") &&
                       read_whole(name.substr(2), db) && db < redis::kDatabases;
   return is_one ? db : 0;
+}
+
+std::string parent_name(std::string_view name) {
+  if (database_named(name) == 0) {
+    return std::string(name);
+  }
+  const size_t colon = name.find(':');
+  return std::string(colon == std::string_view::npos ? kDefaultKeyspace : name.substr(0, colon));
 }
 
 std::string encode(const KeyspaceSettings& settings) {
@@ -154,20 +166,22 @@ std::optional<Keyspace> Keyspaces::find_here(const std::string& name) const {
 }
 
 void Keyspaces::resolve(const std::string& name, Done<KeyspaceId> done) {
-  if (const redis::Db db = database_named(name); db != 0 || is_default(name)) {
+  const redis::Db db = database_named(name);
+  const std::string parent = parent_name(name);
+  if (is_default(parent)) {
     done({}, keyspace_of(KeyspaceId(), db));
     return;
   }
   const auto finish = std::make_shared<Done<Keyspace>>(
-      [done = std::move(done)](const Status& status, const Keyspace& keyspace) mutable {
-        done(status, keyspace.id);
+      [db, done = std::move(done)](const Status& status, const Keyspace& keyspace) mutable {
+        done(status, keyspace_of(keyspace.id, db));
       });
-  const std::optional<Keyspace> here = find_here(name);
+  const std::optional<Keyspace> here = find_here(parent);
   if (here.has_value() && here->settings.stage == KeyspaceSettings::Stage::kReady) {
     enter(*here, finish);
     return;
   }
-  find(name, [this, finish](const Status& status, const Keyspace& found) {
+  find_catalogued(parent, [this, finish](const Status& status, const Keyspace& found) {
     if (status.ok()) {
       enter(found, finish);
     } else {
@@ -190,12 +204,19 @@ void Keyspaces::enter(const Keyspace& found, const Shared& done) {
 
 void Keyspaces::find(const std::string& name, Done<Keyspace> done) {
   if (const redis::Db db = database_named(name); db != 0) {
-    return find(name_of_database(0), [name, db, done = std::move(done)](
-                                         const Status& status, const Keyspace& parent) mutable {
-      done(status,
-           {.name = name, .id = keyspace_of(KeyspaceId(), db), .settings = parent.settings});
-    });
+    return find_catalogued(
+        parent_name(name),
+        [name, db, done = std::move(done)](const Status& status, const Keyspace& parent) mutable {
+          done(status, {.name = name,
+                        .id = keyspace_of(parent.id, db),
+                        .partitions = parent.partitions,
+                        .settings = parent.settings});
+        });
   }
+  find_catalogued(name, std::move(done));
+}
+
+void Keyspaces::find_catalogued(const std::string& name, Done<Keyspace> done) {
   meta_.query(meta::GetObject{ServiceId::kKv, name}, {},
               [name, done = std::move(done)](const meta::Answer& answer, const Origin&) mutable {
                 Result<Keyspace> found = catalogued(answer);

@@ -32,11 +32,15 @@ namespace quorate::kv {
 // The default keyspace always exists. Its keys are spread over all groups by slot.
 inline constexpr std::string_view kDefaultKeyspace = Caller::kDefaultScopeName;
 
-// Redis databases 1 to 15 are the keyspaces "db1" to "db15". They always exist, are not in the
-// catalogue, and share the settings of the default keyspace, which is database 0.
-[[nodiscard]] std::string name_of_database(uint32_t number);
-// Returns 0 for any other name.
+// Redis databases 1 to 15 are named "db1" to "db15" in the default keyspace, and "shop:db1" to
+// "shop:db15" in the keyspace "shop". They exist as long as their keyspace, which is database 0,
+// and share its settings. They are not in the catalogue.
+[[nodiscard]] std::string name_of_database(uint32_t number,
+                                           std::string_view keyspace = kDefaultKeyspace);
+// Returns 0 for the name of a keyspace.
 [[nodiscard]] redis::Db database_named(std::string_view name);
+// Returns the name of the keyspace to which a database belongs, or else the name itself.
+[[nodiscard]] std::string parent_name(std::string_view name);
 
 struct KeyspaceSettings {
   // The progress of a change. A client first stores new settings in the catalogue as kSettling,
@@ -109,6 +113,7 @@ class Keyspaces {
   using Shared = std::shared_ptr<Done<Keyspace>>;
 
   [[nodiscard]] std::optional<Keyspace> find_here(const std::string& name) const;
+  void find_catalogued(const std::string& name, Done<Keyspace> done);
   void enter(const Keyspace& found, const Shared& done);
   void apply_settings(const Keyspace& keyspace, const Shared& done);
   void finish_settling(const Keyspace& keyspace, const Shared& done);

@@ -17,11 +17,36 @@
 #include "base/limits.h"
 #include "base/status.h"
 #include "kv/responses.h"
+#include "redis/store.h"
 #include "verb/rules.h"
 
 namespace quorate::kv {
 
-inline constexpr Rule kInKeyspace = {.max = limits::kKeyspacesMax, .resource = Resource::kScope};
+// Each keyspace has the 16 databases of Redis. Database 0 is the keyspace itself. The others are
+// stored like keyspaces, with consecutive ids above kBeforeDatabases, which is the largest id of a
+// keyspace. They live in the groups of their parent, and share its rights, settings, scripts and
+// channels. base/caller.cc repeats this numbering.
+inline constexpr uint32_t kExtraDatabases = redis::kDatabases - 1;
+inline constexpr uint32_t kBeforeDatabases = limits::kKeyspacesMax - kExtraDatabases;
+[[nodiscard]] constexpr KeyspaceId keyspace_of(KeyspaceId parent, redis::Db db) {
+  return db == 0 ? parent : KeyspaceId(kBeforeDatabases + parent.value() * kExtraDatabases + db);
+}
+[[nodiscard]] constexpr redis::Db db_of(KeyspaceId keyspace) {
+  return static_cast<redis::Db>(keyspace.value() <= kBeforeDatabases
+                                    ? 0
+                                    : (keyspace.value() - kBeforeDatabases - 1) % kExtraDatabases +
+                                          1);
+}
+[[nodiscard]] constexpr KeyspaceId parent_keyspace(KeyspaceId keyspace) {
+  return keyspace.value() <= kBeforeDatabases
+             ? keyspace
+             : KeyspaceId((keyspace.value() - kBeforeDatabases - 1) / kExtraDatabases);
+}
+inline constexpr uint32_t kDatabaseIdMax =
+    keyspace_of(KeyspaceId(kBeforeDatabases), kExtraDatabases).value();
+
+inline constexpr Rule kInKeyspace = {.max = kDatabaseIdMax, .resource = Resource::kScope};
+inline constexpr Rule kParentKeyspace = {.max = kBeforeDatabases};
 inline constexpr Rule kKeyName = {.min = 1,
                                   .max = limits::kKeyBytesMax,
                                   .text = "Any bytes, percent-encoded; slashes need no encoding.",

@@ -115,8 +115,8 @@ struct TableKeyParts {
           : limits::kKeyBytesMax + (parts.kind == RecordKind::kIndex ? kEntryOverheadBytesMax : 0);
   const bool is_known =
       parts.kind < RecordKind::kRow || prefix <= static_cast<uint64_t>(RecordKind::kChore);
-  return reader.ok() && is_known && prefix >> kKindBits <= limits::kKeyspacesMax &&
-         !parts.name.empty() && parts.name.size() <= name_bytes_max;
+  return reader.ok() && is_known && prefix >> kKindBits <= kDatabaseIdMax && !parts.name.empty() &&
+         parts.name.size() <= name_bytes_max;
 }
 
 // REQUIRES: `key` was made by TableKey.

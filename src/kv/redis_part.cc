@@ -88,7 +88,7 @@ bool may_have_come_and_gone(const Run& run, const History& history) {
   Revision first = history.end();
   for (const Run::Watched& watched : run.watched) {
     if (watched.modified.none()) {
-      const KeyspaceId keyspace = keyspace_of(run.keyspace, run.keyspace.none() ? watched.db : 0);
+      const KeyspaceId keyspace = keyspace_of(run.keyspace, watched.db);
       absent.try_emplace({keyspace, watched.key}, watched.since);
       first = std::min(first, watched.since);
     }
@@ -236,8 +236,7 @@ bool RedisPart::is_entry_full() const { return keys_.steps() > budget_.steps / k
 uint64_t RedisPart::decompressed_by_compares(const Run& run, Stamp now) const {
   uint64_t bytes = 0;
   for (const Compare& compare : run.compares) {
-    const KeyRecord record =
-        keys_.read(keyspace_of(run.keyspace, run.keyspace.none() ? run.db : 0), compare.key, now);
+    const KeyRecord record = keys_.read(keyspace_of(run.keyspace, run.db), compare.key, now);
     if (compare.what == Compare::What::kValue && record.is_packed) {
       bytes += record.item.value_bytes;
     }
@@ -247,15 +246,11 @@ uint64_t RedisPart::decompressed_by_compares(const Run& run, Stamp now) const {
 
 bool RedisPart::conditions_hold(const Run& run, Stamp now) const {
   const auto is_unchanged = [&](const Run::Watched& watched) {
-    const Item item =
-        keys_
-            .read(keyspace_of(run.keyspace, run.keyspace.none() ? watched.db : 0), watched.key, now)
-            .item;
+    const Item item = keys_.read(keyspace_of(run.keyspace, watched.db), watched.key, now).item;
     return item.modified == watched.modified && item.ends() == watched.ends;
   };
   const auto holds = [&](const Compare& compare) {
-    return kv::holds(keys_, compare, keyspace_of(run.keyspace, run.keyspace.none() ? run.db : 0),
-                     now);
+    return kv::holds(keys_, compare, keyspace_of(run.keyspace, run.db), now);
   };
   return std::all_of(run.watched.begin(), run.watched.end(), is_unchanged) &&
          std::all_of(run.compares.begin(), run.compares.end(), holds);
@@ -264,7 +259,7 @@ bool RedisPart::conditions_hold(const Run& run, Stamp now) const {
 Result<Ran> RedisPart::perform(const Run& run, redis::Session& session) {
   reuse(replies_);
   redis::Reply reply(replies_, run.is_resp3 ? 3 : 2, limits::kRedisReplyBytesMax);
-  session.db = std::min<redis::Db>(run.db, session.view.databases() - 1);
+  session.db = run.db;
   session.seed = run.seed;
   session.may_block = run.kind == Run::Kind::kBlocking && session.effects == nullptr;
   has_unacked_pop_ = false;
@@ -452,6 +447,11 @@ redis::Key RedisStore::find(redis::Address at, bool with_value) const {
     key.was_decompressed = with_value;
   }
   return key;
+}
+
+uint8_t RedisStore::frequency_of(redis::Address at) const {
+  const std::string table_key = keys_prefix(at.db).append(at.key);
+  return part_.rows_.eviction().frequency_of(table_key, now_);
 }
 
 std::string RedisStore::keys_prefix(redis::Db db) const {

@@ -132,6 +132,7 @@ class RedisStore final : public redis::Store {
   [[nodiscard]] uint32_t keyspace() const override { return parent_.value(); }
   [[nodiscard]] uint64_t revision() const override { return part_.log_.revision().value(); }
   [[nodiscard]] bool has_listeners() const override { return keys_.has_listeners(); }
+  [[nodiscard]] uint8_t frequency_of(redis::Address at) const override;
 
   [[nodiscard]] Status put(redis::Address at, const redis::Key& key) override;
   void remove(redis::Address at, bool keeps_rows) override;

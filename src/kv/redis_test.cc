@@ -236,7 +236,9 @@ TEST_F(KvRedis, lfu_keeps_the_keys_that_were_read_often_although_others_are_newe
   };
   write_others(0);
   EXPECT_EQ(rig_("exists hot0 hot1 hot2"), ":3");
-  EXPECT_EQ(rig_("object freq hot0"), "-ERR the access frequency of keys is not reported");
+  // The counts are local to a replica, so a command from the log must not return them.
+  EXPECT_EQ(rig_("object freq hot0"),
+            "-ERR OBJECT FREQ must not be in a transaction or pipeline that writes");
   rig_.now = rig_.now + Duration::seconds(3'600);
   write_others(500);
   EXPECT_EQ(rig_("exists hot0 hot1 hot2"), ":0") << "the counts decay";

@@ -13,21 +13,6 @@
 
 namespace quorate::kv {
 
-// Redis databases 1 to 15 are stored as keyspaces with the 15 highest numbers, and this is the last
-// number below those. The databases live in the groups of the default keyspace (their parent), and
-// share its rights, quota, scripts and channels.
-inline constexpr uint32_t kBeforeDatabases = limits::kKeyspacesMax + 1 - redis::kDatabases;
-[[nodiscard]] constexpr KeyspaceId keyspace_of(KeyspaceId parent, redis::Db db) {
-  return db == 0 ? parent : KeyspaceId(kBeforeDatabases + db);
-}
-[[nodiscard]] constexpr redis::Db db_of(KeyspaceId keyspace) {
-  return static_cast<redis::Db>(std::max(keyspace.value(), kBeforeDatabases) - kBeforeDatabases);
-}
-[[nodiscard]] constexpr KeyspaceId parent_keyspace(KeyspaceId keyspace) {
-  return db_of(keyspace) == 0 ? keyspace : KeyspaceId();
-}
-
-inline constexpr Rule kParentKeyspace = {.max = kBeforeDatabases};
 inline constexpr Rule kDbNumber = {.max = redis::kDatabases - 1};
 inline constexpr Rule kPopId = {.max = 32};
 inline constexpr Rule kPopIds = {.max = limits::kExpireItemsMax, .each = &kPopId};

@@ -30,8 +30,7 @@ bool parse_unacked_pop(std::string_view record, Rows::UnackedPop& unacked) {
   Reader reader(record);
   unacked = {reader.stamp(), reader.id<KeyspaceId>(), reader.u8(), reader.bytes(), reader.rest()};
   return reader.ok() && unacked.end != Stamp::never() &&
-         unacked.keyspace.value() <= kBeforeDatabases &&
-         unacked.db < (unacked.keyspace.none() ? redis::kDatabases : 1);
+         unacked.keyspace.value() <= kBeforeDatabases && unacked.db < redis::kDatabases;
 }
 
 std::string unacked_pop_key(std::string_view pop_id) {

@@ -84,7 +84,7 @@ void Spaces::put(KeyspaceId keyspace, const SpaceRecord& record) {
 
 bool Spaces::restore(KeyspaceId keyspace, std::string_view record) {
   SpaceRecord parsed;
-  const bool is_valid = parse_space(record, parsed);
+  const bool is_valid = parse_space(record, parsed) && db_of(keyspace) == 0;
   set_record(keyspace, parsed);
   return is_valid;
 }
@@ -111,7 +111,7 @@ void Spaces::clear() {
 }
 
 const SpaceRecord& Spaces::record(KeyspaceId keyspace) const {
-  const auto found = spaces_.find(keyspace);
+  const auto found = spaces_.find(parent_keyspace(keyspace));
   return found == spaces_.end() ? kDefaultSpace : found->second.record;
 }
 
@@ -129,9 +129,7 @@ std::vector<KeyspaceId> Spaces::being_removed() const {
   return found;
 }
 
-bool Spaces::has_quota(KeyspaceId keyspace) const {
-  return is_limited(record(parent_keyspace(keyspace)));
-}
+bool Spaces::has_quota(KeyspaceId keyspace) const { return is_limited(record(keyspace)); }
 
 Status Spaces::check_room(KeyspaceId keyspace, uint64_t keys, int64_t bytes, bool has_grown) const {
   const uint64_t grown = bytes > 0 ? static_cast<uint64_t>(bytes) : 0;
@@ -177,10 +175,9 @@ Status Spaces::check_room(KeyspaceId keyspace, uint64_t keys, int64_t bytes, boo
 Amount Spaces::against_quota(KeyspaceId keyspace) const {
   const auto found = spaces_.find(keyspace);
   Amount sum = found == spaces_.end() ? Amount() : found->second.used;
-  if (keyspace.none()) {
-    for (auto db = spaces_.lower_bound(keyspace_of({}, 1)); db != spaces_.end(); ++db) {
-      sum.add(db->second.used);
-    }
+  for (auto db = spaces_.lower_bound(keyspace_of(keyspace, 1));
+       db != spaces_.end() && db->first <= keyspace_of(keyspace, kExtraDatabases); ++db) {
+    sum.add(db->second.used);
   }
   return sum;
 }
@@ -248,7 +245,7 @@ void Spaces::check_invariants(const std::map<KeyspaceId, Amount>& counted) const
   for (const auto& [keyspace, space] : spaces_) {
     ASSERT(space.used == counted.at(keyspace));
     ASSERT(space.has_record == table_.find(space_key(keyspace).view()).has_value());
-    ASSERT(space.record.fate != SpaceRecord::Fate::kRemoved || space.used.keys == 0);
+    ASSERT(record(keyspace).fate != SpaceRecord::Fate::kRemoved || space.used.keys == 0);
     has_limited = has_limited || is_limited(space.record);
   }
   ASSERT(has_limited == has_any_quota_);

@@ -4,7 +4,7 @@
 //
 //   1. A keyspace has an entry exactly while it has keys or a record. All members are derived
 //      from the table.
-//   2. The databases of Redis count against the quota of the default keyspace.
+//   2. The databases of Redis have no records. They share the record of their parent keyspace.
 #pragma once
 
 #include <cstdint>

@@ -259,7 +259,8 @@ State::Memory State::memory() const {
                         std::min(history().memory_bytes(), limits::kKvHistoryBytesMax) +
                         std::min(messages().memory_bytes(), limits::kKvHistoryBytesMax),
           .evictable_bytes = evictable == 0 ? 0 : scaled(records, evictable, spaces_.key_bytes()),
-          .evicted_keys = redis_->evicted_keys()};
+          .evicted_keys = redis_->evicted_keys(),
+          .expired_keys = keys_.expired_keys()};
 }
 
 Shrink State::shrink_by(uint64_t bytes) const {

@@ -132,6 +132,7 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
     uint64_t used_bytes = 0;
     uint64_t evictable_bytes = 0;  // an estimate of the part that eviction can free
     uint64_t evicted_keys = 0;     // by this replica, since it was created
+    uint64_t expired_keys = 0;     // likewise
   };
   [[nodiscard]] Memory memory() const;
   // The command that makes the group evict keys with about `bytes` of this replica's memory.

@@ -28,7 +28,7 @@ void tell_time(Call& call) {
 
 void select_db(Call& call) {
   const int64_t db = call.integer(1);
-  Call::require(db >= 0 && db < call.session.view.databases(), "ERR DB index is out of range");
+  Call::require(db >= 0 && db < kDatabases, "ERR DB index is out of range");
   call.session.db = static_cast<Db>(db);
   call.reply.ok();
 }

@@ -96,8 +96,9 @@ class View {
   [[nodiscard]] virtual uint64_t revision() const = 0;
   // False if the group has no subscriptions at all.
   [[nodiscard]] virtual bool has_listeners() const = 0;
-
-  [[nodiscard]] Db databases() const { return keyspace() == 0 ? kDatabases : 1; }
+  // This replica's logarithmic count of the uses of a key. It differs between replicas, so it must
+  // not influence a write. REQUIRES: the keyspace has an LFU policy.
+  [[nodiscard]] virtual uint8_t frequency_of(Address) const { return 0; }
 };
 
 // Adds the writing operations to View. Their string arguments may point into the table itself.

@@ -32,7 +32,7 @@ uint64_t string_bytes(const kv::Item& item) { return item.is_collection() ? 0 : 
 constexpr uint64_t kLargeStringBytes = 128 * 1024;
 
 uint64_t copied_in(const kv::Run& run, const kv::State& state, Stamp now) {
-  const kv::KeyspaceId keyspace = kv::keyspace_of(run.keyspace, run.keyspace.none() ? run.db : 0);
+  const kv::KeyspaceId keyspace = kv::keyspace_of(run.keyspace, run.db);
   uint64_t bytes = 0;
   std::vector<std::string_view> words;
   redis::KeyUses uses;

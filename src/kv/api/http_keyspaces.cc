@@ -136,7 +136,7 @@ Status describe(const Rows& rows, const Request& request, const Responder& respo
           responder.fail(status);
           return;
         }
-        api.define(keyspace.id, keyspace.partitions);
+        api.define(kv::parent_keyspace(keyspace.id), keyspace.partitions);
         api.stats({.keyspace = keyspace.id}, options,
                   [keyspace, responder](const Result<kv::Usage>& usage, const state::Origin&) {
                     if (!usage.ok()) {

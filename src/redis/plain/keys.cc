@@ -71,7 +71,7 @@ void persist(Call& call) { call.reply.integer(persist_key(call, call[1])); }
 
 Db database_at(const Call& call, size_t at) {
   const int64_t db = integer_between(call, at, INT32_MIN, INT32_MAX);
-  Call::require(db >= 0 && db < call.session.view.databases(), "ERR DB index is out of range");
+  Call::require(db >= 0 && db < kDatabases, "ERR DB index is out of range");
   return static_cast<Db>(db);
 }
 
@@ -172,16 +172,22 @@ void object_idletime(Call& call) {
   call.reply.null();
 }
 
-// Each replica counts accesses by itself, so a command must not return the count.
+// Each replica counts accesses by itself, so the count is only returned where a single replica runs
+// the command: in a read, or in speculative execution.
 void object_freq(Call& call) {
-  const bool is_found = call.find(call[2]).found;
-  Call::require(!is_found || !setting_of(call.session.view, kPolicySetting).ends_with("lfu"),
-                "ERR the access frequency of keys is not reported");
-  Call::require(!is_found,
+  const bool is_lfu = setting_of(call.session.view, kPolicySetting).ends_with("lfu");
+  // The count is read first, because find() counts as an access.
+  const uint8_t count = is_lfu ? call.session.view.frequency_of(call.address(call[2])) : 0;
+  if (!call.find(call[2]).found) {
+    return call.reply.null();
+  }
+  Call::require(is_lfu,
                 "ERR An LFU maxmemory policy is not selected, access frequency not tracked. Please "
                 "note that when switching between policies at runtime LRU and LFU data will take "
                 "some time to adjust.");
-  call.reply.null();
+  Call::require(call.session.store == nullptr || call.session.effects != nullptr,
+                "ERR OBJECT FREQ must not be in a transaction or pipeline that writes");
+  call.reply.integer(count);
 }
 
 void memory_usage(Call& call) {
@@ -290,7 +296,7 @@ void flush(Call& call) {
   Call::require(
       call.size() == 1 || (call.size() == 2 && (call.is(1, "sync") || call.is(1, "async"))),
       kSyntaxError);
-  for (Db db = 0; db < call.session.view.databases(); ++db) {
+  for (Db db = 0; db < kDatabases; ++db) {
     if (kEveryDatabase || db == call.session.db) {
       for_each_key(call, db, {}, [&](auto name, Type) { return call.remove(Address{db, name}); });
     }
@@ -308,7 +314,7 @@ constexpr Command kObjectCommands[] = {
     {"refcount", 3, kReadOnly, kSecondKey, "generic", "2.2.3", "Returns 1.", object_refcount},
     {"idletime", 3, kReadOnly, kSecondKey, "generic", "2.2.3", "Fails: reads are not recorded.",
      object_idletime},
-    {"freq", 3, kReadOnly, kSecondKey, "generic", "4.0.0", "Fails: reads are not counted.",
+    {"freq", 3, kReadOnly, kSecondKey, "generic", "4.0.0", "Returns the access frequency of a key.",
      object_freq},
     {"help", 2, kLoading | kStale, kNoKey, "generic", "6.2.0", "Lists the subcommands.",
      list_subcommands},
