@@ -1,11 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
 // quorate user and quorate token: manage access rights.
+#include "cli/access.h"
+
 #include <algorithm>
 #include <boost/json/array.hpp>
 #include <boost/json/object.hpp>
 #include <boost/json/serialize.hpp>
 #include <ctime>
 
+#include "base/caller.h"
 #include "base/text.h"
 #include "cli/commands.h"
 #include "cli/requests.h"
@@ -31,18 +34,18 @@ const std::string& known_services() {
 
 // ---- grants ------------------------------------------------------------------------------------
 
-Result<json::array> rights_of(std::string_view role) {
+Result<uint8_t> rights_of(std::string_view role) {
   if (role == "reader") {
-    return json::array{"read"};
+    return rights::kRead;
   }
   if (role == "writer") {
-    return json::array{"read", "write"};
+    return static_cast<uint8_t>(rights::kRead | rights::kWrite);
   }
   if (role == "admin") {
-    return json::array{"read", "write", "admin"};
+    return rights::kAll;
   }
-  return Status(Code::kInvalidArgument, "--grant: '" + std::string(role) +
-                                            "' is not a role; the roles are reader, writer, admin");
+  return Status(Code::kInvalidArgument,
+                "'" + std::string(role) + "' is not a role; the roles are reader, writer, admin");
 }
 
 // Returns the service in `rest`, the "SERVICE:PREFIX" part of a grant, or an empty string if it
@@ -54,33 +57,33 @@ Result<std::string> service_of(std::string_view role, std::string_view rest) {
   if (name.empty() || std::ranges::count(verb::kClientServices, name) != 0) {
     return name;
   }
-  return Status(Code::kInvalidArgument,
-                "--grant: '" + name + "' is not a service; the services are " + known_services() +
-                    "; if it is part of a prefix, write " + std::string(role) +
-                    "::" + std::string(rest));
+  return Status(Code::kInvalidArgument, "'" + name + "' is not a service; the services are " +
+                                            known_services() +
+                                            "; if it is part of a prefix, write " +
+                                            std::string(role) + "::" + std::string(rest));
 }
 
-// Parses a grant such as "writer:kv:app/". The shorter forms are ROLE and ROLE:PREFIX.
 Result<json::object> grant_of(std::string_view text, const std::string& scope) {
-  const size_t colon = text.find(':');
-  const std::string_view role = text.substr(0, colon);
-  const Result<json::array> rights = rights_of(role);
-  RETURN_IF_ERROR(rights);
-  std::string_view rest = colon == std::string_view::npos ? "" : text.substr(colon + 1);
-  const Result<std::string> service = service_of(role, rest);
-  RETURN_IF_ERROR(service);
-  json::object grant;
-  if (!service->empty() || !scope.empty()) {
-    grant["service"] = service->empty() ? "kv" : *service;
+  const Result<meta::Grant> parsed = parse_grant(text, scope);
+  if (!parsed.ok()) {
+    return parsed.status().saying("--grant: " + parsed.status().message());
   }
-  if (const size_t second = rest.find(':'); second != std::string_view::npos) {
-    rest.remove_prefix(second + 1);
+  json::object grant;
+  if (parsed->service != state::ServiceId::kNode) {
+    grant["service"] = verb::kNamesOf<state::ServiceId>[static_cast<size_t>(parsed->service)];
   }
   if (!scope.empty()) {
     grant["scope"] = scope;
   }
-  grant["prefix"] = std::string(rest);
-  grant["rights"] = *rights;
+  grant["prefix"] = parsed->prefix;
+  json::array& names = grant["rights"].emplace_array();
+  for (const auto& [name, bit] :
+       {std::pair("read", rights::kRead), std::pair("write", rights::kWrite),
+        std::pair("admin", rights::kAdmin)}) {
+    if ((parsed->rights & bit) != 0) {
+      names.emplace_back(name);
+    }
+  }
   return grant;
 }
 
@@ -247,7 +250,7 @@ Exit show_self(Session& session) {
 // ---- the tables --------------------------------------------------------------------------------
 
 constexpr Flag kScopeFlag = {"--keyspace", "NAME",
-                             "limit the grant to this keyspace; '*': all keyspaces"};
+                             "limit the grants to this keyspace, which AUTH enters; '*': all"};
 constexpr Flag kDenyFlag = {"--deny", "CATEGORY,...",
                             "dangerous: withhold FLUSHALL, KEYS and similar commands"};
 
@@ -260,6 +263,26 @@ Flag grant_flag() {
 }
 
 }  // namespace
+
+Result<meta::Grant> parse_grant(std::string_view text, const std::string& scope) {
+  const size_t colon = text.find(':');
+  const std::string_view role = text.substr(0, colon);
+  const Result<uint8_t> granted = rights_of(role);
+  RETURN_IF_ERROR(granted);
+  std::string_view rest = colon == std::string_view::npos ? "" : text.substr(colon + 1);
+  const Result<std::string> service = service_of(role, rest);
+  RETURN_IF_ERROR(service);
+  if (const size_t second = rest.find(':'); second != std::string_view::npos) {
+    rest.remove_prefix(second + 1);
+  }
+  meta::Grant grant{state::ServiceId::kNode, std::string(rest), *granted, scope};
+  if (!service->empty() || !scope.empty()) {
+    const std::string name = service->empty() ? "kv" : *service;
+    const auto& names = verb::kNamesOf<state::ServiceId>;
+    grant.service = static_cast<state::ServiceId>(std::ranges::find(names, name) - names.begin());
+  }
+  return grant;
+}
 
 std::span<const Command> user_commands() {
   static const Flag kFlags[] = {{"--password-stdin", "", "read the password from standard input"},

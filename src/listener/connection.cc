@@ -283,6 +283,7 @@ void Connection::on_read(const IoError& error, size_t size) {
   if (is_open() && !error) {
     used_at_ = all_->now();
     input_end_ += size;
+    all_->traffic.received += size;
     filled_ = input_end_ == input_.size();
     advance();
   } else if (is_open()) {
@@ -358,6 +359,7 @@ void Connection::flush() {
     const size_t size = stream_->write_now(output_.first());
     output_.sent(size);
     written_ += size;
+    all_->traffic.sent += size;
   }
   if (output_.bytes() > 0) {
     write();
@@ -387,6 +389,7 @@ void Connection::on_written(const IoError& error, size_t size) {
   const bool was_full = is_full();
   output_.sent(size);
   written_ += size;
+  all_->traffic.sent += size;
   if (was_full && is_open()) {
     advance();
   } else {

@@ -105,6 +105,13 @@ class Connections : public std::enable_shared_from_this<Connections> {
   // released it.
   void forget(const Connection& connection);
 
+  // The bytes that all connections have received and sent, without the overhead of TLS.
+  struct Traffic {
+    uint64_t received = 0;
+    uint64_t sent = 0;
+  };
+  Traffic traffic;
+
   // ---- views ----------------------------------------------------------------------------------
   [[nodiscard]] const Limits& limits() const { return limits_; }
   [[nodiscard]] Instant now() const { return clock_.now(); }

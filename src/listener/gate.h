@@ -14,6 +14,9 @@
 namespace quorate::listener {
 
 struct Credentials {
+  // The user of Redis's "AUTH secret". Its secret may be a token or its password.
+  static constexpr std::string_view kDefaultUser = "default";
+
   std::string user;  // empty: `secret` is a token
   std::string secret;
 
@@ -29,6 +32,10 @@ class Gate {
   // password that was not seen before is checked by another thread. `peer` is "address:port", for
   // the audit log.
   virtual void admit(const Credentials& credentials, std::string_view peer, Admitted done) = 0;
+  // Returns the name of the keyspace that a Redis connection enters when it logs in, or an empty
+  // string for the default keyspace. REQUIRES: admit() has just returned `caller` for these
+  // credentials.
+  [[nodiscard]] virtual std::string home_of(const Credentials&, const Caller&) { return {}; }
   // Returns an error if this node must not change the cluster's configuration at present.
   [[nodiscard]] virtual Status may_change() const { return {}; }
   // Adds an administrative action to the audit log, whether it has succeeded or not.

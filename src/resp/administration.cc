@@ -18,11 +18,18 @@ void run_time(Client& client, Arguments, Reply& reply) {
   reply.bulk(std::to_string(micros % 1'000'000));
 }
 
-void run_role(Client&, Arguments, Reply& reply) {
-  reply.array(3);
-  reply.bulk("master");
+void run_role(Client& client, Arguments, Reply& reply) {
+  if (client.context().has_majority(client.keyspace())) {
+    reply.array(3);
+    reply.bulk("master");
+    reply.integer(0);
+    return reply.array(0);
+  }
+  // This is the reply of a replica that has lost its master, whose address is unknown here.
+  reply.array(5);
+  reply.field("slave", "?");
   reply.integer(0);
-  reply.array(0);
+  reply.field("connect", -1);
 }
 
 void run_debug(Client&, Arguments, Reply& reply) {
@@ -61,8 +68,8 @@ enum class SettingKind : uint8_t {
   // A tuning option for an encoding of Redis. The node remembers the number for CONFIG GET, but
   // does not use it.
   kIgnored,
-  kTracking,  // a limit of client-side caching on this node
-  kMemory,    // the memory limit of all nodes
+  kNode,    // a number that applies to this node
+  kMemory,  // the memory limit of all nodes
   // Stored in the groups of the keyspace, and so the same on all nodes.
   kKeyspace,
 };
@@ -73,6 +80,9 @@ struct Setting {
   std::string_view first = {};                 // the default
   std::string (*value)(Client& it) = nullptr;  // if not null, computes the value
   std::string_view old_name = {};
+  void (*set)(Context& context, int64_t number) = nullptr;  // for kNode
+  int64_t min = 0;
+  int64_t max = INT64_MAX;
 };
 
 constexpr Setting ignored(std::string_view name, std::string_view first,
@@ -84,6 +94,8 @@ constexpr Setting fixed(std::string_view name, std::string (*value)(Client& it))
   return {name, SettingKind::kFixed, {}, value};
 }
 
+constexpr Duration kNeverSlow = Duration::nanos(INT64_MAX);
+
 constexpr Setting kSettings[] = {
     {"appendfsync", SettingKind::kFixed, "always"},
     {"appendonly", SettingKind::kFixed, "yes"},
@@ -91,8 +103,7 @@ constexpr Setting kSettings[] = {
           [](Client& it) {
             return std::string(it.context().is_cluster(it.keyspace()) ? "yes" : "no");
           }),
-    fixed("databases",
-          [](Client& it) { return std::to_string(it.keyspace().none() ? redis::kDatabases : 1); }),
+    {"databases", SettingKind::kFixed, "16"},
     ignored("hash-max-listpack-entries", "128", "hash-max-ziplist-entries"),
     ignored("hash-max-listpack-value", "64", "hash-max-ziplist-value"),
     ignored("hll-sparse-max-bytes", "3000"),
@@ -111,16 +122,34 @@ constexpr Setting kSettings[] = {
     fixed("proto-max-bulk-len", [](Client&) { return std::to_string(limits::kValueBytesMax); }),
     {"save", SettingKind::kFixed},
     ignored("set-max-intset-entries", "512"),
-    {"slowlog-log-slower-than", SettingKind::kFixed, "-1"},
-    {"slowlog-max-len", SettingKind::kFixed, "0"},
+    {.name = "slowlog-log-slower-than",
+     .kind = SettingKind::kNode,
+     .value =
+         [](Client& it) {
+           const Duration after = it.context().slow_after;
+           return std::to_string(after == kNeverSlow ? -1 : after.micros());
+         },
+     .set =
+         [](Context& context, int64_t micros) {
+           context.slow_after = micros < 0 ? kNeverSlow : Duration::micros(micros);
+         },
+     .min = -1,
+     .max = INT64_MAX / 1'000},
+    {.name = "slowlog-max-len",
+     .kind = SettingKind::kNode,
+     .value = [](Client& it) { return std::to_string(it.context().slow_log.size_max()); },
+     .set = [](Context& context,
+               int64_t size) { context.slow_log.set_size_max(static_cast<size_t>(size)); },
+     .max = SlowLog::kEntriesMax},
     ignored("stream-node-max-bytes", "4096"),
     ignored("stream-node-max-entries", "100"),
     fixed("timeout",
           [](Client& it) { return std::to_string(it.context().idle_timeout.millis() / 1'000); }),
-    {"tracking-table-max-keys",
-     SettingKind::kTracking,
-     {},
-     [](Client& it) { return std::to_string(it.context().tracking.keys_max()); }},
+    {.name = "tracking-table-max-keys",
+     .kind = SettingKind::kNode,
+     .value = [](Client& it) { return std::to_string(it.context().tracking.keys_max()); },
+     .set = [](Context& context,
+               int64_t count) { context.tracking.set_keys_max(static_cast<size_t>(count)); }},
     ignored("zset-max-listpack-entries", "128", "zset-max-ziplist-entries"),
     ignored("zset-max-listpack-value", "64", "zset-max-ziplist-value"),
 };
@@ -158,14 +187,6 @@ std::optional<uint64_t> parse_memory(std::string_view text) {
 std::string set_failure(std::string_view name, std::string_view why) {
   return "ERR CONFIG SET failed (possibly related to argument '" + std::string(name) + "') - " +
          std::string(why);
-}
-
-bool admit_to_settings(const Place& place) {
-  const bool may = place.client().scope().may(rights::kAdmin, "");
-  if (!may) {
-    place.fail("NOPERM only administrators of the keyspace may use this command");
-  }
-  return may;
 }
 
 // A setting that a CONFIG GET or CONFIG SET names, with its value. Settings that the keyspace
@@ -222,8 +243,8 @@ void set_settings(const Place& place, const Listing& all, size_t from) {
     int64_t number = 0;
     if (each.setting->kind == SettingKind::kIgnored && parse_integer(each.value, number)) {
       context.ignored_settings[each.name] = number;
-    } else if (each.setting->kind == SettingKind::kTracking && parse_integer(each.value, number)) {
-      context.tracking.set_keys_max(static_cast<size_t>(number));
+    } else if (each.setting->kind == SettingKind::kNode && parse_integer(each.value, number)) {
+      each.setting->set(context, number);
     }
   }
   place.finish([](Reply& reply) { reply.ok(); });
@@ -261,19 +282,21 @@ std::string_view value_error(Client& client, const Setting& setting, std::string
   if (!is_memory && setting.kind != SettingKind::kKeyspace && !parse_integer(value, number)) {
     return "argument couldn't be parsed into an integer";
   }
-  if ((is_memory || setting.kind == SettingKind::kTracking) && client.caller() &&
-      !client.caller()->administers()) {
+  if ((is_memory || setting.kind == SettingKind::kNode) && !client.scope().administers()) {
     return "only administrators of the cluster may change it";
   }
-  return setting.kind == SettingKind::kTracking && number < 0 ? "argument must not be negative"
-                                                              : "";
+  if (setting.kind == SettingKind::kNode && (number < setting.min || number > setting.max)) {
+    return number < 0 ? "argument must not be negative" : "argument is too large";
+  }
+  return "";
 }
 
+// No setting is a secret, and clients read some when they connect. So any grant is enough.
 void start_config_get(Client& client, Arguments arguments, Ticket ticket) {
   constexpr size_t kPatternsMax = 256;
   const Place place = place_of(client, ticket);
-  if (!admit_to_settings(place)) {
-    return;
+  if (!client.scope().has_grant()) {
+    return place.fail("NOPERM this user has no rights in the keyspace");
   }
   std::vector<Glob> patterns;
   for (const std::string_view pattern : arguments.subspan(2)) {
@@ -297,8 +320,8 @@ void start_config_get(Client& client, Arguments arguments, Ticket ticket) {
 
 void start_config_set(Client& client, Arguments arguments, Ticket ticket) {
   const Place place = place_of(client, ticket);
-  if (!admit_to_settings(place)) {
-    return;
+  if (!client.scope().may(rights::kAdmin, "")) {
+    return place.fail("NOPERM only administrators of the keyspace may use this command");
   }
   if (arguments.size() % 2 != 0) {
     return place.fail("ERR wrong number of arguments for 'config|set' command");
@@ -329,7 +352,8 @@ void run_config_resetstat(Client& client, Arguments, Reply& reply) {
   Context& context = client.context();
   context.commands = context.errors = context.reads_here = 0;
   context.lookups = {};
-  context.evicted_before_reset = context.process_stats ? context.process_stats().evicted_keys : 0;
+  context.errors_by_code.clear();
+  context.stats_at_reset = context.process_stats ? context.process_stats() : ProcessStats();
   context.table.forget_counts();
   reply.ok();
 }
@@ -338,41 +362,25 @@ void run_config_rewrite(Client&, Arguments, Reply& reply) {
   reply.error("ERR CONFIG REWRITE is not supported: a node never writes its config file");
 }
 
-// ---- ACL and MODULE: the subcommands that tools call when they connect --------------------------
-
-void run_acl_whoami(Client& client, Arguments, Reply& reply) {
-  reply.bulk(client.caller() == nullptr ? "default" : client.caller()->name());
-}
-
 // ---- features that we do not have, but that monitoring tools query ------------------------------
 
 void run_nothing(Client&, Arguments, Reply& reply) { reply.array(0); }
 void run_zero(Client&, Arguments, Reply& reply) { reply.integer(0); }
-void run_ok(Client&, Arguments, Reply& reply) { reply.ok(); }
 
 // Every acknowledged write is on disk, so the time of the last save is now.
 void run_lastsave(Client& client, Arguments, Reply& reply) {
   reply.integer(client.context().clock.wall().millis() / 1'000);
 }
 
-constexpr Row kAclRows[] = {
-    {"whoami", 2, kAnyTime, 0, 0, 0, "server", "6.0.0", "Returns the user of this connection.",
-     run_acl_whoami},
-    {"help", 2, kAnyTime, 0, 0, 0, "server", "6.0.0", "Lists the subcommands.", run_help},
-};
-
 constexpr Row kModuleRows[] = {
     {"list", 2, kAnyTime, 0, 0, 0, "server", "4.0.0", "Always returns an empty list.", run_nothing},
     {"help", 2, kAnyTime, 0, 0, 0, "server", "5.0.0", "Lists the subcommands.", run_help},
 };
 
-constexpr Row kSlowlogRows[] = {
-    {"get", -2, kAnyTime | kAdmin, 0, 0, 0, "server", "2.2.12",
-     "Always returns an empty list. Use the metrics instead.", run_nothing},
-    {"len", 2, kAnyTime | kAdmin, 0, 0, 0, "server", "2.2.12", "Always returns 0.", run_zero},
-    {"reset", 2, kAnyTime | kAdmin, 0, 0, 0, "server", "2.2.12",
-     "Does nothing, because there is no slow log.", run_ok},
-    {"help", 2, kAnyTime, 0, 0, 0, "server", "6.2.0", "Lists the subcommands.", run_help},
+constexpr Row kMemoryRows[] = {
+    {"stats", 2, kAfterCommit, 0, 0, 0, "server", "4.0.0",
+     "Returns the memory of this node and the size of the keyspace.", start_memory_stats},
+    {"help", 2, kLoading | kStale, 0, 0, 0, "server", "4.0.0", "Lists the subcommands.", run_help},
 };
 
 constexpr Row kLatencyRows[] = {
@@ -419,20 +427,17 @@ constexpr Row kAdministrationCommands[] = {
     {"time", 1, kFast | kLoading | kStale, 0, 0, 0, "server", "2.6.0",
      "Returns the time of this node.", run_time},
     {"role", 1, kFast | kAnyTime, 0, 0, 0, "server", "2.8.12",
-     "Always returns master, because every node accepts writes.", run_role},
+     "Returns master, unless this node is cut off from the majority.", run_role},
     {"wait", 3, kNoScript, 0, 0, 0, "generic", "3.0.0",
      "Returns the number of followers that are sure to store an acknowledged write.", run_wait},
     {"lastsave", 1, kFast | kAnyTime, 0, 0, 0, "server", "1.0.0",
      "Returns the current time, because every acknowledged write is on disk.", run_lastsave},
-    {"slowlog", -2, kAnyTime, 0, 0, 0, "server", "2.2.12", "A container for slow log commands.",
-     kSlowlogRows},
+    {"memory", -2, 0, 0, 0, 0, "server", "4.0.0", "A container for memory commands.", kMemoryRows},
     {"latency", -2, kAnyTime, 0, 0, 0, "server", "2.8.13", "A container for latency commands.",
      kLatencyRows},
     {"debug", -2, kAnyTime | kAdmin, 0, 0, 0, "server", "1.0.0", "Not supported.", run_debug},
     {"config", -2, kAnyTime, 0, 0, 0, "server", "2.0.0", "A container for configuration commands.",
      kConfigRows},
-    {"acl", -2, kAnyTime, 0, 0, 0, "server", "6.0.0", "A container for access control commands.",
-     kAclRows},
     {"module", -2, kAnyTime, 0, 0, 0, "server", "4.0.0", "A container for module commands.",
      kModuleRows},
     {"command",

@@ -20,6 +20,8 @@
 
 namespace quorate::resp {
 
+class Connection;
+
 // Protects asynchronous callbacks from a destroyed object. Make it a member of that object, and
 // wrap each callback with guard(). The wrapped callback does nothing once the object is gone.
 class Alive {
@@ -61,6 +63,13 @@ struct Backend {
   // Called when subscribers were disconnected because they would have missed messages. May be
   // empty.
   std::function<void(size_t count, std::string_view why)> on_subscribers_dropped = {};
+  // True on the Sentinel port, which has no data commands, and whose channels are local to the
+  // node.
+  bool is_sentinel = false;
+  // Called for a request that took at least `slow_after`, with the first `count` of its commands
+  // (redis::append_command).
+  Duration slow_after = Duration::millis(10);
+  std::function<void(Connection&, Duration, std::string_view commands, size_t count)> on_slow = {};
   uint64_t random_state = 0;
   redis::Lookups lookups = {};  // keyspace_hits and keyspace_misses of INFO
   Alive lifetime = {};

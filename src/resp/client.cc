@@ -16,6 +16,9 @@ namespace {
 constexpr size_t kPacedBytes = 1'000'000;
 // A reply up to this size is sent without checking the node's memory limit for unsent replies.
 constexpr size_t kSmallReplyBytes = 16 * 1024;
+// The error codes that INFO errorstats counts. A script can return any code.
+constexpr size_t kErrorCodesMax = 128;
+constexpr size_t kErrorCodeBytesMax = 32;
 
 constexpr char kScriptDenial[] = "ERR The user executing the script can't";
 constexpr char kNoRoom[] =
@@ -60,6 +63,9 @@ Session::Taken Client::take_command(Arguments arguments) {
       return refuse(error);
     }
   }
+  if (context_.pause.is_active() && must_wait_for_pause(row)) {
+    return Taken::kLater;
+  }
   scope_.refresh_keyspace();
   if (transaction_.is_open() && (row.flags & kNotQueued) == 0) {
     queue(*entry, arguments);
@@ -75,6 +81,9 @@ Session::Taken Client::take_command(Arguments arguments) {
   }
   if (context_.gate != nullptr) {
     audit_call(*entry);
+  }
+  if (!context_.monitors.empty()) {
+    context_.monitors.feed(*this, *entry, arguments);
   }
   ++context_.commands;
   context_.rate.add(connection_.used_at());
@@ -96,9 +105,18 @@ void Client::audit_call(const Table::Entry& entry) const {
   }
 }
 
-// Writes denied requests to the audit log. Every error reply passes through here, so the handlers
-// need not do that themselves.
+// Counts errors, and writes denied requests to the audit log. Every error reply passes through
+// here, so the handlers need not do that themselves.
 void Client::on_error(std::string_view command, std::string_view text) {
+  ++context_.errors;
+  const std::string_view code = text.substr(0, text.find_first_of(" \r"));
+  auto& counts = context_.errors_by_code;
+  if (const auto count = counts.find(code); count != counts.end()) {
+    ++count->second;
+  } else if (counts.size() < kErrorCodesMax && code.size() <= kErrorCodeBytesMax &&
+             std::ranges::all_of(code, [](char c) { return c >= 'A' && c <= 'Z'; })) {
+    counts.emplace(code, 1);
+  }
   if (text.starts_with("NOPERM ") || text.starts_with(kScriptDenial)) {
     audit(command.empty() ? last_command() : command, "403");
   }
@@ -183,6 +201,20 @@ bool Client::must_wait_for_rights() {
   return scope_.is_checking();
 }
 
+// Returns true if CLIENT PAUSE holds the command. It uses a dummy reply, like the function above.
+// Logins and administrative commands are never held, so that an operator can end the pause.
+bool Client::must_wait_for_pause(const Row& row) {
+  constexpr uint32_t kMayWrite = kWrite | kMayReplicate | kRunsLua | kCommitsMulti;
+  if ((row.flags & (kNoAuth | kAdmin)) != 0 ||
+      ((row.flags & kMayWrite) == 0 && !context_.pause.holds_reads())) {
+    return false;
+  }
+  if (connection_.in_flight() == 0) {
+    context_.pause.finish_at_end(connection_, connection_.begin(nullptr));
+  }
+  return true;
+}
+
 // Returns the error text if this client may not send the command, otherwise an empty string.
 std::string Client::admission_error(const Table::Entry& entry, Arguments arguments) {
   const Row& row = *entry.row;
@@ -223,7 +255,6 @@ std::string Client::admission_error(const Table::Entry& entry, Arguments argumen
 }
 
 Session::Taken Client::refuse(std::string_view error) {
-  ++context_.errors;
   transaction_.abort();
   connection_.reply_in_order(nullptr, [error](Reply& reply) { reply.error(error); });
   return Taken::kYes;
@@ -422,7 +453,13 @@ bool Client::read_locally(Table::Entry& entry, Arguments arguments, GroupId grou
   }
   connection_.report_if_error(&entry.stats, out, begin);
   if (entry.stats.seconds != nullptr) {
-    entry.stats.seconds->record(context_.clock.now() - connection_.used_at());
+    // The commands of a pipeline arrive together, so a read begins when the previous one has ended.
+    const Instant begun = std::max(connection_.used_at(), read_ended_at_);
+    read_ended_at_ = context_.clock.now();
+    entry.stats.seconds->record(read_ended_at_ - begun);
+    if (read_ended_at_ - begun >= context_.slow_after) {
+      context_.slow_log.add(*this, read_ended_at_ - begun, arguments);
+    }
   }
   return true;
 }
@@ -528,12 +565,14 @@ void Client::run_in(const std::vector<GroupId>& groups, Arguments words, Answere
   }
 }
 
-// Implements SCRIPT KILL and FUNCTION KILL. They can stop the script of any user, so they need the
-// right to write all keys.
+// Implements SCRIPT KILL and FUNCTION KILL. They stop whichever script runs in a group, and several
+// keyspaces may share that group. So they need the right to write the keys of every keyspace.
 void Client::stop_scripts(Ticket ticket) {
-  if (!scope_.may(rights::kWrite, "")) {
+  // No keyspace has this id, so only a grant for all keyspaces covers it.
+  constexpr Caller::Place kAnyKeyspace{static_cast<uint8_t>(state::ServiceId::kKv), UINT64_MAX};
+  if (caller() != nullptr && !caller()->may(rights::kWrite, kAnyKeyspace, "")) {
     return connection_.finish(ticket, [](Reply& reply) {
-      reply.error("NOPERM stopping a script requires the right to write all keys");
+      reply.error("NOPERM stopping a script requires the right to write all keys of all keyspaces");
     });
   }
   const std::vector<GroupId> groups = context_.kv.groups_of(keyspace(), {});
@@ -606,6 +645,7 @@ void Client::end_key_watch() {
 void Client::stop_pushes() {
   context_.subscribers.remove(subscriber_);
   context_.tracking.stop(connection_.id());
+  context_.monitors.remove(*this);
 }
 
 // As in Redis, RESET keeps the library name and version from CLIENT SETINFO.

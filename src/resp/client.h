@@ -84,7 +84,7 @@ class Client final : public Session {
   }
   // Implements RESET: returns the connection to the state of a new one.
   void reset();
-  // Ends the client's Pub/Sub subscriptions and its CLIENT TRACKING.
+  // Ends the client's Pub/Sub subscriptions, its CLIENT TRACKING and its MONITOR.
   void stop_pushes();
   void end_key_watch();
 
@@ -169,6 +169,7 @@ class Client final : public Session {
 
   void audit_call(const Table::Entry& entry) const;
   [[nodiscard]] bool must_wait_for_rights();
+  [[nodiscard]] bool must_wait_for_pause(const Row& row);
   [[nodiscard]] Taken refuse_unknown(Arguments arguments, const std::string& error);
   [[nodiscard]] std::string admission_error(const Table::Entry& entry, Arguments arguments);
   [[nodiscard]] bool is_in_push_mode() const {
@@ -213,6 +214,7 @@ class Client final : public Session {
   CommandOptions options_;
   redis::KeyUses uses_;  // a member, so that its capacity is reused
   uint64_t commands_ = 0;
+  Instant read_ended_at_;           // of the last read that the local replica has served
   Table::Entry* cached_ = nullptr;  // the result of the last find(), for the name in cached_name_
   std::string cached_name_;
 };

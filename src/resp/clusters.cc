@@ -209,36 +209,57 @@ void run_readwrite(Client& client, Arguments, Reply& reply) {
 
 void run_asking(Client&, Arguments, Reply& reply) { reply.ok(); }
 
+// Clients choose their mode by whether these commands fail, so they must agree with INFO and HELLO.
+constexpr char kNoCluster[] = "ERR This instance has cluster support disabled";
+
+template <Run kRun>
+void in_cluster(Client& client, Arguments arguments, Reply& reply) {
+  if (!client.context().is_cluster(client.keyspace())) {
+    return reply.error(kNoCluster);
+  }
+  kRun(client, arguments, reply);
+}
+
+template <Start kStart>
+void start_in_cluster(Client& client, Arguments arguments, Ticket ticket) {
+  if (!client.context().is_cluster(client.keyspace())) {
+    return place_of(client, ticket).fail(kNoCluster);
+  }
+  kStart(client, arguments, ticket);
+}
+
 constexpr uint32_t kEvenStale = kLoading | kStale;
 
 constexpr Row kClusterRows[] = {
     {"slots", 2, kEvenStale, 0, 0, 0, "cluster", "3.0.0",
-     "Lists the ranges of slots with their nodes.", run_slots},
+     "Lists the ranges of slots with their nodes.", in_cluster<run_slots>},
     {"shards", 2, kEvenStale, 0, 0, 0, "cluster", "7.0.0",
-     "Lists the leading nodes with their slots.", run_shards},
+     "Lists the leading nodes with their slots.", in_cluster<run_shards>},
     {"nodes", 2, kEvenStale, 0, 0, 0, "cluster", "3.0.0",
-     "Lists the nodes and the slots that they lead.", run_nodes},
+     "Lists the nodes and the slots that they lead.", in_cluster<run_nodes>},
     {"info", 2, kEvenStale, 0, 0, 0, "cluster", "3.0.0", "Returns the state of the cluster.",
-     run_cluster_info},
-    {"myid", 2, kEvenStale, 0, 0, 0, "cluster", "3.0.0", "Returns the id of this node.", run_myid},
+     in_cluster<run_cluster_info>},
+    {"myid", 2, kEvenStale, 0, 0, 0, "cluster", "3.0.0", "Returns the id of this node.",
+     in_cluster<run_myid>},
     {"keyslot", 3, kEvenStale, 0, 0, 0, "cluster", "3.0.0", "Returns the slot of a key.",
-     run_keyslot},
+     in_cluster<run_keyslot>},
     {"countkeysinslot", 3, kEvenStale, 0, 0, 0, "cluster", "3.0.0", "Counts the keys of a slot.",
-     start_countkeysinslot},
+     start_in_cluster<start_countkeysinslot>},
     {"getkeysinslot", 4, kEvenStale, 0, 0, 0, "cluster", "3.0.0", "Lists keys of a slot.",
-     start_getkeysinslot},
-    {"help", 2, kEvenStale, 0, 0, 0, "cluster", "5.0.0", "Lists the subcommands.", run_help},
+     start_in_cluster<start_getkeysinslot>},
+    {"help", 2, kEvenStale, 0, 0, 0, "cluster", "5.0.0", "Lists the subcommands.",
+     in_cluster<run_help>},
 };
 
 constexpr Row kClusterCommands[] = {
     {"cluster", -2, kEvenStale, 0, 0, 0, "cluster", "3.0.0",
      "A container for Redis Cluster commands.", kClusterRows},
     {"readonly", 1, kFast | kEvenStale, 0, 0, 0, "cluster", "3.0.0",
-     "Accepted for compatibility. Reads are always linearizable.", run_readonly},
+     "Accepted for compatibility. Reads are always linearizable.", in_cluster<run_readonly>},
     {"readwrite", 1, kFast | kEvenStale, 0, 0, 0, "cluster", "3.0.0",
-     "Accepted for compatibility. Reads are always linearizable.", run_readwrite},
+     "Accepted for compatibility. Reads are always linearizable.", in_cluster<run_readwrite>},
     {"asking", 1, kFast, 0, 0, 0, "cluster", "3.0.0",
-     "Does nothing, because slots are never migrated.", run_asking},
+     "Does nothing, because slots are never migrated.", in_cluster<run_asking>},
 };
 
 }  // namespace

@@ -45,7 +45,7 @@ void run_select(Client& client, Arguments arguments, Reply& reply) {
   if (!parse_integer(arguments[1], db)) {
     return reply.error(kNotAnInteger);
   }
-  if (db < 0 || db >= (client.keyspace().none() ? redis::kDatabases : 1)) {
+  if (db < 0 || db >= redis::kDatabases) {
     return reply.error("ERR DB index is out of range");
   }
   client.scope().select(static_cast<redis::Db>(db));
@@ -57,10 +57,8 @@ constexpr char kNoPassword[] =
     "ERR AUTH <password> called without any password configured for the default user. Are you sure "
     "your configuration is correct?";
 
-// Converts the arguments of AUTH or HELLO. For the user "default", the password is interpreted as
-// an access token, which identifies its user by itself.
 listener::Credentials credentials_of(std::string_view user, std::string_view secret) {
-  return {user == "default" ? "" : std::string(user), std::string(secret)};
+  return {std::string(user), std::string(secret)};
 }
 
 void write_auth_result(const Status& status, Reply& reply) {
@@ -146,13 +144,18 @@ std::string parse_hello(Arguments arguments, Hello& hello) {
 }
 
 void write_hello(Client& client, Reply& reply) {
-  reply.map(7);
+  const Context& context = client.context();
+  reply.map(context.is_sentinel ? 6 : 7);
   reply.field("server", "redis");
   reply.field("version", kRedisVersion);
   reply.field("proto", reply.protocol());
   reply.field("id", client.connection().id());
-  reply.field("mode", client.context().is_cluster(client.keyspace()) ? "cluster" : "standalone");
-  reply.field("role", "master");
+  if (context.is_sentinel) {
+    reply.field("mode", "sentinel");
+  } else {
+    reply.field("mode", context.is_cluster(client.keyspace()) ? "cluster" : "standalone");
+    reply.field("role", context.has_majority(client.keyspace()) ? "master" : "replica");
+  }
   reply.bulk("modules");
   reply.array(0);
 }
@@ -271,12 +274,6 @@ void run_client_reply(Client& client, Arguments arguments, Reply& reply) {
   }
 }
 
-void run_client_pause(Client&, Arguments, Reply& reply) {
-  reply.error("ERR CLIENT PAUSE is not supported, because it would not pause the other nodes");
-}
-
-void run_client_unpause(Client&, Arguments, Reply& reply) { reply.ok(); }
-
 // ---- describing a client ------------------------------------------------------------------------
 
 std::string local_address(Connection& connection) {
@@ -292,6 +289,7 @@ std::string_view user_of(Connection& connection) {
 std::string client_flags(Client& client) {
   std::string flags;
   flags += !client.subscriber().topics().empty() ? "P" : "";
+  flags += client.context().monitors.contains(client) ? "O" : "";
   flags += client.is_blocked() ? "b" : "";
   flags += client.context().tracking.find(client.connection().id()) != nullptr ? "t" : "";
   flags += client.attributes.read_only ? "r" : "";
@@ -424,6 +422,7 @@ int64_t kill(Client& client, const KillFilter& filter) {
 struct ClientList {
   std::optional<std::string> type;
   std::vector<uint64_t> ids;
+  std::string user;  // a text that each line must contain; empty for an administrator
   std::string text;
   size_t awaited = 1;
 
@@ -450,7 +449,8 @@ struct ClientList {
           lines.substr(0, std::min(lines.find('\n'), lines.size() - 1) + 1);
       lines.remove_prefix(line.size());
       const bool is_subscriber = line.find(" flags=P") != std::string_view::npos;
-      if (!type || is_word(*type, is_subscriber ? "pubsub" : "normal")) {
+      if ((!type || is_word(*type, is_subscriber ? "pubsub" : "normal")) &&
+          line.find(user) != std::string_view::npos) {
         text += line;
       }
     }
@@ -462,6 +462,12 @@ void start_client_list(Client& client, Arguments arguments, Ticket ticket) {
   const auto list = std::make_shared<ClientList>();
   if (const std::string error = list->parse(arguments); !error.empty()) {
     return place_of(client, ticket).fail(error);
+  }
+  // Other users see only their own connections. The fields that clients set cannot contain spaces.
+  if (client.scope().administers()) {
+    client.audit("client|list", "asked");
+  } else {
+    list->user = " user=" + client.caller()->name() + " ";
   }
   for (const std::shared_ptr<Connection>& each : context.server.all()) {
     if (list->ids.empty() || std::ranges::binary_search(list->ids, each->id())) {
@@ -565,7 +571,7 @@ constexpr Row kClientRows[] = {
      run_client_setname},
     {"setinfo", 4, kAnyTime, 0, 0, 0, "connection", "7.2.0",
      "Sets the name or version of the client library.", run_client_setinfo},
-    {"list", -2, kAnyTime | kAdmin | kAfterCommit, 0, 0, 0, "connection", "2.4.0",
+    {"list", -2, kAnyTime | kAfterCommit, 0, 0, 0, "connection", "2.4.0",
      "Lists the connections of all nodes.", start_client_list},
     {"info", 2, kAnyTime, 0, 0, 0, "connection", "6.2.0", "Describes this connection.",
      run_client_info},
@@ -577,10 +583,10 @@ constexpr Row kClientRows[] = {
      "Accepted for compatibility. Only sets a flag in CLIENT LIST.", run_client_no_touch},
     {"reply", 3, kAnyAlone, 0, 0, 0, "connection", "3.2.0", "Turns replies on or off.",
      run_client_reply},
-    {"pause", -3, kAnyTime | kAdmin, 0, 0, 0, "connection", "3.0.0", "Not supported.",
-     run_client_pause},
-    {"unpause", 2, kAnyTime | kAdmin, 0, 0, 0, "connection", "6.2.0",
-     "Does nothing, because CLIENT PAUSE is not supported.", run_client_unpause},
+    {"pause", -3, kAnyTime | kAdmin, 0, 0, 0, "connection", "3.0.0",
+     "Holds the commands of the Redis clients of all nodes for some time.", start_client_pause},
+    {"unpause", 2, kAnyTime | kAdmin, 0, 0, 0, "connection", "6.2.0", "Ends a CLIENT PAUSE.",
+     start_client_unpause},
     {"getredir", 2, kAnyTime, 0, 0, 0, "connection", "6.0.0",
      "Returns the id of the connection that receives the invalidations.", run_client_getredir},
     {"unblock", -3, kAnyTime | kAdmin, 0, 0, 0, "connection", "5.0.0",

@@ -2,6 +2,7 @@
 // Context: the state that all Redis clients of a node share.
 #pragma once
 
+#include <algorithm>
 #include <functional>
 #include <map>
 #include <memory>
@@ -11,9 +12,11 @@
 
 #include "kv/watches.h"
 #include "listener/wait_timer.h"
+#include "meta/api.h"
 #include "resp/backend.h"
 #include "resp/blocked_pop.h"
 #include "resp/cursors.h"
+#include "resp/diagnostics.h"
 #include "resp/protocol/server.h"
 #include "resp/pubsub/feed.h"
 #include "resp/pubsub/sentinel.h"
@@ -33,11 +36,19 @@ struct ProcessStats {
   uint64_t state_bytes = 0;  // the memory that counts against the limit
   uint64_t state_bytes_max = 0;
   uint64_t evicted_keys = 0;
+  uint64_t expired_keys = 0;
+  uint64_t state_bytes_peak = 0;
+  uint64_t system_bytes = 0;  // the memory of the machine or control group
 };
 
 // Changes the memory limit of all nodes. Zero restores the limits of their configurations.
 using SetMemoryLimit =
     std::function<void(uint64_t bytes, UniqueFunction<void(const Status&)> done)>;
+
+// Creates or changes a user. An empty password keeps the current one.
+using PutUser =
+    std::function<void(const std::string& name, const std::string& password,
+                       const std::vector<meta::Grant>& grants, UniqueFunction<void(Status)> done)>;
 
 // Counts the events of the last complete second.
 class PerSecond {
@@ -88,7 +99,17 @@ struct Context : Backend {
 
   // A keyspace with one partition behaves like a single Redis, any other like a Redis Cluster.
   [[nodiscard]] bool is_cluster(kv::KeyspaceId keyspace) const {
-    return kv.groups_of(keyspace, {}).size() > 1;
+    return is_always_cluster || kv.groups_of(keyspace, {}).size() > 1;
+  }
+  // False if this node is cut off from the majority of a group of the keyspace. It then reports the
+  // role of a replica, so that the usual health checks for Redis fail.
+  [[nodiscard]] bool has_majority(kv::KeyspaceId keyspace) const {
+    const ClusterView view = topology.view();
+    const std::vector<GroupId> groups = kv.groups_of(keyspace, {});
+    return std::ranges::all_of(view.slots, [&](const SlotsView& slots) {
+      return view.reaches_majority(slots) ||
+             (!slots.group.none() && std::ranges::find(groups, slots.group) == groups.end());
+    });
   }
   // Returns the typed Api of the service whose state machine is M. Redis commands that are written
   // by hand for that service, instead of being generated, use it.
@@ -112,6 +133,10 @@ struct Context : Backend {
   WaitQueues wait_queues{feed};
   UnackedPops unacked_pops{*this};
   Cursors cursors;
+  SlowLog slow_log;
+  Monitors monitors;
+  ClientPause pause{*this};
+  meta::Api meta{kv.proposer()};
   kv::Watches key_watches{kv};
   listener::WaitTimer watch_timer{key_watches.loop(), clock, timer,
                                   listener::WaitTimer::Pace::kYielding};
@@ -121,6 +146,8 @@ struct Context : Backend {
   // The values that CONFIG SET has given to Redis settings which have no effect here.
   std::map<std::string_view, int64_t> ignored_settings;
   SetMemoryLimit set_memory_limit;  // empty if the limit is fixed
+  PutUser put_user;                 // may be empty
+  bool is_always_cluster = false;
 
   // The remaining fields are for INFO and CLIENT LIST.
   std::string version = "0";
@@ -129,10 +156,11 @@ struct Context : Backend {
   std::function<ProcessStats()> process_stats;  // may be empty
   Instant begun = {};
   uint64_t commands = 0;
-  PerSecond rate;                     // commands per second
-  uint64_t errors = 0;                // commands that were rejected before they started
-  uint64_t evicted_before_reset = 0;  // ProcessStats::evicted_keys at the last CONFIG RESETSTAT
-  uint64_t reads_here = 0;            // reads that the local replica has served
+  PerSecond rate;       // commands per second
+  uint64_t errors = 0;  // error replies
+  std::map<std::string, uint64_t, std::less<>> errors_by_code;
+  ProcessStats stats_at_reset;  // at the last CONFIG RESETSTAT
+  uint64_t reads_here = 0;      // reads that the local replica has served
 };
 
 }  // namespace quorate::resp

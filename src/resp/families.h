@@ -22,12 +22,16 @@ inline constexpr std::string_view kRedisVersion = "7.0.15";
 // services, such as locks and queues, to this list.
 [[nodiscard]] std::vector<std::span<const Row>> core_families();
 
+// The commands of the Sentinel port.
+[[nodiscard]] std::span<const std::span<const Row>> sentinel_families();
+
+[[nodiscard]] std::span<const Row> acl_rows();
 [[nodiscard]] std::span<const Row> cluster_rows();
 [[nodiscard]] std::span<const Row> connection_rows();
+[[nodiscard]] std::span<const Row> diagnostic_rows();
 [[nodiscard]] std::span<const Row> kv_rows();
 [[nodiscard]] std::span<const Row> prefix_rows();
 [[nodiscard]] std::span<const Row> scan_rows();
-[[nodiscard]] std::span<const Row> sentinel_rows();
 [[nodiscard]] std::span<const Row> server_rows();
 [[nodiscard]] std::span<const Row> subscriber_rows();
 [[nodiscard]] std::span<const Row> transaction_rows();
@@ -61,8 +65,13 @@ void run_help(Client& client, Arguments arguments, Reply& reply);
 // error text if the client is connected to another node, otherwise an empty string.
 [[nodiscard]] std::string localize_client_id(Client& client, int64_t& id);
 
+// ---- diagnostics.cc -----------------------------------------------------------------------------
+void start_client_pause(Client& client, Arguments arguments, Ticket ticket);
+void start_client_unpause(Client& client, Arguments arguments, Ticket ticket);
+
 // ---- info.cc ------------------------------------------------------------------------------------
 void start_info(Client& client, Arguments arguments, Ticket ticket);
+void start_memory_stats(Client& client, Arguments arguments, Ticket ticket);
 void run_latency_histogram(Client& client, Arguments arguments, Reply& reply);
 
 // ---- scans.cc -----------------------------------------------------------------------------------

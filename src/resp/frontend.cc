@@ -9,7 +9,7 @@
 namespace quorate::resp {
 
 Frontend::Frontend(const Parts& parts, Options options)
-    : table_(parts.commands, parts.metrics),
+    : table_(parts.commands, parts.metrics, options.sentinel_names.empty()),
       server_(parts.loop, parts.clock, std::move(options.server), parts.metrics),
       context_({parts.kv, parts.keyspaces, parts.services, parts.clock, parts.timer, parts.topology,
                 server_, table_}) {
@@ -20,6 +20,14 @@ Frontend::Frontend(const Parts& parts, Options options)
   context_.on_subscribers_dropped = std::move(options.on_subscribers_dropped);
   context_.idle_timeout = options.server.idle_timeout;
   context_.gate = options.gate;
+  context_.put_user = std::move(options.put_user);
+  context_.is_always_cluster = options.is_always_cluster;
+  context_.is_sentinel = !options.sentinel_names.empty();
+  context_.sentinel.set_names(std::move(options.sentinel_names));
+  context_.on_slow = [this](Connection& connection, Duration time, std::string_view commands,
+                            size_t count) {
+    context_.slow_log.add_batch(client_of(connection), time, commands, count);
+  };
   context_.begun = parts.clock.now();
   const auto wall = static_cast<uint64_t>(parts.clock.wall().micros());
   context_.random_state = wall;

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Frontend: the Redis port of a node. It owns the command table, the connections and their Context.
+// Frontend: the Redis port or the Sentinel port of a node. It owns the command table, the
+// connections and their Context.
 #pragma once
 
 #include <cstdint>
@@ -36,6 +37,11 @@ class Frontend {
     SetMemoryLimit set_memory_limit = {};              // for CONFIG SET; may be empty
     // Reports subscribers that were disconnected because they would have missed messages.
     std::function<void(size_t count, std::string_view why)> on_subscribers_dropped = {};
+    PutUser put_user = {};           // for ACL SETUSER; may be empty
+    bool is_always_cluster = false;  // be a Redis Cluster even with one partition
+    // If not empty, the port is a Sentinel for masters with these names. Parts::commands must then
+    // be sentinel_families().
+    std::vector<std::string> sentinel_names = {};
   };
   Frontend(const Parts& parts, Options options);
   ~Frontend();

@@ -29,6 +29,8 @@ class Page {
 struct Facts {
   Context& context;
   bool is_cluster = false;
+  bool has_majority = true;
+  uint16_t port = 0;                                    // of the connection
   std::string policy = {};                              // maxmemory-policy; empty if it is unknown
   std::array<kv::Usage, redis::kDatabases> usage = {};  // of each database
 };
@@ -38,7 +40,9 @@ void add_server(const Facts& facts, Page& page) {
   const ClusterView view = facts.context.topology.view();
   const auto uptime = static_cast<uint64_t>((context.clock.now() - context.begun).millis() / 1'000);
   page.line("redis_version", kRedisVersion);
-  page.line("redis_mode", facts.is_cluster ? "cluster" : "standalone");
+  page.line("redis_mode", context.is_sentinel ? "sentinel"
+                          : facts.is_cluster  ? "cluster"
+                                              : "standalone");
   page.line("quorate_version", context.version);
   page.line("os", "Linux");
   page.line("arch_bits", 64);
@@ -46,7 +50,7 @@ void add_server(const Facts& facts, Page& page) {
   page.line("process_id", context.process);
   page.line("run_id", node_name(view.cluster_id, view.self));
   const NodeView* const self = view.node(view.self);
-  page.line("tcp_port", self == nullptr ? 0 : self->port);
+  page.line("tcp_port", context.is_sentinel ? facts.port : self == nullptr ? 0 : self->port);
   page.line("server_time_usec", static_cast<uint64_t>(context.clock.wall().micros()));
   page.line("uptime_in_seconds", uptime);
   page.line("uptime_in_days", uptime / 86'400);
@@ -94,6 +98,8 @@ void add_memory(const Facts& facts, Page& page) {
     const ProcessStats stats = facts.context.process_stats();
     add_size("used_memory", stats.state_bytes);
     add_size("used_memory_rss", stats.resident_bytes);
+    add_size("used_memory_peak", std::max(stats.state_bytes_peak, stats.state_bytes));
+    add_size("total_system_memory", stats.system_bytes);
     page.line("mem_fragmentation_ratio",
               quotient(stats.resident_bytes, std::max<uint64_t>(stats.state_bytes, 1)));
   }
@@ -106,9 +112,14 @@ void add_memory(const Facts& facts, Page& page) {
   }
 }
 
-void add_persistence(const Facts&, Page& page) {
+// Every acknowledged write is on disk, so the time of the last save is now.
+void add_persistence(const Facts& facts, Page& page) {
   page.line("loading", uint64_t{0});
   page.line("rdb_bgsave_in_progress", uint64_t{0});
+  page.line("rdb_changes_since_last_save", uint64_t{0});
+  page.line("rdb_last_save_time",
+            static_cast<uint64_t>(facts.context.clock.wall().millis() / 1'000));
+  page.line("rdb_last_bgsave_status", "ok");
   page.line("aof_enabled", 1);
   page.line("aof_last_write_status", "ok");
 }
@@ -120,9 +131,14 @@ void add_stats(const Facts& facts, Page& page) {
   page.line("instantaneous_ops_per_sec", facts.context.rate.last(facts.context.clock.now()));
   page.line("total_error_replies", facts.context.errors);
   if (facts.context.process_stats) {
-    const uint64_t evicted = facts.context.process_stats().evicted_keys;
-    page.line("evicted_keys", evicted - std::min(evicted, facts.context.evicted_before_reset));
+    const ProcessStats now = facts.context.process_stats();
+    for (const auto& [name, count] : {std::pair("expired_keys", &ProcessStats::expired_keys),
+                                      std::pair("evicted_keys", &ProcessStats::evicted_keys)}) {
+      page.line(name, now.*count - std::min(now.*count, facts.context.stats_at_reset.*count));
+    }
   }
+  page.line("total_net_input_bytes", facts.context.server.received_bytes());
+  page.line("total_net_output_bytes", facts.context.server.sent_bytes());
   page.line("keyspace_hits", facts.context.lookups.hits);
   page.line("keyspace_misses", facts.context.lookups.misses);
   const Subscribers& subscribers = facts.context.subscribers;
@@ -136,8 +152,13 @@ void add_stats(const Facts& facts, Page& page) {
   page.line("quorate_reads_here", facts.context.reads_here);
 }
 
-void add_replication(const Facts&, Page& page) {
-  page.line("role", "master");
+void add_replication(const Facts& facts, Page& page) {
+  page.line("role", facts.has_majority ? "master" : "slave");
+  if (!facts.has_majority) {
+    page.line("master_host", "?");
+    page.line("master_port", uint64_t{0});
+    page.line("master_link_status", "down");
+  }
   page.line("connected_slaves", uint64_t{0});
   page.line("master_repl_offset", uint64_t{0});
 }
@@ -178,6 +199,21 @@ void add_command_stats(const Facts& facts, Page& page) {
   }
 }
 
+void add_error_stats(const Facts& facts, Page& page) {
+  for (const auto& [code, count] : facts.context.errors_by_code) {
+    page.line("errorstat_" + code, "count=" + std::to_string(count));
+  }
+}
+
+void add_sentinel(const Facts& facts, Page& page) {
+  const std::vector<std::string> masters = facts.context.sentinel.describe_masters();
+  page.line("sentinel_masters", masters.size());
+  page.line("sentinel_tilt", uint64_t{0});
+  for (size_t at = 0; at < masters.size(); ++at) {
+    page.line("master" + std::to_string(at), masters[at]);
+  }
+}
+
 void add_cluster(const Facts& facts, Page& page) {
   page.line("cluster_enabled", uint64_t{facts.is_cluster});
 }
@@ -207,8 +243,17 @@ constexpr Section kSections[] = {
     {"replication", "Replication", true, add_replication},
     {"cpu", "CPU", true, add_cpu},
     {"commandstats", "Commandstats", false, add_command_stats},
+    {"errorstats", "Errorstats", true, add_error_stats},
     {"cluster", "Cluster", true, add_cluster},
     {"keyspace", "Keyspace", true, add_keyspace},
+};
+
+constexpr Section kSentinelSections[] = {
+    {"server", "Server", true, add_server},
+    {"clients", "Clients", true, add_clients},
+    {"cpu", "CPU", true, add_cpu},
+    {"stats", "Stats", true, add_stats},
+    {"sentinel", "Sentinel", true, add_sentinel},
 };
 
 bool is_wanted(const Section& section, const std::vector<std::string>& words) {
@@ -221,26 +266,70 @@ bool is_wanted(const Section& section, const std::vector<std::string>& words) {
   });
 }
 
-// An INFO command in progress. It needs key counts and a setting from the groups, and replies when
-// the last of those has arrived.
+// An INFO or MEMORY STATS in progress. It needs key counts and a setting from the groups, and
+// replies when the last of those has arrived.
 struct Info {
   Place place;
   Facts facts;
-  std::vector<const Section*> sections = {};
+  std::function<void(const Facts&, Reply&)> write;
   size_t awaited = 1;
 
   void arrive() {
-    if (--awaited > 0) {
-      return;
+    if (--awaited == 0) {
+      place.finish([this](Reply& reply) { write(facts, reply); });
     }
-    Page page;
-    for (const Section* const section : sections) {
-      page.section(section->title);
-      section->add(facts, page);
-    }
-    place.finish([&page](Reply& reply) { reply.verbatim(page.text()); });
   }
 };
+
+// If there is no leader, or the user may not read all keys, the facts lack the numbers of keys.
+void reply_with_facts(const Place& place, bool counts_keys,
+                      std::function<void(const Facts&, Reply&)> write) {
+  Client& client = place.client();
+  Context& context = client.context();
+  const Facts facts{context, context.is_cluster(client.keyspace()),
+                    context.has_majority(client.keyspace()), client.connection().port()};
+  const auto info = std::make_shared<Info>(place, facts, std::move(write));
+  counts_keys = counts_keys && facts.has_majority && client.scope().has_grant();
+  if (counts_keys) {
+    ++info->awaited;
+    read_setting(client, redis::kPolicySetting,
+                 [info](const Status& status, std::string_view value) {
+                   info->facts.policy = status.ok() ? value : "";
+                   info->arrive();
+                 });
+  }
+  counts_keys = counts_keys && client.scope().may(rights::kRead, "");
+  for (redis::Db db = 0; counts_keys && db < redis::kDatabases; ++db) {
+    ++info->awaited;
+    context.kv.stats({.keyspace = kv::keyspace_of(client.keyspace(), db)}, {},
+                     [info, db](const Result<kv::Usage>& usage, const auto&) {
+                       info->facts.usage[db] = usage.ok() ? *usage : kv::Usage();
+                       info->arrive();
+                     });
+  }
+  info->arrive();
+}
+
+void write_memory_stats(const Facts& facts, Reply& reply) {
+  const Context& context = facts.context;
+  const ProcessStats stats = context.process_stats ? context.process_stats() : ProcessStats();
+  uint64_t keys = 0;
+  uint64_t bytes = 0;
+  for (const kv::Usage& usage : facts.usage) {
+    keys += usage.keys;
+    bytes += usage.bytes;
+  }
+  reply.map(7);
+  reply.field("peak.allocated", std::max(stats.state_bytes_peak, stats.state_bytes));
+  reply.field("total.allocated", stats.state_bytes);
+  reply.field("keys.count", keys);
+  reply.field("keys.bytes-per-key", bytes / std::max<uint64_t>(keys, 1));
+  reply.field("dataset.bytes", bytes);
+  reply.bulk("fragmentation");
+  reply.number(quotient(stats.resident_bytes, std::max<uint64_t>(stats.state_bytes, 1)));
+  reply.field("fragmentation.bytes",
+              stats.resident_bytes - std::min(stats.resident_bytes, stats.state_bytes));
+}
 
 // Adds the command and its subcommands to `all`, as far as they have recorded latencies.
 void collect_latencies(const Table::Entry& entry, std::vector<const Table::Entry*>& all) {
@@ -299,41 +388,36 @@ void run_latency_histogram(Client& client, Arguments arguments, Reply& reply) {
   }
 }
 
-// If there is no leader, or the user may not read all keys, the reply omits the numbers of keys.
+void start_memory_stats(Client& client, Arguments, Ticket ticket) {
+  reply_with_facts(place_of(client, ticket), true, write_memory_stats);
+}
+
 void start_info(Client& client, Arguments arguments, Ticket ticket) {
   std::vector<std::string> words;
   for (const std::string_view word : arguments.subspan(1)) {
     words.push_back(lower_case(word));
   }
-  const auto info = std::make_shared<Info>(
-      place_of(client, ticket),
-      Facts{client.context(), client.context().is_cluster(client.keyspace())});
+  std::span<const Section> all = kSections;
+  if (client.context().is_sentinel) {
+    all = kSentinelSections;
+  }
+  std::vector<const Section*> sections;
   bool counts_keys = false;
-  for (const Section& section : kSections) {
+  for (const Section& section : all) {
     if (is_wanted(section, words)) {
-      info->sections.push_back(&section);
+      sections.push_back(&section);
       counts_keys = counts_keys || section.add == add_memory || section.add == add_keyspace;
     }
   }
-  if (counts_keys) {
-    ++info->awaited;
-    read_setting(client, redis::kPolicySetting,
-                 [info](const Status& status, std::string_view value) {
-                   info->facts.policy = status.ok() ? value : "";
-                   info->arrive();
-                 });
-  }
-  const size_t databases = client.keyspace().none() ? redis::kDatabases : 1;
-  for (redis::Db db = 0; counts_keys && db < databases && client.scope().may(rights::kRead, "");
-       ++db) {
-    ++info->awaited;
-    client.context().kv.stats({.keyspace = kv::keyspace_of(client.keyspace(), db)}, {},
-                              [info, db](const Result<kv::Usage>& usage, const auto&) {
-                                info->facts.usage[db] = usage.ok() ? *usage : kv::Usage();
-                                info->arrive();
-                              });
-  }
-  info->arrive();
+  reply_with_facts(place_of(client, ticket), counts_keys,
+                   [sections](const Facts& facts, Reply& reply) {
+                     Page page;
+                     for (const Section* const section : sections) {
+                       page.section(section->title);
+                       section->add(facts, page);
+                     }
+                     reply.verbatim(page.text());
+                   });
 }
 
 }  // namespace quorate::resp

@@ -174,6 +174,7 @@ bool Pipeline::send_as_put(SessionId session) {
                          if (!written.ok()) {
                            return on_failure(written.status());
                          }
+                         report_if_slow(1);
                          connection_.finish(sent_.tickets.front(),
                                             [](Reply& reply) { reply.ok(); });
                          end_batch(written.status(), {});
@@ -201,6 +202,7 @@ void Pipeline::on_answer(const kv::Ran& ran) {
     sent_.has_speculative = sent_.has_speculative || ran.end == kv::Ran::End::kTooLong;
     return send();
   }
+  report_if_slow(ran.sizes.size());
   if (uses_other_protocol_) {
     const std::string replies = convert_replies(ran.replies, connection_.protocol());
     kv::Ran converted = ran;
@@ -217,6 +219,14 @@ void Pipeline::on_answer(const kv::Ran& ran) {
   // directly, which is fair to other clients and avoids deep recursion.
   deadline_ = Instant::never();
   send_later({});
+}
+
+// `count` is the number of commands that the group has run.
+void Pipeline::report_if_slow(size_t count) {
+  const Duration time = backend_.clock.now() - deadline_ + kLeaderTimeout;
+  if (time >= backend_.slow_after && backend_.on_slow) {
+    backend_.on_slow(connection_, time, sent_.commands, count);
+  }
 }
 
 // Writes the replies, and removes their commands from the batch.

@@ -88,6 +88,7 @@ class Pipeline {
   [[nodiscard]] bool send_as_put(SessionId session);
   void send_later(Duration pause);
   void on_answer(const kv::Ran& ran);
+  void report_if_slow(size_t count);
   void on_failure(const Status& status);
   void deliver(const kv::Ran& ran);
   void end_batch(const Status& status, const kv::Ran& ran);

@@ -185,7 +185,7 @@ class TestGate final : public listener::Gate {
 
  private:
   void answer(const listener::Credentials& credentials, Admitted& done) const {
-    if (credentials.user.empty() && credentials.secret == "root") {
+    if (credentials.user == "default" && credentials.secret == "root") {
       done(std::make_shared<const Caller>(
           "root", std::vector<Caller::Grant>{{Caller::kEveryService, true, 0, "", rights::kAll}}));
     } else if (knows_ann && credentials.user == "ann" && credentials.secret == "secret") {

@@ -135,6 +135,18 @@ struct KeyList {
   }
 };
 
+// Wraps `write_reply` so that the command goes to the slow log if it has taken long by then.
+KeyScan::WriteReply timed(Client& client, Arguments arguments, KeyScan::WriteReply write_reply) {
+  return [&client, begun = client.context().clock.now(), words = SlowLog::shorten(arguments),
+          write_reply = std::move(write_reply)](Reply& reply) mutable {
+    write_reply(reply);
+    Context& context = client.context();
+    if (const Duration time = context.clock.now() - begun; time >= context.slow_after) {
+      context.slow_log.add_shortened(client, time, std::move(words));
+    }
+  };
+}
+
 // ---- SCAN ---------------------------------------------------------------------------------------
 
 struct ScanOptions {
@@ -247,20 +259,21 @@ void start_scan(Client& client, Arguments arguments, Ticket ticket) {
     reply.bulk(std::to_string(next));
     call->found.write(reply);
   };
-  auto scan_from = [=, plan = std::move(plan)](std::string_view position) mutable {
+  auto scan_from = [=, plan = std::move(plan), write = timed(client, arguments, write_reply)](
+                       std::string_view position) mutable {
     if (cursor != 0 && !resume_at(position, plan)) {
       return place.fail("ERR invalid cursor");
     }
     KeyScan::start(
         place, std::move(plan),
         [call](GroupId group, const kv::Page& page) { return call->on_page(group, page); },
-        write_reply);
+        std::move(write));
   };
   if (const std::optional<std::string> known = cursor == 0 ? "" : context.cursors.find(cursor)) {
     scan_from(*known);
   } else {
-    // Another process that shares this port may have issued the cursor, because the connections of
-    // a client's pool can end up at different processes. Ask those.
+    // Another node may have issued the cursor, because a load balancer or a shared port spreads the
+    // connections of a client's pool.
     context.topology.ask_for_cursor(cursor, std::move(scan_from));
   }
 }
@@ -288,7 +301,7 @@ void start_keys(Client& client, Arguments arguments, Ticket ticket) {
     return found->bytes + found->keys.size() * kBulkFrameBytesMin <= limits::kRedisReplyBytesMax;
   };
   KeyScan::start(place, std::move(plan), std::move(on_page),
-                 [found](Reply& reply) { found->write(reply); });
+                 timed(client, arguments, [found](Reply& reply) { found->write(reply); }));
 }
 
 // Starts at a random group and skips empty ones. Within a group, all keys are equally likely.
@@ -379,7 +392,7 @@ void start_flush(Client& client, Arguments arguments, Ticket ticket) {
   if (!is_valid || arguments.size() > 2) {
     return place.fail(kSyntaxError);
   }
-  if (kAllDatabases && client.keyspace().none()) {
+  if (kAllDatabases) {
     flush(place, 0, redis::kDatabases, client.caller());
   } else {
     flush(place, client.scope().db(), client.scope().db() + 1, client.caller());

@@ -27,6 +27,7 @@ void Scope::reset() {
   set_caller(nullptr);
   ++logins_;
   credentials_ = {};
+  has_home_ = false;
   keyspace_name_.clear();
   keyspace_ = {};
   db_ = 0;
@@ -41,16 +42,34 @@ void Scope::log_in(const listener::Credentials& credentials, Done done) {
                        [this, owner = connection_.shared_from_this(), credentials,
                         done = std::move(done)](Result<CallerRef> admitted) mutable {
                          if (admitted.ok()) {
-                           set_caller(*admitted);
-                           ++logins_;
-                           credentials_ = credentials;
-                           checked_at_ = backend_.clock.now();
-                         } else {
-                           // The user name is not logged: it may be a misplaced password.
-                           backend_.gate->note("", connection_.peer(), "resp auth", "refused");
+                           return enter_home(credentials, *admitted, std::move(done));
                          }
+                         // The user name is not logged: it may be a misplaced password.
+                         backend_.gate->note("", connection_.peer(), "resp auth", "refused");
                          done(admitted);
                        });
+}
+
+// A user without a home leaves the home of the previous user, but not a keyspace that the client
+// has chosen with KV.USE.
+void Scope::enter_home(const listener::Credentials& credentials, const CallerRef& caller,
+                       Done done) {
+  const std::string home = backend_.gate->home_of(credentials, *caller);
+  auto on_entered = [this, credentials, caller, has_home = !home.empty(),
+                     done = std::move(done)](const Status& status) mutable {
+    if (status.ok()) {
+      set_caller(caller);
+      ++logins_;
+      credentials_ = credentials;
+      checked_at_ = backend_.clock.now();
+      has_home_ = has_home;
+    }
+    done(status);
+  };
+  if (home == keyspace_name_ || (home.empty() && !has_home_)) {
+    return on_entered({});
+  }
+  use(home.empty() ? std::string(kv::kDefaultKeyspace) : home, std::move(on_entered));
 }
 
 void Scope::recheck(Instant now) {
@@ -99,6 +118,12 @@ bool Scope::may(uint8_t rights, std::string_view prefix) const {
                       prefix);
 }
 
+bool Scope::has_grant() const {
+  return caller_ == nullptr ||
+         !caller_->grants_in({static_cast<uint8_t>(state::ServiceId::kKv), keyspace_.value()})
+              .empty();
+}
+
 void Scope::audit(std::string_view action, std::string_view outcome) const {
   if (backend_.gate != nullptr && !is_anonymous()) {
     backend_.gate->note(caller_->name(), connection_.peer(), "resp " + std::string(action),
@@ -115,7 +140,7 @@ void Scope::use(const std::string& keyspace, Done done) {
         if (status.ok()) {
           keyspace_ = kv::parent_keyspace(found);
           db_ = kv::db_of(found);
-          keyspace_name_ = keyspace_.none() ? "" : keyspace;
+          keyspace_name_ = keyspace_.none() ? "" : kv::parent_name(keyspace);
           is_keyspace_dropped_ = false;
           resolved_at_ = backend_.clock.now();
         }
@@ -123,9 +148,7 @@ void Scope::use(const std::string& keyspace, Done done) {
       });
 }
 
-std::string Scope::database_name() const {
-  return db_ != 0 ? kv::name_of_database(db_) : keyspace_name();
-}
+std::string Scope::database_name() const { return kv::name_of_database(db_, keyspace_name()); }
 
 std::string Scope::keyspace_name() const {
   return keyspace_name_.empty() ? std::string(Caller::kDefaultScopeName) : keyspace_name_;

@@ -34,8 +34,9 @@ class Scope {
   void reset();
 
   // ---- the user ---------------------------------------------------------------------------------
-  // Checks the credentials, and makes their user the connection's user. Nothing changes if they are
-  // invalid. REQUIRES: access control is on.
+  // Checks the credentials, makes their user the connection's user, and enters its home keyspace.
+  // Nothing changes if they are invalid, or if that keyspace does not exist. REQUIRES: access
+  // control is on.
   void log_in(const listener::Credentials& credentials, Done done);
   // Checks the credentials again if the last check is more than a second old. The check may finish
   // later, for example if the password has changed; is_checking() is true until then.
@@ -49,6 +50,10 @@ class Scope {
   [[nodiscard]] bool is_anonymous() const;
   // True if the user has these rights for all keys with this prefix.
   [[nodiscard]] bool may(uint8_t rights, std::string_view prefix) const;
+  // True if the user has any grant in the keyspace.
+  [[nodiscard]] bool has_grant() const;
+  // True if the user administers the cluster, or access control is off.
+  [[nodiscard]] bool administers() const { return caller_ == nullptr || caller_->administers(); }
   // Adds a line to the audit log.
   void audit(std::string_view action, std::string_view outcome) const;
 
@@ -74,6 +79,7 @@ class Scope {
  private:
   enum class State : uint8_t { kCurrent, kChecking };
 
+  void enter_home(const listener::Credentials& credentials, const CallerRef& caller, Done done);
   void set_caller(CallerRef caller);
   void resolve_again();
 
@@ -83,6 +89,7 @@ class Scope {
   State state_ = State::kCurrent;
   CallerRef caller_;
   listener::Credentials credentials_;
+  bool has_home_ = false;  // the user has a home keyspace other than the default one
   Instant checked_at_;
   // Counts logins and resets. The result of a check is ignored if this has changed since it began.
   uint64_t logins_ = 0;

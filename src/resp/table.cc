@@ -51,11 +51,11 @@ Row row_from(const redis::Command& command) {
 }
 
 std::vector<std::span<const Row>> core_families() {
-  return {cluster_rows(),  connection_rows(), kv_rows(),         prefix_rows(),     scan_rows(),
-          sentinel_rows(), server_rows(),     subscriber_rows(), transaction_rows()};
+  return {acl_rows(),    cluster_rows(), connection_rows(), diagnostic_rows(), kv_rows(),
+          prefix_rows(), scan_rows(),    server_rows(),     subscriber_rows(), transaction_rows()};
 }
 
-Table::Table(Families families, Metrics* metrics) : metrics_(metrics) {
+Table::Table(Families families, Metrics* metrics, bool has_data_commands) : metrics_(metrics) {
   for (const std::span<const Row> family : families) {
     for (const Row& row : family) {
       Entry& entry = add(row, nullptr);
@@ -67,19 +67,30 @@ Table::Table(Families families, Metrics* metrics) : metrics_(metrics) {
     }
   }
   for (const redis::Command* const command : redis::commands()) {
-    if (Entry* const own = find(command->name)) {
-      own->command = command;
-    } else if ((command->flags & kInternal) == 0) {
-      Entry& entry = add(*command, nullptr);
-      commands_.push_back(&entry);
-      by_name_.emplace(command->name, &entry);
-      for (const redis::Command& subcommand : command->subcommands) {
-        entry.subcommands.push_back(&add(subcommand, entry.row));
-      }
+    if (has_data_commands && (command->flags & kInternal) == 0) {
+      add_data_command(*command);
     }
   }
   std::sort(commands_.begin(), commands_.end(),
             [](const Entry* left, const Entry* right) { return left->name < right->name; });
+}
+
+// A command with a handler keeps its row. A container such as MEMORY may have subcommands of both
+// kinds.
+void Table::add_data_command(const redis::Command& command) {
+  Entry* entry = find(command.name);
+  if (entry == nullptr) {
+    entry = commands_.emplace_back(&add(command, nullptr));
+    by_name_.emplace(command.name, entry);
+  } else if (command.function != nullptr) {
+    entry->command = &command;
+  }
+  for (const redis::Command& subcommand : command.subcommands) {
+    const auto is_same = [&](const Entry* each) { return each->row->name == subcommand.name; };
+    if (std::ranges::none_of(entry->subcommands, is_same)) {
+      entry->subcommands.push_back(&add(subcommand, entry->row));
+    }
+  }
 }
 
 Table::Entry& Table::add(const Row& row, const Row* parent) {

@@ -33,9 +33,10 @@ class Table {
 
   using Families = std::span<const std::span<const Row>>;
 
-  // Builds the table from the commands in `families`, which have handlers, and from all data
-  // commands of the state machine. `metrics` may be null. REQUIRES: no name is in two families.
-  Table(Families families, Metrics* metrics);
+  // Builds the table from the commands in `families`, which have handlers, and optionally from all
+  // data commands of the state machine. `metrics` may be null. REQUIRES: no name is in two
+  // families.
+  Table(Families families, Metrics* metrics, bool has_data_commands = true);
   Table(const Table&) = delete;
   Table& operator=(const Table&) = delete;
 
@@ -54,6 +55,7 @@ class Table {
   [[nodiscard]] const std::vector<Entry*>& commands() const { return commands_; }
 
  private:
+  void add_data_command(const redis::Command& command);
   Entry& add(const Row& row, const Row* parent);
   Entry& add(const redis::Command& command, const Row* parent);
 

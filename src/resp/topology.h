@@ -3,6 +3,7 @@
 // it.
 #pragma once
 
+#include <algorithm>
 #include <cstdint>
 #include <string>
 #include <string_view>
@@ -10,6 +11,7 @@
 
 #include "base/function.h"
 #include "base/ids.h"
+#include "base/time.h"
 
 namespace quorate::resp {
 
@@ -44,6 +46,14 @@ struct ClusterView {
     }
     return nullptr;
   }
+  // True if this node can reach a majority of the group's replicas, or a leader on another node.
+  [[nodiscard]] bool reaches_majority(const SlotsView& group) const {
+    const auto is_alive = [this](NodeId id) { return node(id) != nullptr && node(id)->alive; };
+    const auto alive = static_cast<size_t>(std::ranges::count_if(group.others, is_alive));
+    const size_t voters = group.others.size() + (group.leader.none() ? 0 : 1);
+    return group.leader == self ? 2 * (alive + 1) > voters
+                                : is_alive(group.leader) || 2 * alive > voters;
+  }
 };
 
 class Topology {
@@ -57,10 +67,16 @@ class Topology {
   virtual void ask_for_clients(NodeId, UniqueFunction<void(std::string_view lines)> done) {
     done("");
   }
-  // Asks the other node processes on this machine for the position behind a SCAN cursor
-  // (Frontend::find_cursor). `done` gets an empty position if none of them knows the cursor.
+  // Asks the other nodes for the position behind a SCAN cursor (Frontend::find_cursor).
+  // `done` gets an empty position if none of them knows the cursor.
   virtual void ask_for_cursor(uint64_t, UniqueFunction<void(std::string_view position)> done) {
     done("");
+  }
+  // Returns the other live nodes that have a Sentinel port, with the address of that port.
+  virtual void ask_for_sentinels(UniqueFunction<void(std::vector<NodeView>)> done) { done({}); }
+  // Calls ClientPause::set() on the other live nodes. `done` gets false if one has not confirmed.
+  virtual void pause_others(Duration, bool /*holds_reads*/, UniqueFunction<void(bool)> done) {
+    done(true);
   }
 };
 

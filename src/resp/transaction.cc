@@ -13,6 +13,8 @@ namespace {
 
 // The memory of a queued argument besides its bytes.
 constexpr size_t kArgumentBytes = sizeof(std::string) + sizeof(std::string_view);
+// The queued commands and the watched keys must fit into one log entry together.
+constexpr size_t kTransactionBytesMax = limits::kRequestBytesMax - 1024 * 1024;
 // The limit on commands such as INFO in one transaction (kAfterCommit). It is small because EXEC
 // starts them all at the same time.
 constexpr size_t kClusterReadsMax = 16;
@@ -56,8 +58,9 @@ std::string_view Transaction::queue(Table::Entry& entry, Arguments arguments, bo
   for (const std::string_view argument : arguments) {
     bytes += argument.size() + kArgumentBytes;
   }
-  if (all.commands.size() == limits::kRespQueuedMax || bytes > limits::kRespQueuedBytesMax) {
-    return "TOOLARGE the transaction is too large";
+  if (all.commands.size() == limits::kRespQueuedMax ||
+      bytes + all.watched_bytes > kTransactionBytesMax) {
+    return "TOOLARGE a transaction must have at most 10000 commands and 15 MiB";
   }
   if (!all.share.hold(bytes + all.watched_bytes)) {
     return kTransactionsBusy;
@@ -77,6 +80,9 @@ std::string_view Transaction::watch(std::span<const Watched> keys) {
   size_t bytes = all.watched_bytes;
   for (const Watched& watched : keys) {
     bytes += watched.key.size() + sizeof(Watched);
+  }
+  if (bytes > kTransactionBytesMax) {
+    return "TOOLARGE the watched keys must have at most 15 MiB";
   }
   if (!all.share.hold(all.command_bytes + bytes)) {
     return kTransactionsBusy;
@@ -195,10 +201,7 @@ void on_exec_answer(const Exec& exec, bool is_fenced, const Status& status, cons
 }
 
 void start_exec(Client& client, Arguments, Ticket ticket) {
-  const auto fail = [&](std::string_view error) {
-    ++client.context().errors;
-    place_of(client, ticket).fail(error);
-  };
+  const auto fail = [&](std::string_view error) { place_of(client, ticket).fail(error); };
   const Transaction::State state = client.transaction().state();
   if (state == Transaction::State::kNone) {
     return fail("ERR EXEC without MULTI");
@@ -218,6 +221,7 @@ void start_exec(Client& client, Arguments, Ticket ticket) {
       client.audit(queued.entry->name + " " + client.scope().keyspace_name() + " in a transaction",
                    "asked");
     }
+    client.context().monitors.feed(client, *queued.entry, queued.arguments);
     if (!queued.is_in_machine) {
       exec->parts.push_back(client.connection().begin_part());
       exec->parts.push_back(client.connection().begin_part());
@@ -246,8 +250,8 @@ std::string watch_error(Client& client, Arguments keys, Route& route) {
       return std::string(error);
     }
   }
-  if (client.transaction().watched() + keys.size() > limits::kRespWatchedMax) {
-    return "TOOLARGE a client may watch at most " + std::to_string(limits::kRespWatchedMax) +
+  if (client.transaction().watched() + keys.size() > limits::kBatchItemsMax) {
+    return "TOOLARGE a client may watch at most " + std::to_string(limits::kBatchItemsMax) +
            " keys";
   }
   return {};

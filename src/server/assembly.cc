@@ -16,6 +16,7 @@
 #include "http/bind_page.h"
 #include "http/docs_page.h"
 #include "kv/api/http.h"
+#include "resp/families.h"
 #include "server/access/audit.h"
 #include "server/access/gate.h"
 #include "server/access/node_access.h"
@@ -25,12 +26,12 @@
 #include "server/all_frontends.h"
 #include "server/all_services.h"
 #include "server/console/console.h"
+#include "server/declarations.h"
 #include "server/disk_watch.h"
 #include "server/kv_work.h"
 #include "server/long_commands.h"
 #include "server/memory_watch.h"
 #include "server/node_caches.h"
-#include "server/processes.h"
 #include "server/resp_topology.h"
 #include "server/version.h"
 #include "service/cache/kv_rule.h"
@@ -191,6 +192,7 @@ Result<std::unique_ptr<Assembly>> Assembly::open(const Config& config, const Log
   }
   if (options.resp && config.resp_listen.has_value()) {
     RETURN_IF_ERROR(assembly->open_resp());
+    RETURN_IF_ERROR(config.sentinel_listen.has_value() ? assembly->open_sentinel() : Status());
   }
   assembly->watch();
   return assembly;
@@ -200,13 +202,16 @@ Assembly::~Assembly() {
   // The callbacks of pending requests use the frontends, and the frontends use the node. So the
   // connections are closed first, then the node fails their requests, and then both are destroyed.
   http_.reset();
-  if (resp_ != nullptr) {
-    resp_->close_connections();
+  for (resp::Frontend* const frontend : {resp_.get(), sentinel_.get()}) {
+    if (frontend != nullptr) {
+      frontend->close_connections();
+    }
   }
   if (node_ != nullptr) {
     node_->shut_down();
   }
   resp_.reset();
+  sentinel_.reset();
   if (spill_ != nullptr) {
     spill_->end();
   }
@@ -349,6 +354,11 @@ Status Assembly::open_access() {
   }
   access_ = std::make_unique<NodeAccess>(
       NodeAccess::Parts{node_->clock(), *placement_, *node_, *passwords_, audit_.get()});
+  Result<Declarations> declarations = read_declarations(config_);
+  RETURN_IF_ERROR(declarations);
+  declarer_ = std::make_unique<Declarer>(
+      Declarer::Parts{*kv_, *keyspaces_, *placement_, *access_, *passwords_, gate_.get(), log_},
+      std::move(*declarations));
   return Status::success();
 }
 
@@ -367,6 +377,15 @@ UniqueFunction<void(UniqueFunction<void()>)> Assembly::at_end_of_turn() {
   return [this](UniqueFunction<void()> callback) {
     loop_->defer(os::Loop::Phase::kSend, std::move(callback));
   };
+}
+
+listener::ListenOptions Assembly::listen_options(const Address& address) const {
+  listener::ListenOptions listen;
+  listen.address = address.host;
+  listen.port = address.port;
+  listen.tls = tls_;
+  listen.is_shared = config_.processes > 1;
+  return listen;
 }
 
 Status Assembly::open_http() {
@@ -394,12 +413,7 @@ Status Assembly::open_http() {
   }
   http_ = std::make_unique<http::Server>(loop_->context(), clock_, router_, options, &metrics_);
   http_->set_end_of_turn(at_end_of_turn());
-  listener::ListenOptions listen;
-  listen.address = config_.http_listen.host;
-  listen.port = config_.http_listen.port;
-  listen.tls = tls_;
-  listen.is_shared = config_.processes > 1;
-  const Result<uint16_t> port = http_->listen(listen);
+  const Result<uint16_t> port = http_->listen(listen_options(config_.http_listen));
   RETURN_IF_ERROR(port);
   http_port_ = *port;
   log_.info("listen", {{"protocol", config_.tls() ? "https" : "http"},
@@ -412,7 +426,8 @@ std::string Assembly::resp_address() const {
   return advertised(config_.resp_advertise, *config_.resp_listen, config_.resp_listen->port);
 }
 
-Status Assembly::open_resp() {
+// Returns the options that the Redis port and the Sentinel port share.
+resp::Frontend::Options Assembly::frontend_options() {
   resp::Frontend::Options options;
   // The processes of a machine share one port, so give each its own range of client ids. Otherwise
   // CLIENT KILL with an id from one process could hit a client of another.
@@ -422,10 +437,28 @@ Status Assembly::open_resp() {
   options.server.at_end_of_turn = at_end_of_turn();
   options.version = kVersion;
   options.process = static_cast<uint64_t>(getpid());
-  options.process_stats = [this] {
+  options.process_stats = [this, system_bytes = os::memory_for_process()] {
     const os::ProcessUsage usage = os::process_usage();
-    return resp::ProcessStats{usage.resident_bytes,  usage.user,           usage.system,
-                              memory_->used_bytes(), memory_->bytes_max(), memory_->evicted_keys()};
+    return resp::ProcessStats{.resident_bytes = usage.resident_bytes,
+                              .user = usage.user,
+                              .system = usage.system,
+                              .state_bytes = memory_->used_bytes(),
+                              .state_bytes_max = memory_->bytes_max(),
+                              .evicted_keys = memory_->evicted_keys(),
+                              .expired_keys = memory_->expired_keys(),
+                              .state_bytes_peak = memory_->used_bytes_peak(),
+                              .system_bytes = system_bytes};
+  };
+  options.gate = gate_.get();
+  return options;
+}
+
+Status Assembly::open_resp() {
+  resp::Frontend::Options options = frontend_options();
+  options.is_always_cluster = config_.resp_cluster;
+  options.put_user = [this](const std::string& name, const std::string& password,
+                            const NodeAccess::Grants& grants, UniqueFunction<void(Status)> done) {
+    access_->put_user(name, password, grants, std::move(done));
   };
   options.set_memory_limit = [this](uint64_t bytes, UniqueFunction<void(const Status&)> done) {
     memory_->set_cluster_limit(bytes, std::move(done));
@@ -433,24 +466,36 @@ Status Assembly::open_resp() {
   options.on_subscribers_dropped = [this](size_t count, std::string_view why) {
     log_.warning("subscribers", {{"disconnected", count}, {"why", why}});
   };
-  options.gate = gate_.get();
-  resp_topology_ =
-      std::make_unique<RespTopology>(*node_, *placement_, resp_address(), siblings_of(config_));
+  const std::optional<Address>& sentinel = config_.sentinel_listen;
+  resp_topology_ = std::make_unique<RespTopology>(
+      *node_, *placement_, resp_address(),
+      sentinel ? advertised(config_.sentinel_advertise, *sentinel, sentinel->port) : "");
   resp_ = std::make_unique<resp::Frontend>(
       resp::Frontend::Parts{loop_->context(), node_->clock(), *loop_, *kv_, *keyspaces_,
                             services_->apis(), *resp_topology_, server::all_commands(), &metrics_},
       std::move(options));
-  console_->set_redis([this](std::string_view question) { return answer_for(*resp_, question); });
-  listener::ListenOptions listen;
-  listen.address = config_.resp_listen->host;
-  listen.port = config_.resp_listen->port;
-  listen.tls = tls_;
-  listen.is_shared = config_.processes > 1;
-  const Result<uint16_t> port = resp_->listen(listen);
+  console_->set_redis(
+      [this](std::string_view question) { return resp_topology_->answer(*resp_, question); });
+  const Result<uint16_t> port = resp_->listen(listen_options(*config_.resp_listen));
   RETURN_IF_ERROR(port);
   resp_port_ = *port;
   log_.info("listen", {{"protocol", config_.tls() ? "resps" : "resp"},
-                       {"address", Address{listen.address, resp_port_}.text()}});
+                       {"address", Address{config_.resp_listen->host, resp_port_}.text()}});
+  return Status::success();
+}
+
+// REQUIRES: open_resp() has succeeded.
+Status Assembly::open_sentinel() {
+  resp::Frontend::Options options = frontend_options();
+  options.sentinel_names = config_.sentinel_names;
+  sentinel_ = std::make_unique<resp::Frontend>(
+      resp::Frontend::Parts{loop_->context(), node_->clock(), *loop_, *kv_, *keyspaces_,
+                            services_->apis(), *resp_topology_, resp::sentinel_families(), nullptr},
+      std::move(options));
+  const Result<uint16_t> port = sentinel_->listen(listen_options(*config_.sentinel_listen));
+  RETURN_IF_ERROR(port);
+  log_.info("listen", {{"protocol", "sentinel"},
+                       {"address", Address{config_.sentinel_listen->host, *port}.text()}});
   return Status::success();
 }
 
@@ -487,6 +532,9 @@ void Assembly::watch() {
     chronicle_.observe(admin_->status());
     chronicle_.observe_clock(clock_);
     chronicle_.observe(node_->counters(), node_->retries(), now);
+  }
+  if (ready) {
+    declarer_->poll(now);
   }
   memory_->poll(now);
   disk_watch_->poll(now);
@@ -642,6 +690,9 @@ void Assembly::keep_leading_nothing() {
 }
 
 void Assembly::drain_frontends(UniqueFunction<void()> done) {
+  if (sentinel_ != nullptr) {
+    sentinel_->drain([] {});
+  }
   auto last = [this, done = std::move(done)]() mutable {
     if (resp_ == nullptr) {
       done();

@@ -42,6 +42,7 @@ namespace quorate::server {
 
 class Audit;
 class Console;
+class Declarer;
 class DiskWatch;
 class LongCommands;
 class MemoryWatch;
@@ -121,6 +122,9 @@ class Assembly {
   [[nodiscard]] Status open_http();
   void sync_audit();
   [[nodiscard]] Status open_resp();
+  [[nodiscard]] Status open_sentinel();
+  [[nodiscard]] resp::Frontend::Options frontend_options();
+  [[nodiscard]] listener::ListenOptions listen_options(const Address& address) const;
   [[nodiscard]] std::string resp_address() const;
   [[nodiscard]] Status load_certificates();
   void watch();
@@ -170,6 +174,8 @@ class Assembly {
   std::unique_ptr<RespTopology> resp_topology_;
   std::unique_ptr<resp::Frontend> resp_;
   uint16_t resp_port_ = 0;
+  std::unique_ptr<resp::Frontend> sentinel_;  // null without a Sentinel port
+  std::unique_ptr<Declarer> declarer_;
   Chronicle chronicle_{log_};
   bool ready_ = false;       // the readiness that was last logged
   std::string why_ = "new";  // the reason for being unready; empty if ready

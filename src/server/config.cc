@@ -112,6 +112,7 @@ class Parser {
     if (section_.empty() || !consume(']')) {
       return wrong("a section must be written as [name]");
     }
+    out_.sections.push_back({section_, {}, false, origin()});
     return Status::success();
   }
 
@@ -427,6 +428,16 @@ void check_addresses(const Config& config, Collector& collector) {
     apart("http.listen", config.http_listen, "resp.listen", *config.resp_listen);
     apart("resp.listen", *config.resp_listen, "raft.listen", config.raft_listen);
   }
+  if (!config.sentinel_listen.has_value()) {
+    return;
+  }
+  apart("http.listen", config.http_listen, "sentinel.listen", *config.sentinel_listen);
+  apart("sentinel.listen", *config.sentinel_listen, "raft.listen", config.raft_listen);
+  if (config.resp_listen.has_value()) {
+    apart("resp.listen", *config.resp_listen, "sentinel.listen", *config.sentinel_listen);
+  } else if (collector.sound({"resp.listen"})) {
+    collector.problem("config", "sentinel.listen requires resp.listen");
+  }
 }
 
 void check_processes(const Config& config, Collector& collector) {
@@ -520,6 +531,12 @@ void find_advertised(const std::string& host_name, Config& config, Collector& co
        is_named && own->http.has_value() ? own->http : at(config.http_listen));
   if (config.resp_listen.has_value()) {
     fill("resp", *config.resp_listen, config.resp_advertise, at(*config.resp_listen));
+  }
+  if (config.sentinel_listen.has_value() && config.resp_listen.has_value()) {
+    const Address& resp =
+        config.resp_advertise.has_value() ? *config.resp_advertise : *config.resp_listen;
+    fill("sentinel", *config.sentinel_listen, config.sentinel_advertise,
+         Address{resp.host, config.sentinel_listen->port});
   }
 }
 

@@ -50,6 +50,7 @@ struct FileProblem {
 struct ParsedFile {
   std::vector<Setting> settings;  // no name appears twice
   std::vector<FileProblem> problems;
+  std::vector<Setting> sections;  // the headings, without values
 };
 
 // Parses the text of a configuration file. `file` is its name, which is only used in the `origin`
@@ -88,6 +89,7 @@ struct Config {
   std::string host;
   uint32_t processes = 1;
   std::string pid_file;
+  std::string declarations;
   Duration stop_timeout = Duration::seconds(10);
 
   Address http_listen{"127.0.0.1", 8001};
@@ -101,6 +103,11 @@ struct Config {
   std::optional<Address> resp_advertise;
   uint64_t resp_connections_max = 0;
   Duration resp_idle_timeout;
+  bool resp_cluster = false;
+
+  std::optional<Address> sentinel_listen;  // not set: the node has no Sentinel port
+  std::optional<Address> sentinel_advertise;
+  std::vector<std::string> sentinel_names = {"mymaster"};
 
   Address raft_listen{"127.0.0.1", 9001};
   std::optional<Address> raft_advertise;
@@ -187,6 +194,8 @@ struct ConfigSources {
 [[nodiscard]] std::vector<std::string> doubts_about_variables(
     const std::vector<std::string>& variables);
 
+// Parses a number of bytes such as "65536" or "64MiB".
+[[nodiscard]] Result<uint64_t> parse_size(std::string_view text);
 [[nodiscard]] Result<Address> parse_address(std::string_view text);
 // Returns the effective configuration in the syntax of the file. Loading that text gives the same
 // configuration.

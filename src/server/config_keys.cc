@@ -62,10 +62,7 @@ Status duration(Config& config, const Values& values) {
 
 template <uint64_t Config::*field, uint64_t max>
 Status size(Config& config, const Values& values) {
-  static constexpr Suffix kSuffixes[] = {
-      {"KiB", 1 << 10}, {"MiB", 1 << 20}, {"GiB", 1 << 30}, {"", 1}};
-  const Result<uint64_t> bytes =
-      read_scaled(values[0], kSuffixes, "must be a size such as 65536, 64KiB, 64MiB or 1GiB");
+  const Result<uint64_t> bytes = parse_size(values[0]);
   RETURN_IF_ERROR(bytes);
   constexpr uint64_t kMebibyte = uint64_t{1} << 20;
   if (*bytes < kMebibyte || *bytes > max) {
@@ -156,6 +153,20 @@ Status name(Config& config, const Values& values) {
     return wrong("must not be 'any', which has a meaning for 'quorate cluster leaders'");
   }
   return text<field>(config, values);
+}
+
+// The names appear in messages of Sentinel, whose fields are separated by spaces and commas.
+Status set_sentinel_names(Config& config, const Values& values) {
+  const auto is_plain = [](const std::string& value) {
+    return !value.empty() && std::ranges::all_of(value, [](unsigned char c) {
+      return std::isgraph(c) != 0 && c != ',';
+    });
+  };
+  if (values.empty() || !std::ranges::all_of(values, is_plain)) {
+    return wrong("must be one or more names without spaces and commas");
+  }
+  config.sentinel_names = values;
+  return Status::success();
 }
 
 Status set_data(Config& config, const Values& values) {
@@ -270,6 +281,9 @@ constexpr ConfigKey kKeys[] = {
      "ports.",
      count<&Config::processes, 1, limits::kProcessesMax>},
     {"pid_file", "path", "", "File for the process id. Default: none.", text<&Config::pid_file>},
+    {"declarations", "path", "",
+     "File with keyspaces and users, which the node creates or updates after it has started.",
+     text<&Config::declarations>},
     {"stop_timeout", "duration", "10s",
      "How long a stopping node waits until its leaderships have moved and its requests have "
      "finished.",
@@ -309,6 +323,20 @@ constexpr ConfigKey kKeys[] = {
     {"resp.idle_timeout", "duration", "0s",
      "Idle connections are closed after this time. 0s: never.",
      duration<&Config::resp_idle_timeout>},
+    {"resp.cluster", "flag", "false",
+     "true: a keyspace with one partition presents itself as a Redis Cluster, for clients that "
+     "require one. One with several partitions always does.",
+     flag<&Config::resp_cluster>},
+
+    {"sentinel.listen", "address", "",
+     "Address of a port that acts as a Redis Sentinel. Default: none.",
+     optional_address<&Config::sentinel_listen>},
+    {"sentinel.advertise", "address", "",
+     "Address at which clients reach that port. Default: sentinel.listen or, if that is every "
+     "interface, the host of resp.advertise.",
+     optional_address<&Config::sentinel_advertise>},
+    {"sentinel.names", "list", "mymaster", "The master names that the Sentinel port reports.",
+     set_sentinel_names, true},
 
     {"raft.listen", "address", "127.0.0.1:9001", "Address for the other nodes.",
      address<&Config::raft_listen>},
@@ -438,6 +466,12 @@ const ConfigKey* find_config_key(std::string_view name) {
   const auto at = std::find_if(std::begin(kKeys), std::end(kKeys),
                                [name](const ConfigKey& key) { return key.name == name; });
   return at == std::end(kKeys) ? nullptr : at;
+}
+
+Result<uint64_t> parse_size(std::string_view text) {
+  static constexpr Suffix kSuffixes[] = {
+      {"KiB", 1 << 10}, {"MiB", 1 << 20}, {"GiB", 1 << 30}, {"", 1}};
+  return read_scaled(text, kSuffixes, "must be a size such as 65536, 64KiB, 64MiB or 1GiB");
 }
 
 Result<Address> parse_address(std::string_view text) {

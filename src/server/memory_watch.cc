@@ -77,6 +77,7 @@ void MemoryWatch::poll(Instant now) {
 void MemoryWatch::check(const std::vector<GroupId>& groups) {
   update_limit();
   usage_ = measure(groups);
+  used_peak_ = std::max(used_peak_, usage_.used);
   refuse_growth();
   publish_metrics();
 }
@@ -191,6 +192,7 @@ MemoryWatch::Usage MemoryWatch::measure(const std::vector<GroupId>& groups) cons
         usage.used -= bytes - memory.used_bytes;
         usage.evictable += replica.is_halted() ? 0 : memory.evictable_bytes;
         usage.evicted_keys += memory.evicted_keys;
+        usage.expired_keys += memory.expired_keys;
         bytes = memory.used_bytes;
       }
       usage.of_service[static_cast<size_t>(service.id)] += bytes;

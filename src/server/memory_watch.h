@@ -59,6 +59,8 @@ class MemoryWatch {
   // These are the values of the last poll.
   [[nodiscard]] uint64_t used_bytes() const { return usage_.used; }
   [[nodiscard]] uint64_t evicted_keys() const { return usage_.evicted_keys; }
+  [[nodiscard]] uint64_t expired_keys() const { return usage_.expired_keys; }
+  [[nodiscard]] uint64_t used_bytes_peak() const { return used_peak_; }
 
  private:
   struct Usage {
@@ -66,6 +68,7 @@ class MemoryWatch {
     uint64_t used = 0;  // counts against the limit
     uint64_t evictable = 0;
     uint64_t evicted_keys = 0;
+    uint64_t expired_keys = 0;
     std::array<uint64_t, state::kServicesMax> of_service = {};  // parts of `used`
   };
 
@@ -97,6 +100,7 @@ class MemoryWatch {
   // object still exists.
   const std::shared_ptr<std::set<GroupId>> shrinking_ = std::make_shared<std::set<GroupId>>();
   uint64_t evicted_keys_logged_ = 0;
+  uint64_t used_peak_ = 0;
   Instant next_eviction_log_at_;
   uint64_t peak_ = 0;  // largest state since memory was last returned
   std::optional<os::HeapSweep> sweep_;

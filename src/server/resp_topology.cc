@@ -3,6 +3,7 @@
 
 #include <algorithm>
 #include <memory>
+#include <set>
 #include <utility>
 
 #include "base/codec.h"
@@ -91,34 +92,88 @@ void RespTopology::ask_for_clients(NodeId node, UniqueFunction<void(std::string_
       });
 }
 
-void RespTopology::ask_for_cursor(uint64_t cursor, UniqueFunction<void(std::string_view)> done) {
-  if (siblings_.empty()) {
-    return done("");
-  }
-  std::string question(1, static_cast<char>(kAsksForCursor));
-  Writer(question).u64(cursor);
-  struct Search {
+void RespTopology::ask_others(std::string_view question, bool takes_first,
+                              UniqueFunction<void(const std::vector<Response>&)> done) {
+  struct Join {
     size_t awaited;
-    UniqueFunction<void(std::string_view)> done;
+    UniqueFunction<void(const std::vector<Response>&)> done;
+    std::vector<Response> responses = {};
   };
-  const auto search = std::make_shared<Search>(Search{siblings_.size(), std::move(done)});
-  for (const NodeId sibling : siblings_) {
-    node_.requests().ask(
-        sibling, question, Duration::seconds(5),
-        [search](const Status&, std::string_view position) {
-          // Finish with the first sibling that knows the cursor, or after the last response.
-          if (search->awaited != 0 && (--search->awaited == 0 || !position.empty())) {
-            search->awaited = 0;
-            search->done(position);
-          }
-        });
+  std::vector<resp::NodeView> others = view().nodes;
+  std::erase_if(others, [this](const resp::NodeView& other) {
+    return other.id == node_.id() || !other.alive || other.host.empty();
+  });
+  if (others.empty()) {
+    return done({});
+  }
+  const auto join = std::make_shared<Join>(Join{others.size(), std::move(done)});
+  for (const resp::NodeView& other : others) {
+    node_.requests().ask(other.id, question, Duration::seconds(5),
+                         [join, takes_first, id = other.id](const Status&, std::string_view text) {
+                           if (join->awaited == 0) {
+                             return;
+                           }
+                           join->responses.push_back({id, std::string(text)});
+                           join->awaited = takes_first && !text.empty() ? 0 : join->awaited - 1;
+                           if (join->awaited == 0) {
+                             join->done(join->responses);
+                           }
+                         });
   }
 }
 
-std::string answer_for(resp::Frontend& frontend, std::string_view question) {
+void RespTopology::ask_for_cursor(uint64_t cursor, UniqueFunction<void(std::string_view)> done) {
+  std::string question(1, static_cast<char>(kAsksForCursor));
+  Writer(question).u64(cursor);
+  ask_others(question, true, [done = std::move(done)](const std::vector<Response>& all) mutable {
+    done(all.empty() ? std::string_view() : all.back().text);
+  });
+}
+
+// The processes of a machine share one port, which is listed only once.
+void RespTopology::ask_for_sentinels(UniqueFunction<void(std::vector<resp::NodeView>)> done) {
+  ask_others(std::string(1, static_cast<char>(kAsksForSentinel)), false,
+             [this, done = std::move(done)](const std::vector<Response>& all) mutable {
+               std::set<std::string> seen = {sentinel_};
+               std::vector<resp::NodeView> found;
+               for (const auto& [node, text] : all) {
+                 const Result<Address> address = parse_address(text);
+                 if (address.ok() && seen.insert(text).second) {
+                   found.push_back({node, address->host, address->port, 0, true});
+                 }
+               }
+               std::ranges::sort(found, {}, &resp::NodeView::id);
+               done(std::move(found));
+             });
+}
+
+void RespTopology::pause_others(Duration time, bool holds_reads, UniqueFunction<void(bool)> done) {
+  std::string question(1, static_cast<char>(kAsksForPause));
+  Writer writer(question);
+  writer.varint(static_cast<uint64_t>(time.millis()));
+  writer.u8(holds_reads ? 1 : 0);
+  ask_others(question, false, [done = std::move(done)](const std::vector<Response>& all) mutable {
+    done(std::ranges::all_of(all, [](const Response& response) {
+      return response.text == std::string(1, static_cast<char>(kAsksForPause));
+    }));
+  });
+}
+
+std::string RespTopology::answer(resp::Frontend& frontend, std::string_view question) const {
   Reader reader(question);
-  return reader.u8() == kAsksForClients ? frontend.list_clients()
-                                        : frontend.find_cursor(reader.u64());
+  switch (reader.u8()) {
+    case kAsksForClients: return frontend.list_clients();
+    case kAsksForCursor: return frontend.find_cursor(reader.u64());
+    case kAsksForSentinel: return sentinel_;
+    default: break;
+  }
+  const uint64_t millis = reader.varint();
+  const bool holds_reads = reader.u8() != 0;
+  if (!reader.done() || millis > UINT32_MAX) {
+    return "";
+  }
+  frontend.context().pause.set(Duration::millis(static_cast<int64_t>(millis)), holds_reads);
+  return std::string(1, static_cast<char>(kAsksForPause));
 }
 
 }  // namespace quorate::server

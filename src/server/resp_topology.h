@@ -15,29 +15,39 @@ namespace quorate::server {
 
 class RespTopology final : public resp::Topology {
  public:
-  // The references must outlive this object. `self` is this node's address for Redis clients.
-  RespTopology(node::Node& node, node::Placement& placement, std::string self,
-               std::vector<NodeId> siblings)
+  // The references must outlive this object. `self` is this node's address for Redis clients, and
+  // `sentinel` that of its Sentinel port, if it has one.
+  RespTopology(node::Node& node, node::Placement& placement, std::string self, std::string sentinel)
       : node_(node),
         placement_(placement),
         self_(std::move(self)),
-        siblings_(std::move(siblings)) {}
+        sentinel_(std::move(sentinel)) {}
+
+  // Responds to a request from the RespTopology of another node.
+  [[nodiscard]] std::string answer(resp::Frontend& frontend, std::string_view question) const;
 
   [[nodiscard]] resp::ClusterView view() override;
   [[nodiscard]] bool leads(GroupId group) override;
   void ask_for_clients(NodeId node, UniqueFunction<void(std::string_view lines)> done) override;
   void ask_for_cursor(uint64_t cursor, UniqueFunction<void(std::string_view)> done) override;
+  void ask_for_sentinels(UniqueFunction<void(std::vector<resp::NodeView>)> done) override;
+  void pause_others(Duration time, bool holds_reads, UniqueFunction<void(bool)> done) override;
 
  private:
+  struct Response {
+    NodeId node;
+    std::string text;  // empty if the node has not responded
+  };
+  // Sends the question to the other live nodes that serve Redis clients. With `takes_first`, it
+  // does not wait for the others once a response is not empty.
+  void ask_others(std::string_view question, bool takes_first,
+                  UniqueFunction<void(const std::vector<Response>&)> done);
   [[nodiscard]] resp::SlotsView slots_of(const meta::Group& group) const;
 
   node::Node& node_;
   node::Placement& placement_;
   const std::string self_;
-  const std::vector<NodeId> siblings_;
+  const std::string sentinel_;
 };
-
-// Responds to the requests that the RespTopology of another node sends.
-[[nodiscard]] std::string answer_for(resp::Frontend& frontend, std::string_view question);
 
 }  // namespace quorate::server

@@ -19,6 +19,7 @@
 #include "server/access/start_files.h"
 #include "server/assembly.h"
 #include "server/commands.h"
+#include "server/declarations.h"
 #include "server/join.h"
 #include "server/processes.h"
 #include "server/version.h"
@@ -225,7 +226,8 @@ std::vector<std::string> doubts_of(const Config& config, const ConfigSources& so
   }
   // Redirects and Sentinel replies send clients to the advertised addresses.
   std::set<std::string> hosts;
-  for (const std::optional<Address>& address : {config.http_advertise, config.resp_advertise}) {
+  for (const std::optional<Address>& address :
+       {config.http_advertise, config.resp_advertise, config.sentinel_advertise}) {
     if (config.tls() && address.has_value()) {
       hosts.insert(address->host);
     }
@@ -293,6 +295,9 @@ int server_main(const Words& words) {
   if (const Status status = check_process_directories(*config); !status.ok()) {
     return wrong_settings(status.message());
   }
+  if (const Status status = read_declarations(*config).status(); !status.ok()) {
+    return wrong_settings(status.message());
+  }
   os::keep_freed_memory();
   os::ignore_broken_pipes();
   raise_descriptor_limit();
@@ -328,6 +333,9 @@ int config_main(const Words& words) {
   }
   if (words[0] == "check") {
     if (const Status status = check_files(files_of(*config)); !status.ok()) {
+      return wrong_settings(status.message());
+    }
+    if (const Status status = read_declarations(*config).status(); !status.ok()) {
       return wrong_settings(status.message());
     }
     for (const std::string& doubt : doubts_of(*config, *sources)) {

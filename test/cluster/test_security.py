@@ -269,13 +269,14 @@ def check_redis_port(node, token):
         ("a writer breaks", [ada, (*call, "break", "0", '{"name":"app/1"}')], "ada may not"),
         ("a reader writes", [ci, ("SET", "app/1", "y")], "ci may not"),
         ("all keys", [ci, ("KEYS", "*")], "ci may not"),
-        ("who is connected", [ada, ("CLIENT", "LIST")], "only administrators"),
+        ("closing others", [ada, ("CLIENT", "KILL", "USER", "ci")], "only administrators"),
         ("after RESET", [ada, ("RESET",), ("GET", "app/1")], "Authentication required"),
     ]
     for what, commands, expected in rows:
         said = says(node, *commands)
         assert said.startswith("-") and expected in said, f"{what}: {said}"
     assert says(node, ci, ("GET", "app/1")) == "x"
+    assert set(re.findall(r"user=(\w+)", says(node, ada, ("CLIENT", "LIST")))) == {"ada"}
 
 
 def sends_much_as_a_stranger(node):

@@ -12,7 +12,7 @@ import time
 
 import redis
 
-from cluster import STEADY, Cluster, free_port
+from cluster import STEADY, WITH_SENTINEL, Cluster, free_port
 
 # One partition, as by default, so that a script can use any keys. The rest saves processor time.
 SETTINGS = {"cluster.partitions": 1, "storage.segment_bytes": "4MiB", "loop.spin": "0s"}
@@ -37,9 +37,11 @@ class Nodes(Cluster):
 
     def __init__(self, directory, settings=STEADY, first_port=None):
         self.first_port = first_port
-        super().__init__(pathlib.Path(directory) / "cluster", 3, {**SETTINGS, **settings})
+        super().__init__(pathlib.Path(directory) / "cluster", 3,
+                         {**SETTINGS, **WITH_SENTINEL, **settings})
         self.servers = list(self.nodes.values())
-        self.ports = self.sentinels = [node.resp for node in self.servers]
+        self.ports = [node.resp for node in self.servers]
+        self.sentinels = [node.sentinel for node in self.servers]
 
     def _make(self, number, data=None):
         node = super()._make(number, data)

@@ -74,8 +74,15 @@ def test_aiocache_and_dogpile_get_many(port):
     assert region.get_multi(["x", "y"]) == [1, 2]
 
 
-def test_a_cluster_client_counts_and_scans_each_key_once(shared, port):
-    nodes = [redis.cluster.ClusterNode("127.0.0.1", n.resp) for n in shared.running()]
+@pytest.fixture(scope="module")
+def as_cluster(tmp_path_factory):
+    settings = {**STEADY, "cluster.partitions": 1, "resp.cluster": True}
+    with Cluster(tmp_path_factory.mktemp("plain") / "cluster", settings=settings) as made:
+        yield made.start().wait_settled()
+
+
+def test_a_cluster_client_counts_and_scans_each_key_once(as_cluster):
+    nodes = [redis.cluster.ClusterNode("127.0.0.1", n.resp) for n in as_cluster.running()]
     with redis.cluster.RedisCluster(startup_nodes=nodes, decode_responses=True) as client:
         for number in range(50):
             client.set(f"k{number}", number)

@@ -11,7 +11,7 @@ import pytest
 import redis
 import redis.sentinel
 
-from cluster import GROUPS, STEADY, Cluster
+from cluster import GROUPS, STEADY, WITH_SENTINEL, Cluster
 
 ONE_PARTITION = {"cluster.partitions": 1}
 ROOT = "r" * 48
@@ -20,8 +20,8 @@ ROOT = "r" * 48
 class Link:
     """A raw connection that returns replies and pushes in order. Errors start with "-"."""
 
-    def __init__(self, node, *commands):
-        self.socket = socket.create_connection(("127.0.0.1", node.resp), 60)
+    def __init__(self, node, *commands, port=None):
+        self.socket = socket.create_connection(("127.0.0.1", port or node.resp), 60)
         self.file = self.socket.makefile("rb")
         for command in commands:
             said = self.ask(command)
@@ -70,15 +70,15 @@ def until(cluster, link, command, expected):
 
 def home_leader(cluster):
     """Returns the default keyspace's leader, once all nodes agree on it, and the other nodes."""
-    links = [Link(node) for node in cluster.running()]
-    ports = set()
+    leaders = set()
 
     def look():
-        ports.clear()
-        ports.update((it.ask("sentinel get-master-addr-by-name x") or [0, 0])[1] for it in links)
-        return "" if len(ports) == 1 and 0 not in ports else f"they name {ports}"
+        leaders.clear()
+        leaders.update(node.status()["groups"][1].get("leader") for node in cluster.running())
+        is_agreed = len(leaders) == 1 and leaders <= {node.number for node in cluster.running()}
+        return "" if is_agreed else f"they name {leaders}"
     cluster.wait(look)
-    leader = next(node for node in cluster.running() if str(node.resp) in ports)
+    leader = cluster.nodes[leaders.pop()]
     return leader, [node for node in cluster.running() if node is not leader]
 
 
@@ -359,7 +359,8 @@ def guarded(directory, tmp_path, keep):
     token = tmp_path / "root.token"
     token.write_text(ROOT)
     token.chmod(0o600)
-    settings = {**STEADY, "access.control": True, "access.root_token_file": str(token)}
+    settings = {**STEADY, **WITH_SENTINEL, "access.control": True,
+                "access.root_token_file": str(token)}
     with Cluster(directory, count=1, settings=settings) as cluster:
         cluster.nodes[1].start()
         cluster.wait(lambda: "" if cluster.nodes[1].ready() else "not ready")
@@ -401,7 +402,7 @@ def test_channels_have_the_rights_of_keys(guarded):
     node = guarded.nodes[1]
     put_user(node, "app/")
     root, ada, cache = Link(node, f"auth {ROOT}"), Link(node), Link(node)
-    assert ada.ask("sentinel masters").startswith("-NOAUTH")
+    assert Link(node, port=node.sentinel).ask("sentinel masters").startswith("-NOAUTH")
     for link in (ada, cache):
         until(guarded, link, 'auth ada "correct horse battery"', "OK")
     for command in ("subscribe app/a b", "psubscribe ap*", "config set pops once"):
@@ -412,32 +413,37 @@ def test_channels_have_the_rights_of_keys(guarded):
     root.ask("mset {app/}secret 1 app/{app/} 1")
     assert cache.read() == ["invalidate", ["app/{app/}"]]
     login = {"username": "ada", "password": "correct horse battery"}
-    found = redis.sentinel.Sentinel([("127.0.0.1", node.resp)], sentinel_kwargs=login, **login)
+    found = redis.sentinel.Sentinel([("127.0.0.1", node.sentinel)], sentinel_kwargs=login, **login)
     assert found.master_for("mymaster").get("app/{app/}") == b"1"
     assert ada.ask("psubscribe app/*") == ["psubscribe", "app/*", 1]
-    assert ada.ask("subscribe +switch-master") == ["subscribe", "+switch-master", 2]
+    watcher = Link(node, 'auth ada "correct horse battery"', port=node.sentinel)
+    assert watcher.ask("subscribe +switch-master") == ["subscribe", "+switch-master", 1]
     put_user(node, "other/")
     ada.read_to_the_end()
 
 
 @pytest.mark.parametrize("the_last_leads", [True, False])
 def test_clients_of_sentinel_leave_a_dead_node(directory, keep, the_last_leads):
-    with Cluster(directory, settings={**ONE_PARTITION, "consensus.quiet_after": "1s"}) as cluster:
+    settings = {**ONE_PARTITION, **WITH_SENTINEL, "consensus.quiet_after": "1s"}
+    with Cluster(directory, settings=settings) as cluster:
         leader, others = home_leader(cluster.start().wait_settled())
-        watcher = Link(others[0], "subscribe +switch-master")
+        watcher = Link(others[0], "subscribe +switch-master", port=others[0].sentinel)
+        by_pattern = Link(others[1], "psubscribe *", port=others[1].sentinel)
         sentinel = redis.sentinel.Sentinel(
-            [("127.0.0.1", node.resp) for node in (leader, *others)], min_other_sentinels=2,
+            [("127.0.0.1", node.sentinel) for node in (leader, *others)], min_other_sentinels=2,
             sentinel_kwargs={"retry": None}, socket_timeout=60)
         client = sentinel.master_for("mymaster")
         assert client.set("kept", 1)
         leader.kill()
         _, _, old, _, new = watcher.read()[2].split()
         assert int(old) == leader.resp and int(new) in [node.resp for node in others]
+        assert by_pattern.read()[:3] == ["pmessage", "*", "+switch-master"]
         assert client.get("kept") == b"1"
         # Without a majority, a node reports no master, even if it was the leader of an idle group.
         leader, (follower,) = home_leader(cluster)
         last, victim = (leader, follower) if the_last_leads else (follower, leader)
         time.sleep(2 if the_last_leads else 0)
         victim.kill()
-        until(cluster, Link(last), "sentinel get-master-addr-by-name mymaster", None)
+        until(cluster, Link(last, port=last.sentinel), "sentinel get-master-addr-by-name mymaster",
+              None)
         keep(cluster)

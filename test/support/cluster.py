@@ -28,6 +28,8 @@ SETTINGS = {}
 # For tests that never retry a request. The long timeouts prevent an election when a busy machine
 # briefly deschedules a leader.
 STEADY = {"consensus.election_timeout_min": "1500ms", "consensus.election_timeout_max": "2s"}
+# Gives each node a Sentinel port, `node.sentinel`.
+WITH_SENTINEL = {"sentinel.names": ["mymaster"]}
 
 # Test ports are below the kernel's ephemeral range, so that a restarted node finds its port free.
 # They also avoid the default ports, on which a developer may run a cluster. Each pytest-xdist
@@ -62,6 +64,7 @@ class Node:
         self.data = pathlib.Path(data) if data else self.directory / "data"
         self.log = self.directory / "log"
         self.http, self.raft, self.resp = free_port(), free_port(), free_port()
+        self.sentinel = free_port()  # used only if a setting of that section is given
         self.environment = {}  # added to the test's environment
         self.wrapper = []  # a command prefix that must exec the server
         self.process = None
@@ -81,6 +84,8 @@ class Node:
         for name, value in {**SETTINGS, **settings}.items():
             section, _, key = name.rpartition(".")
             sections.setdefault(section, {})[key] = value(self.number) if callable(value) else value
+        if "sentinel" in sections:
+            sections["sentinel"]["listen"] = f"127.0.0.1:{self.sentinel}"
         text = ""
         for section, values in sections.items():
             text += f"[{section}]\n" if section else ""

@@ -14,6 +14,8 @@ GENERIC = ("src/verb/", "src/node/", "src/listener/", "src/http/", "src/resp/pro
 LISTS = ("src/server/all_", "src/server/assembly.")
 # Maps (service, place) to the reason why the server's code there needs that service.
 FOUNDATIONS = {
+    ("kv", "src/server/access/gate."): "the home of a user is a keyspace",
+    ("kv", "src/server/declarations."): "the file declares keyspaces",
     ("kv", "src/server/key_groups."): "it tells the API of keys where they are",
     ("kv", "src/server/memory_watch."): "keys are the only data that a node may evict",
     ("kv", "src/server/node_caches."): "a cache region holds the keys of a keyspace",

@@ -102,6 +102,8 @@ std::vector<std::shared_ptr<Connection>> Server::all() const {
 size_t Server::connections() const { return shared_->size(); }
 uint64_t Server::accepted() const { return shared_->accepted(); }
 uint64_t Server::refused() const { return shared_->refused(); }
+uint64_t Server::received_bytes() const { return shared_->traffic.received; }
+uint64_t Server::sent_bytes() const { return shared_->traffic.sent; }
 size_t Server::connections_max() const { return shared_->options.connections_max; }
 listener::ByteShare Server::input_share() const { return listener::ByteShare(shared_->input()); }
 

@@ -82,6 +82,8 @@ class Server {
   [[nodiscard]] std::vector<std::shared_ptr<Connection>> all() const;
   [[nodiscard]] uint64_t accepted() const;
   [[nodiscard]] uint64_t refused() const;
+  [[nodiscard]] uint64_t received_bytes() const;
+  [[nodiscard]] uint64_t sent_bytes() const;
   [[nodiscard]] size_t connections_max() const;
   // Returns a share of the memory limit for buffered input. A session uses it to account for
   // commands that it keeps, such as those queued in a MULTI.

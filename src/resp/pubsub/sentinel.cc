@@ -3,19 +3,21 @@
 
 #include <algorithm>
 
-#include "resp/client.h"
 #include "resp/families.h"
+#include "resp/place.h"
 
 namespace quorate::resp {
 namespace {
 
-// The name in SENTINEL MASTERS, and in most examples. The other subcommands accept any name.
-constexpr std::string_view kMasterName = "mymaster";
-constexpr size_t kMasterNamesMax = 16;
 constexpr Duration kFailoverPollInterval = Duration::millis(250);
 
 bool is_reachable(const NodeView* node) {
   return node != nullptr && node->alive && !node->host.empty();
+}
+
+size_t count_sentinels(const ClusterView& view) {
+  return static_cast<size_t>(
+      std::ranges::count_if(view.nodes, [](const NodeView& node) { return !node.host.empty(); }));
 }
 
 std::string address_of(const NodeView& node) { return node.host + " " + std::to_string(node.port); }
@@ -24,24 +26,30 @@ std::string address_of(const NodeView& node) { return node.host + " " + std::to_
 
 // If the leader is unknown or unreachable, this node names itself as long as the leader or a
 // majority is alive. New clients then connect and wait for the election, instead of failing.
-const NodeView* Sentinel::master(const ClusterView& view, std::string_view name) {
-  if (names_.size() < kMasterNamesMax && name.size() <= limits::kRespNameBytesMax) {
-    names_.emplace(name);
-  }
+const NodeView* Sentinel::master(const ClusterView& view) {
   const GroupId home = backend_.kv.group_of_slot({}, 0);
   const auto found = std::ranges::find(view.slots, home, &SlotsView::group);
   const SlotsView& slots = found == view.slots.end() ? view.slots.front() : *found;
-  const NodeView* node = view.node(slots.leader);
-  if (!is_reachable(node)) {
-    const auto is_alive = [&](NodeId id) { return view.node(id) && view.node(id)->alive; };
-    const auto alive = static_cast<size_t>(std::ranges::count_if(slots.others, is_alive));
-    const size_t voters = slots.others.size() + (slots.leader.none() ? 0 : 1);
-    node = is_alive(slots.leader) || 2 * alive > voters ? view.node(view.self) : nullptr;
+  if (!view.reaches_majority(slots)) {
+    return nullptr;
   }
-  if (node != nullptr) {
-    named_.insert(node->id);
-  }
+  const NodeView* const leader = view.node(slots.leader);
+  const NodeView* const node = is_reachable(leader) ? leader : view.node(view.self);
+  named_.insert(node->id);
   return node;
+}
+
+std::vector<std::string> Sentinel::describe_masters() {
+  const ClusterView view = topology_.view();
+  const NodeView* const found = master(view);
+  const NodeView& node = found == nullptr ? *view.node(view.self) : *found;
+  std::vector<std::string> lines;
+  for (const std::string& name : names_) {
+    lines.push_back("name=" + name + ",status=" + (found == nullptr ? "sdown" : "ok") +
+                    ",address=" + node.host + ":" + std::to_string(node.port) +
+                    ",slaves=0,sentinels=" + std::to_string(count_sentinels(view)));
+  }
+  return lines;
 }
 
 void Sentinel::watch() {
@@ -52,17 +60,17 @@ void Sentinel::watch() {
 
 void Sentinel::check_failover() {
   const ClusterView view = topology_.view();
-  std::vector<std::string> switches;
-  if (const NodeView* const next = master(view, kMasterName)) {
+  if (const NodeView* const next = master(view)) {
     for (const NodeView& node : view.nodes) {
       if (!node.alive && named_.erase(node.id) > 0) {
         for (const std::string& name : names_) {
-          switches.push_back(name + " " + address_of(node) + " " + address_of(*next));
+          subscribers_.announce("+switch-master",
+                                name + " " + address_of(node) + " " + address_of(*next));
         }
       }
     }
   }
-  is_watching_ = subscribers_.announce(kSwitches, switches);
+  is_watching_ = subscribers_.clients() > 0;
   if (is_watching_) {
     backend_.run_after(kFailoverPollInterval, [this] { check_failover(); });
   }
@@ -70,14 +78,11 @@ void Sentinel::check_failover() {
 
 namespace {
 
-std::vector<const NodeView*> other_sentinels(const ClusterView& view) {
-  std::vector<const NodeView*> others;
-  for (const NodeView& node : view.nodes) {
-    if (node.id != view.self && !node.host.empty()) {
-      others.push_back(&node);
-    }
-  }
-  return others;
+constexpr char kNoSuchMaster[] = "ERR No such master with that name";
+
+bool is_master_name(Client& client, std::string_view name) {
+  const std::vector<std::string>& names = client.context().sentinel.names();
+  return std::ranges::find(names, name) != names.end();
 }
 
 void write_instance(const ClusterView& view, const NodeView& node, std::string_view name,
@@ -89,13 +94,13 @@ void write_instance(const ClusterView& view, const NodeView& node, std::string_v
   reply.field("runid", node_name(view.cluster_id, node.id));
   reply.field("flags", flags);
   reply.field("num-slaves", "0");
-  reply.field("num-other-sentinels", std::to_string(other_sentinels(view).size()));
+  reply.field("num-other-sentinels", std::to_string(count_sentinels(view) - 1));
   reply.field("quorum", std::to_string(view.nodes.size() / 2 + 1));
 }
 
 void write_master(Client& client, std::string_view name, Reply& reply) {
   const ClusterView view = client.context().topology.view();
-  const NodeView* const node = client.context().sentinel.master(view, name);
+  const NodeView* const node = client.context().sentinel.master(view);
   if (node != nullptr) {
     write_instance(view, *node, name, "master", reply);
   } else {
@@ -104,35 +109,74 @@ void write_master(Client& client, std::string_view name, Reply& reply) {
 }
 
 void run_master(Client& client, Arguments arguments, Reply& reply) {
+  if (!is_master_name(client, arguments[2])) {
+    return reply.error(kNoSuchMaster);
+  }
   write_master(client, arguments[2], reply);
 }
 
 void run_masters(Client& client, Arguments, Reply& reply) {
-  reply.array(1);
-  write_master(client, kMasterName, reply);
+  reply.array(client.context().sentinel.names().size());
+  for (const std::string& name : client.context().sentinel.names()) {
+    write_master(client, name, reply);
+  }
 }
 
 void run_master_address(Client& client, Arguments arguments, Reply& reply) {
   const ClusterView view = client.context().topology.view();
-  const NodeView* const node = client.context().sentinel.master(view, arguments[2]);
-  if (node == nullptr) {
+  const NodeView* const node = client.context().sentinel.master(view);
+  if (node == nullptr || !is_master_name(client, arguments[2])) {
     return reply.null_array();
   }
   reply.array(2);
   reply.field(node->host, std::to_string(node->port));
 }
 
-void run_sentinels(Client& client, Arguments, Reply& reply) {
+void start_sentinels(Client& client, Arguments arguments, Ticket ticket) {
+  const Place place = place_of(client, ticket);
+  if (!is_master_name(client, arguments[2])) {
+    return place.fail(kNoSuchMaster);
+  }
+  client.context().topology.ask_for_sentinels([place](const std::vector<NodeView>& others) {
+    place.finish([&](Reply& reply) {
+      const ClusterView view = place.client().context().topology.view();
+      reply.array(others.size());
+      for (const NodeView& node : others) {
+        write_instance(view, node, node_name(view.cluster_id, node.id), "sentinel", reply);
+      }
+    });
+  });
+}
+
+void run_replicas(Client& client, Arguments arguments, Reply& reply) {
+  if (!is_master_name(client, arguments[2])) {
+    return reply.error(kNoSuchMaster);
+  }
+  reply.array(0);
+}
+
+void run_sentinel_id(Client& client, Arguments, Reply& reply) {
   const ClusterView view = client.context().topology.view();
-  const std::vector<const NodeView*> others = other_sentinels(view);
-  reply.array(others.size());
-  for (const NodeView* const node : others) {
-    write_instance(view, *node, node_name(view.cluster_id, node->id),
-                   node->alive ? "sentinel" : "s_down,sentinel,disconnected", reply);
+  reply.bulk(node_name(view.cluster_id, view.self));
+}
+
+void run_sentinel_role(Client& client, Arguments, Reply& reply) {
+  reply.array(2);
+  reply.bulk("sentinel");
+  reply.array(client.context().sentinel.names().size());
+  for (const std::string& name : client.context().sentinel.names()) {
+    reply.bulk(name);
   }
 }
 
-void run_replicas(Client&, Arguments, Reply& reply) { reply.array(0); }
+std::vector<Row> rows_named(std::span<const Row> rows,
+                            std::initializer_list<std::string_view> names) {
+  std::vector<Row> found;
+  std::ranges::copy_if(rows, std::back_inserter(found), [names](const Row& row) {
+    return std::ranges::find(names, row.name) != names.end();
+  });
+  return found;
+}
 
 constexpr Row kSentinelRows[] = {
     {"get-master-addr-by-name", 3, kAnyTime, 0, 0, 0, "sentinel", "2.8.4",
@@ -140,9 +184,11 @@ constexpr Row kSentinelRows[] = {
     {"master", 3, kAnyTime, 0, 0, 0, "sentinel", "2.8.4",
      "Describes the node that acts as the master.", run_master},
     {"masters", 2, kAnyTime, 0, 0, 0, "sentinel", "2.8.4",
-     "Lists one master, with the name mymaster.", run_masters},
-    {"sentinels", 3, kAnyTime, 0, 0, 0, "sentinel", "2.8.4", "Lists the other nodes.",
-     run_sentinels},
+     "Lists a master for each configured name.", run_masters},
+    {"sentinels", 3, kAnyTime, 0, 0, 0, "sentinel", "2.8.4",
+     "Lists the Sentinel ports of the other live nodes.", start_sentinels},
+    {"myid", 2, kAnyTime, 0, 0, 0, "sentinel", "6.2.0", "Returns the id of this node.",
+     run_sentinel_id},
     {"replicas", 3, kAnyTime, 0, 0, 0, "sentinel", "5.0.0", "Always returns an empty list.",
      run_replicas},
     {"slaves", 3, kAnyTime, 0, 0, 0, "sentinel", "2.8.0", "Always returns an empty list.",
@@ -153,10 +199,29 @@ constexpr Row kSentinelRows[] = {
 constexpr Row kSentinelCommands[] = {
     {"sentinel", -2, kAnyTime, 0, 0, 0, "sentinel", "2.8.4",
      "A container for Redis Sentinel commands.", kSentinelRows},
+    {"role", 1, kFast | kAnyTime, 0, 0, 0, "server", "2.8.12",
+     "Returns sentinel, and the names of the masters.", run_sentinel_role},
 };
 
 }  // namespace
 
-std::span<const Row> sentinel_rows() { return kSentinelCommands; }
+std::span<const std::span<const Row>> sentinel_families() {
+  static const std::vector<Row> kConnection =
+      rows_named(connection_rows(), {"ping", "auth", "hello", "quit"});
+  static const std::vector<Row> kServer = rows_named(server_rows(), {"info", "command"});
+  static const std::vector<Row> kChannels =
+      rows_named(subscriber_rows(), {"subscribe", "psubscribe", "unsubscribe", "punsubscribe"});
+  static const Row kWholeClient = rows_named(connection_rows(), {"client"}).front();
+  static const std::vector<Row> kClientSubcommands = rows_named(
+      kWholeClient.action.subcommands, {"id", "getname", "setname", "setinfo", "info", "help"});
+  static const Row kClient = [] {
+    Row row = kWholeClient;
+    row.action.subcommands = kClientSubcommands;
+    return row;
+  }();
+  static const std::span<const Row> kFamilies[] = {
+      kSentinelCommands, kConnection, kServer, kChannels, {&kClient, 1}};
+  return kFamilies;
+}
 
 }  // namespace quorate::resp

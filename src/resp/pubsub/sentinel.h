@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Sentinel: lets every node act as a Redis Sentinel, so that the clients of a dead node find
+// Sentinel: the logic of a node's optional Sentinel port, by which the clients of a dead node find
 // another node.
 //
 // The "master" is the leader of the default keyspace, which saves its clients a hop. Every node
@@ -9,6 +9,7 @@
 
 #include <set>
 #include <string>
+#include <vector>
 
 #include "resp/backend.h"
 #include "resp/pubsub/subscribers.h"
@@ -21,9 +22,14 @@ class Sentinel {
   Sentinel(Backend& backend, Topology& topology, Subscribers& subscribers)
       : backend_(backend), topology_(topology), subscribers_(subscribers) {}
 
-  // Returns the master for this name, or null if this node is cut off from the majority.
-  [[nodiscard]] const NodeView* master(const ClusterView& view, std::string_view name);
-  // Polls for dead nodes as long as any client is subscribed to +switch-master.
+  void set_names(std::vector<std::string> names) { names_ = std::move(names); }
+  // The names of the masters. They all stand for the same node.
+  [[nodiscard]] const std::vector<std::string>& names() const { return names_; }
+  // Returns the master, or null if this node is cut off from the majority.
+  [[nodiscard]] const NodeView* master(const ClusterView& view);
+  // Returns the description of each master for INFO.
+  [[nodiscard]] std::vector<std::string> describe_masters();
+  // Polls for dead nodes as long as any client has a subscription.
   void watch();
 
  private:
@@ -32,8 +38,8 @@ class Sentinel {
   Backend& backend_;
   Topology& topology_;
   Subscribers& subscribers_;
-  std::set<std::string, std::less<>> names_;  // the master names that clients use
-  std::set<NodeId> named_;
+  std::vector<std::string> names_;
+  std::set<NodeId> named_;  // the nodes that were reported as the master
   bool is_watching_ = false;
 };
 

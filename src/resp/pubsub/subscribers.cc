@@ -42,18 +42,8 @@ std::string with_letter(Subscription kind, std::string_view word) {
   return kind == Subscription::kChannel ? std::string(word) : topic_of(kind, word);
 }
 
-// True if only this node publishes on the topic. The Sentinel client of go-redis subscribes to
-// +replica-reconf-done in the same command as to +switch-master.
-bool is_local(std::string_view topic) {
-  const std::string_view name = name_in(topic);
-  return kind_of(topic) == Subscription::kChannel &&
-         (name == kInvalidations || name == kSwitches || name == "+replica-reconf-done");
-}
-
-bool may_subscribe(const Scope& scope, std::string_view topic) {
-  return kind_of(topic) == Subscription::kPattern
-             ? scope.may(rights::kRead, literal_prefix(name_in(topic)))
-             : is_local(topic) || scope.may(rights::kRead, name_in(topic));
+bool is_for_invalidations(std::string_view topic) {
+  return kind_of(topic) == Subscription::kChannel && name_in(topic) == kInvalidations;
 }
 
 // Returns the entries of this kind in a set or map of topics.
@@ -174,6 +164,17 @@ size_t Subscriber::count(Kind kind) const {
 }
 
 // ---- Subscribers: commands ----------------------------------------------------------------------
+
+bool Subscribers::is_local(std::string_view topic) const {
+  return backend_.is_sentinel || is_for_invalidations(topic);
+}
+
+bool Subscribers::may_subscribe(const Scope& scope, std::string_view topic) const {
+  const std::string_view name = name_in(topic);
+  return is_local(topic) ||
+         (kind_of(topic) == Kind::kPattern ? scope.may(rights::kRead, literal_prefix(name))
+                                           : scope.may(rights::kRead, name));
+}
 
 std::string_view Subscribers::limit_error(const Subscriber& subscriber, Kind kind,
                                           Arguments names) const {
@@ -341,7 +342,7 @@ void Subscribers::deliver(Audience& audience, GroupId group, const kv::Change& m
   const bool is_sharded = message.kind == kv::Change::Kind::kShardMessage;
   const auto exact =
       audience.topics.find(topic_of(is_sharded ? Kind::kShard : Kind::kChannel, message.key));
-  if (exact != audience.topics.end() && !is_local(exact->first)) {
+  if (exact != audience.topics.end() && !is_for_invalidations(exact->first)) {
     collect(*exact);
   }
   for (const auto& entry : all_of_kind(audience.topics, Kind::kPattern)) {
@@ -358,25 +359,10 @@ void Subscribers::deliver(Audience& audience, GroupId group, const kv::Change& m
   }
 }
 
-bool Subscribers::announce(std::string_view channel, std::span<const std::string> messages) {
-  bool has_subscriber = false;
-  for (const auto& [keyspace, audience] : audiences_) {
-    const auto topic = audience.topics.find(topic_of(Kind::kChannel, channel));
-    if (topic == audience.topics.end()) {
-      continue;
-    }
-    has_subscriber = true;
-    for (const auto& [id, subscriber] : topic->second.members) {
-      for (const std::string& message : messages) {
-        subscriber->connection().push([&](Reply& reply) {
-          reply.push(3);
-          reply.bulk("message");
-          reply.field(channel, message);
-        });
-      }
-    }
+void Subscribers::announce(std::string_view channel, std::string_view message) {
+  for (auto& [keyspace, audience] : audiences_) {
+    deliver(audience, {}, {.kind = kv::Change::Kind::kMessage, .key = channel, .value = message});
   }
-  return has_subscriber;
 }
 
 // ---- Subscribers: periodic work and shutdown ----------------------------------------------------
@@ -486,7 +472,7 @@ void start_subscribe(Client& client, Arguments arguments, Ticket ticket) {
   Context& context = client.context();
   const Arguments names = arguments.subspan(1);
   for (const std::string_view name : names) {
-    if (!may_subscribe(client.scope(), topic_of(kKind, name))) {
+    if (!context.subscribers.may_subscribe(client.scope(), topic_of(kKind, name))) {
       return place_of(client, ticket)
           .fail(
               "NOPERM this user has no permissions to access one of the channels used as "
@@ -498,7 +484,7 @@ void start_subscribe(Client& client, Arguments arguments, Ticket ticket) {
     return place_of(client, ticket).fail(error);
   }
   context.subscribers.subscribe(client.subscriber(), kKind, names, ticket);
-  if (std::ranges::find(names, kSwitches) != names.end()) {
+  if (context.is_sentinel) {
     context.sentinel.watch();
   }
 }

@@ -33,10 +33,9 @@
 
 namespace quorate::resp {
 
-// Each node publishes on these channels itself, for its own clients. So subscribing to them needs
-// no rights, and no request to a group.
+// Each node publishes on this channel itself, for its own clients. So subscribing to it needs no
+// rights, and no request to a group.
 inline constexpr std::string_view kInvalidations = "__redis__:invalidate";
-inline constexpr std::string_view kSwitches = "+switch-master";
 
 class Subscriber {
  public:
@@ -119,13 +118,13 @@ class Subscribers {
   void unsubscribe(Subscriber& subscriber, Kind kind, Arguments names, Ticket ticket);
   // Ends all subscriptions without a confirmation. Must be called before a connection is destroyed.
   void remove(Subscriber& subscriber);
-  // Sends messages to the subscribers of a channel on this node only, without involving a group.
-  // Returns false if the channel has no subscriber.
-  bool announce(std::string_view channel, std::span<const std::string> messages);
+  // Sends a message to the subscribers on this node only, without involving a group.
+  void announce(std::string_view channel, std::string_view message);
   // Disconnects all subscribers, and removes this node's subscriptions from the groups. `done` runs
   // when the groups have answered or timed out.
   void stop(UniqueFunction<void()> done);
 
+  [[nodiscard]] bool may_subscribe(const Scope& scope, std::string_view topic) const;
   // The number of distinct channels or patterns on this node.
   [[nodiscard]] size_t topics(Kind kind) const;
   [[nodiscard]] size_t clients() const { return members_.size(); }
@@ -147,6 +146,8 @@ class Subscribers {
     std::unique_ptr<Subscriptions> subscriptions;
   };
 
+  // True if only this node publishes on the topic.
+  [[nodiscard]] bool is_local(std::string_view topic) const;
   void change(Subscriber& subscriber, Subscriber::State state, Kind kind, Arguments names,
               Ticket ticket);
   void confirm(Subscriber& subscriber, const Subscriptions::Revisions& revisions);

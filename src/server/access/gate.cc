@@ -25,6 +25,17 @@ std::string key_of(meta::PrincipalKind kind, std::string_view name) {
   return std::string(1, static_cast<char>(kind)).append(name);
 }
 
+std::string home_keyspace(const meta::Principal& principal) {
+  for (const meta::Grant& grant : principal.grants) {
+    if (grant.service == state::ServiceId::kKv || grant.service == state::ServiceId::kNode) {
+      const bool is_named = grant.service == state::ServiceId::kKv && grant.scope != "*" &&
+                            grant.scope != Caller::kDefaultScopeName;
+      return is_named ? grant.scope : "";
+    }
+  }
+  return "";
+}
+
 }  // namespace
 
 std::optional<TokenParts> parse_token(std::string_view token) {
@@ -108,13 +119,28 @@ const NodeGate::Known* NodeGate::find(Kind kind, const std::string& name) {
   }
   Known& fresh = known_[key];
   fresh = {state->map().generation, caller_of(*principal, *state), principal->hash,
-           principal->expires_at};
+           principal->expires_at, home_keyspace(*principal)};
   return &fresh;
+}
+
+// Without a user "default", its secrets count as tokens, so a wrong one costs no password check.
+bool NodeGate::is_token(const listener::Credentials& credentials) {
+  if (credentials.user != listener::Credentials::kDefaultUser) {
+    return credentials.user.empty();
+  }
+  return (parts_.placement.state() != nullptr && find(Kind::kUser, credentials.user) == nullptr) ||
+         admit_token(credentials.secret).ok();
+}
+
+std::string NodeGate::home_of(const listener::Credentials& credentials, const Caller& caller) {
+  const Known* const known =
+      find(is_token(credentials) ? Kind::kToken : Kind::kUser, caller.name());
+  return known == nullptr ? "" : known->home;
 }
 
 void NodeGate::admit(const listener::Credentials& credentials, std::string_view peer,
                      Admitted done) {
-  if (credentials.user.empty()) {
+  if (is_token(credentials)) {
     done(admit_token(credentials.secret));
   } else if (parts_.placement.state() == nullptr) {
     done(Status(Code::kUnavailable, "this node does not know the cluster's users yet"));

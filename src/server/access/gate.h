@@ -6,6 +6,9 @@
 //   "qt_<name>_<secret>"    a token
 //   user and password       checked by the PasswordWorker; successful checks are cached until the
 //                           user's hash changes
+//   the user "default"      as in Redis's "AUTH secret": the secret is a token, or else the
+//   password
+//                           of a user with that name
 //   the root token          from a file of this machine; has all rights, for the first user and
 //                           in case the other credentials are lost
 #pragma once
@@ -50,6 +53,9 @@ class NodeGate final : public listener::Gate {
              Admitted done) override;
   void note(std::string_view caller, std::string_view peer, std::string_view action,
             std::string_view outcome) override;
+  // The home is the keyspace of the first grant that covers keys.
+  [[nodiscard]] std::string home_of(const listener::Credentials& credentials,
+                                    const Caller& caller) override;
   [[nodiscard]] Status may_change() const override;
 
  private:
@@ -59,12 +65,14 @@ class NodeGate final : public listener::Gate {
     CallerRef caller;
     std::string hash;
     Stamp expires_at;
+    std::string home;
   };
 
   // Looks up a user or token in the local replica of the meta group. The result is cached until the
   // cluster map changes. Returns null if there is no such user or token.
   [[nodiscard]] const Known* find(Kind kind, const std::string& name);
   [[nodiscard]] Result<CallerRef> admit_token(std::string_view token);
+  [[nodiscard]] bool is_token(const listener::Credentials& credentials);
   void admit_user(const listener::Credentials& credentials, std::string_view peer, Admitted done);
   void end_check(const std::string& fingerprint, const Result<CallerRef>& result);
   [[nodiscard]] std::string fingerprint_of(const listener::Credentials& credentials) const;

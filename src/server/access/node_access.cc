@@ -28,6 +28,17 @@ Status check_name(std::string_view name) {
 
 }  // namespace
 
+// The password of "default" may be short, because it is an existing `requirepass` that programs
+// already use.
+Status NodeAccess::check_user(std::string_view name, std::string_view password) {
+  const bool is_short = !password.empty() && password.size() < kPasswordBytesMin &&
+                        name != listener::Credentials::kDefaultUser;
+  if (is_short || password.size() > kPasswordBytesMax) {
+    return Status(Code::kInvalidArgument, "a password must have from 8 to 1024 bytes");
+  }
+  return check_name(name);
+}
+
 void NodeAccess::propose(const meta::Command& command, UniqueFunction<void(Status)> done) {
   parts_.placement.propose(command, [done = std::move(done)](const meta::Answer& answer) mutable {
     done(answer.ok() ? Status::success() : answer.status());
@@ -54,7 +65,7 @@ void NodeAccess::list(Kind kind, const std::string& after, state::ReadMode mode,
 
 void NodeAccess::put_user(const std::string& name, const std::string& password,
                           const Grants& grants, UniqueFunction<void(Status)> done) {
-  if (const Status status = check_name(name); !status.ok()) {
+  if (const Status status = check_user(name, password); !status.ok()) {
     done(status);
     return;
   }
@@ -64,10 +75,6 @@ void NodeAccess::put_user(const std::string& name, const std::string& password,
   principal.grants = grants;
   if (password.empty()) {  // keep the existing password
     propose(meta::PutPrincipal{principal}, std::move(done));
-    return;
-  }
-  if (password.size() < kPasswordBytesMin || password.size() > kPasswordBytesMax) {
-    done(Status(Code::kInvalidArgument, "a password must have from 8 to 1024 bytes"));
     return;
   }
   auto shared = std::make_shared<UniqueFunction<void(Status)>>(std::move(done));

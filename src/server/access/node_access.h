@@ -30,6 +30,9 @@ class NodeAccess final : public http::AccessAdmin {
   };
   explicit NodeAccess(const Parts& parts) : parts_(parts), meta_(parts.proposer) {}
 
+  // Checks the name of a user, and its password unless that is empty.
+  [[nodiscard]] static Status check_user(std::string_view name, std::string_view password);
+
   void list(Kind kind, const std::string& after, state::ReadMode mode,
             UniqueFunction<void(Result<http::AccessPage>)> done) override;
   void put_user(const std::string& name, const std::string& password, const Grants& grants,

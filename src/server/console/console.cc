@@ -82,7 +82,9 @@ std::string Console::answer(std::string_view question) const {
     return answer_usage(parts_.node, question);
   }
   if (question.starts_with(static_cast<char>(kAsksForClients)) ||
-      question.starts_with(static_cast<char>(kAsksForCursor))) {
+      question.starts_with(static_cast<char>(kAsksForCursor)) ||
+      question.starts_with(static_cast<char>(kAsksForSentinel)) ||
+      question.starts_with(static_cast<char>(kAsksForPause))) {
     return redis_ ? redis_(question) : "";
   }
   if (question.starts_with(static_cast<char>(kAsksForMetrics))) {

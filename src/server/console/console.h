@@ -36,7 +36,7 @@ class Console {
 
   [[nodiscard]] const ClusterView& view() const { return view_; }
   // Sets the handler for other nodes' requests about this node's Redis clients: the lines of CLIENT
-  // LIST (kAsksForClients), and the position of a SCAN cursor (kAsksForCursor).
+  // LIST (kAsksForClients), and the others that RespTopology sends.
   void set_redis(std::function<std::string(std::string_view)> redis) { redis_ = std::move(redis); }
   // Adds the console's routes to `router`.
   void bind(http::Router& router) {

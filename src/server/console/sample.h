@@ -60,6 +60,9 @@ inline constexpr uint8_t kAsksForTransfer = 3;  // transfer.h
 inline constexpr uint8_t kAsksForClients = 5;   // the lines of CLIENT LIST
 inline constexpr uint8_t kAsksForMetrics = 6;   // the text for Prometheus
 inline constexpr uint8_t kAsksForCursor = 7;    // a SCAN cursor (u64); returns its position
+inline constexpr uint8_t kAsksForSentinel = 8;  // returns the address of the Sentinel port
+// CLIENT PAUSE: the milliseconds (varint), and whether reads wait too (u8). Returns this kind.
+inline constexpr uint8_t kAsksForPause = 9;
 // Kind 4 is kAsksForCache (server/node_caches.h).
 
 struct SampleQuestion {

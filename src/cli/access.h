@@ -1,0 +1,17 @@
+// SPDX-License-Identifier: Apache-2.0
+// The syntax of a grant, which the command line and the declaration file share.
+#pragma once
+
+#include <string>
+#include <string_view>
+
+#include "base/status.h"
+#include "meta/types.h"
+
+namespace quorate::cli {
+
+// Parses a grant such as "writer:kv:app/". The shorter forms are ROLE and ROLE:PREFIX. If `scope`
+// names a keyspace, the service defaults to kv instead of all services.
+[[nodiscard]] Result<meta::Grant> parse_grant(std::string_view text, const std::string& scope);
+
+}  // namespace quorate::cli

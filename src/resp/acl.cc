@@ -1,0 +1,297 @@
+// SPDX-License-Identifier: Apache-2.0
+// The ACL commands, as far as they map onto our users. Key patterns describe the grants in the
+// connection's keyspace. A rule without an equivalent is refused.
+#include <algorithm>
+#include <set>
+
+#include "resp/families.h"
+#include "resp/place.h"
+
+namespace quorate::resp {
+namespace {
+
+using Users = std::vector<meta::Principal>;
+using OnUsers = UniqueFunction<void(const Users&)>;
+
+constexpr uint32_t kUsersAtOnce = 100;
+
+void run_acl_whoami(Client& client, Arguments, Reply& reply) {
+  reply.bulk(client.caller() == nullptr ? "default" : client.caller()->name());
+}
+
+// Calls `done` with all users, or replies with an error. Without access control, the only user is
+// "default", which has all rights.
+void read_users(const Place& place, OnUsers done, Users users = {}) {
+  Context& context = place.client().context();
+  if (context.gate == nullptr) {
+    users.emplace_back().name = listener::Credentials::kDefaultUser;
+    users.back().grants.emplace_back().rights = rights::kAll;
+    return done(users);
+  }
+  const meta::ListPrincipals query{meta::PrincipalKind::kUser,
+                                   users.empty() ? "" : users.back().name, kUsersAtOnce};
+  context.meta.query(query, {},
+                     [place, users = std::move(users), done = std::move(done)](
+                         const meta::Answer& answer, const state::Origin&) mutable {
+                       if (!answer.ok()) {
+                         return place.fail(answer.status());
+                       }
+                       const auto& page = std::get<meta::PrincipalList>(*answer);
+                       users.insert(users.end(), page.principals.begin(), page.principals.end());
+                       if (page.more) {
+                         return read_users(place, std::move(done), std::move(users));
+                       }
+                       done(users);
+                     });
+}
+
+const meta::Principal* find_user(const Users& users, std::string_view name) {
+  const auto found = std::ranges::find(users, name, &meta::Principal::name);
+  return found == users.end() ? nullptr : &*found;
+}
+
+// ---- showing users ------------------------------------------------------------------------------
+
+struct AclRules {
+  std::string keys;
+  std::string channels;
+  std::string commands;
+};
+
+AclRules rules_in(const meta::Principal& user, const std::string& keyspace) {
+  AclRules rules;
+  uint8_t all_rights = 0;
+  uint8_t denied = 0;
+  for (const meta::Grant& grant : user.grants) {
+    const std::string_view scope = grant.scope.empty() ? kv::kDefaultKeyspace : grant.scope;
+    if (grant.service != state::ServiceId::kNode &&
+        (grant.service != state::ServiceId::kKv || (scope != "*" && scope != keyspace))) {
+      continue;
+    }
+    const std::string space = rules.keys.empty() ? "" : " ";
+    const std::string_view access = (grant.rights & rights::kWrite) == 0  ? "%R~"
+                                    : (grant.rights & rights::kRead) == 0 ? "%W~"
+                                                                          : "~";
+    rules.keys += space + std::string(access) + grant.prefix + "*";
+    rules.channels += space + "&" + grant.prefix + "*";
+    all_rights |= grant.rights;
+    denied |= grant.denied;
+  }
+  rules.commands = all_rights == 0                      ? "-@all"
+                   : (all_rights & rights::kAdmin) != 0 ? "+@all"
+                                                        : "+@all -@admin";
+  rules.commands += (denied & rights::kDangerous) != 0 ? " -@dangerous" : "";
+  return rules;
+}
+
+template <bool kWithRules>
+void start_acl_list(Client& client, Arguments, Ticket ticket) {
+  const Place place = place_of(client, ticket);
+  read_users(place, [place](const Users& users) {
+    place.finish([&](Reply& reply) {
+      reply.array(users.size());
+      for (const meta::Principal& user : users) {
+        const AclRules rules = rules_in(user, place.client().scope().keyspace_name());
+        const std::string patterns =
+            rules.keys.empty() ? "" : rules.keys + " " + rules.channels + " ";
+        const std::string flags = user.hash.empty() ? " on nopass " : " on ";
+        reply.bulk(kWithRules ? "user " + user.name + flags + patterns + rules.commands
+                              : user.name);
+      }
+    });
+  });
+}
+
+void start_acl_getuser(Client& client, Arguments arguments, Ticket ticket) {
+  const Place place = place_of(client, ticket);
+  read_users(place, [place, name = std::string(arguments[2])](const Users& users) {
+    place.finish([&](Reply& reply) {
+      const meta::Principal* const user = find_user(users, name);
+      if (user == nullptr) {
+        return reply.null();
+      }
+      const AclRules rules = rules_in(*user, place.client().scope().keyspace_name());
+      reply.map(6);
+      reply.bulk("flags");
+      reply.set(1);
+      reply.bulk("on");
+      reply.bulk("passwords");
+      reply.array(0);
+      reply.field("commands", rules.commands);
+      reply.field("keys", rules.keys);
+      reply.field("channels", rules.channels);
+      reply.bulk("selectors");
+      reply.array(0);
+    });
+  });
+}
+
+// ---- changing users -----------------------------------------------------------------------------
+
+// Returns false, and replies with an error, if this node cannot change users now.
+bool admit_user_change(const Place& place) {
+  const Context& context = place.client().context();
+  const Status status =
+      context.gate == nullptr || !context.put_user
+          ? Status(Code::kInvalidArgument, "users can only be changed if access.control is on")
+          : context.gate->may_change();
+  if (!status.ok()) {
+    place.fail(status);
+  }
+  return status.ok();
+}
+
+// The rules of one ACL SETUSER.
+struct AclChange {
+  bool resets = false;
+  bool resets_password = false;
+  bool is_on = false;
+  std::string password;
+  std::set<std::string> prefixes;
+  std::set<std::string> channel_prefixes;
+  uint8_t granted = 0;
+  uint8_t denied = 0;
+
+  // Returns false if the rule has no equivalent. Rules apply in order, so one that would cancel an
+  // earlier rule is refused too.
+  [[nodiscard]] bool add(std::string_view rule) {
+    const std::string word = lower_case(rule);
+    if (word == "reset") {
+      *this = {};
+      resets = true;
+    } else if (word == "resetpass") {
+      resets_password = true;
+      password.clear();
+    } else if (word == "on") {
+      is_on = true;
+    } else if (rule.size() > 1 && rule.front() == '>' && password.empty()) {
+      password = rule.substr(1);
+    } else if ((word == "+@all" || word == "allcommands") && denied == 0) {
+      granted = rights::kRead | rights::kWrite;
+    } else if ((word == "+@read" || word == "+@write") && denied == 0) {
+      granted |= word == "+@read" ? rights::kRead : rights::kWrite;
+    } else if (word == "-@dangerous") {
+      denied = rights::kDangerous;
+    } else if (word != "-@admin") {  // these rules never give the role admin
+      return add_pattern(word == "allkeys" ? "~*" : word == "allchannels" ? "&*" : rule);
+    }
+    return true;
+  }
+
+  [[nodiscard]] bool add_pattern(std::string_view rule) {
+    const bool is_prefix = rule.size() > 1 && rule.find_first_of("*?[\\") == rule.size() - 1 &&
+                           rule.back() == '*' && (rule.front() == '~' || rule.front() == '&');
+    if (is_prefix) {
+      (rule.front() == '~' ? prefixes : channel_prefixes).emplace(rule.substr(1, rule.size() - 2));
+    }
+    return is_prefix;
+  }
+
+  // Returns the grants that the user has afterwards. `before` is null for a new user.
+  [[nodiscard]] Result<std::vector<meta::Grant>> grants(const meta::Principal* before,
+                                                        const std::string& keyspace) const {
+    const auto wrong = [](const char* text) { return Status(Code::kInvalidArgument, text); };
+    if (before != nullptr && !resets) {
+      if (!resets_password || password.empty() || !prefixes.empty() || !channel_prefixes.empty() ||
+          granted != 0 || denied != 0) {
+        return wrong(
+            "the rules for an existing user must begin with reset, or be resetpass >PASSWORD");
+      }
+      return before->grants;
+    }
+    if (!is_on || password.empty()) {
+      return wrong("a user must be on, and must have a password");
+    }
+    if (!channel_prefixes.empty() && channel_prefixes != prefixes) {
+      return wrong("the channel patterns must be the same as the key patterns");
+    }
+    std::vector<meta::Grant> all;
+    for (const std::string& prefix : granted == 0 ? std::set<std::string>() : prefixes) {
+      all.push_back({state::ServiceId::kKv, prefix, granted, keyspace, denied});
+    }
+    return all;
+  }
+};
+
+void start_acl_setuser(Client& client, Arguments arguments, Ticket ticket) {
+  const Place place = place_of(client, ticket);
+  AclChange change;
+  for (const std::string_view rule : arguments.subspan(3)) {
+    if (!change.add(rule)) {
+      // The rule may be a password.
+      const std::string shown(rule.substr(0, rule.find_first_of("><") == 0 ? 1 : 128));
+      return place.fail("ERR Error in ACL SETUSER modifier '" + shown +
+                        "': Quorate's users have no equivalent of this rule");
+    }
+  }
+  if (!admit_user_change(place)) {
+    return;
+  }
+  read_users(place, [place, change, name = std::string(arguments[2])](const Users& users) {
+    const auto grants =
+        change.grants(find_user(users, name), place.client().scope().keyspace_name());
+    if (!grants.ok()) {
+      return place.fail(grants.status());
+    }
+    place.client().context().put_user(name, change.password, *grants,
+                                      [place, name](const Status& status) {
+                                        if (!status.ok()) {
+                                          return place.fail(status);
+                                        }
+                                        place.client().audit("acl|setuser " + name, "done");
+                                        place.finish([](Reply& reply) { reply.ok(); });
+                                      });
+  });
+}
+
+void delete_users(const Place& place, std::vector<std::string> names, int64_t deleted) {
+  if (names.empty()) {
+    return place.finish([deleted](Reply& reply) { reply.integer(deleted); });
+  }
+  const meta::DeletePrincipal command{meta::PrincipalKind::kUser, names.back()};
+  place.client().context().meta.apply(
+      command, [place, names = std::move(names), deleted](const meta::Answer& answer,
+                                                          const state::Origin&) mutable {
+        if (answer.ok()) {
+          place.client().audit("acl|deluser " + names.back(), "done");
+        } else if (answer.status().code() != Code::kNotFound) {
+          return place.fail(answer.status());
+        }
+        names.pop_back();
+        delete_users(place, std::move(names), deleted + (answer.ok() ? 1 : 0));
+      });
+}
+
+void start_acl_deluser(Client& client, Arguments arguments, Ticket ticket) {
+  const Place place = place_of(client, ticket);
+  if (admit_user_change(place)) {
+    delete_users(place, {arguments.begin() + 2, arguments.end()}, 0);
+  }
+}
+
+constexpr Row kAclRows[] = {
+    {"whoami", 2, kAnyTime, 0, 0, 0, "server", "6.0.0", "Returns the user of this connection.",
+     run_acl_whoami},
+    {"users", 2, kAnyTime | kAdmin, 0, 0, 0, "server", "6.0.0", "Lists the names of the users.",
+     start_acl_list<false>},
+    {"list", 2, kAnyTime | kAdmin, 0, 0, 0, "server", "6.0.0",
+     "Lists the users with their rights in the keyspace.", start_acl_list<true>},
+    {"getuser", 3, kAnyTime | kAdmin, 0, 0, 0, "server", "6.0.0",
+     "Returns the rights of a user in the keyspace.", start_acl_getuser},
+    {"setuser", -3, kAnyTime | kAdmin, 0, 0, 0, "server", "6.0.0",
+     "Creates or replaces a user of the keyspace, or changes a password.", start_acl_setuser},
+    {"deluser", -3, kAnyTime | kAdmin, 0, 0, 0, "server", "6.0.0", "Removes users.",
+     start_acl_deluser},
+    {"help", 2, kAnyTime, 0, 0, 0, "server", "6.0.0", "Lists the subcommands.", run_help},
+};
+
+constexpr Row kAclCommands[] = {
+    {"acl", -2, kAnyTime, 0, 0, 0, "server", "6.0.0", "A container for access control commands.",
+     kAclRows},
+};
+
+}  // namespace
+
+std::span<const Row> acl_rows() { return kAclCommands; }
+
+}  // namespace quorate::resp

@@ -1,0 +1,317 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "resp/diagnostics.h"
+
+#include <algorithm>
+#include <cstdio>
+#include <utility>
+
+#include "resp/families.h"
+#include "resp/place.h"
+
+namespace quorate::resp {
+namespace {
+
+constexpr size_t kSlowWordsMax = 32;
+constexpr size_t kSlowWordBytesMax = 128;
+// A monitor with more unread output is disconnected, like a subscriber.
+constexpr size_t kMonitorOutputBytesMax = 32 * 1024 * 1024;
+// Escaping takes time on the event loop, so a line of MONITOR is cut off at this size.
+constexpr size_t kMonitorLineBytesMax = 64 * 1024;
+constexpr int64_t kPauseMillisMax = 24 * 3'600 * 1'000;
+
+constexpr char kNotKeyspaceAdmin[] =
+    "NOPERM only administrators of the keyspace may use this command";
+
+// The slow log and MONITOR reveal keys and values.
+bool may_inspect(const Scope& scope) { return scope.may(rights::kAdmin | rights::kRead, ""); }
+
+std::string shortened_word(std::string_view word) {
+  if (word.size() <= kSlowWordBytesMax) {
+    return std::string(word);
+  }
+  return std::string(word.substr(0, kSlowWordBytesMax)) + "... (" +
+         std::to_string(word.size() - kSlowWordBytesMax) + " more bytes)";
+}
+
+void append_escaped(std::string_view word, std::string& line) {
+  constexpr std::string_view kSpecial = "\\\"\n\r\t\a\b";
+  constexpr std::string_view kEscapes = "\\\"nrtab";
+  for (const char c : word) {
+    if (const size_t at = kSpecial.find(c); at != std::string_view::npos) {
+      line.append(1, '\\').append(1, kEscapes[at]);
+    } else if (c >= ' ' && c <= '~') {
+      line += c;
+    } else {
+      char hex[5];
+      std::snprintf(hex, sizeof(hex), "\\x%02x", static_cast<uint8_t>(c));
+      line += hex;
+    }
+  }
+}
+
+std::string monitor_line(Client& sender, const Row& row, Arguments arguments) {
+  const int64_t micros = sender.context().clock.wall().micros();
+  std::string line = std::to_string(micros / 1'000'000) + "." +
+                     std::to_string(1'000'000 + micros % 1'000'000).substr(1) + " [" +
+                     std::to_string(sender.scope().db()) + " " +
+                     std::string(sender.connection().peer()) + "]";
+  for (size_t at = 0; at < arguments.size(); ++at) {
+    // AUTH and HELLO carry passwords.
+    const std::string_view word =
+        at > 0 && (row.flags & kNoAuth) != 0 ? std::string_view("(redacted)") : arguments[at];
+    const size_t room = kMonitorLineBytesMax - std::min(line.size(), kMonitorLineBytesMax);
+    line += " \"";
+    append_escaped(word.substr(0, room), line);
+    if (word.size() >= room) {
+      return line + "... (truncated)\"";
+    }
+    line += '"';
+  }
+  return line;
+}
+
+// True for the commands that concern only the connection's keyspace. Locks, queues and the other
+// services have rights of their own.
+bool is_within_keyspace(const Table::Entry& entry) {
+  const std::string_view group = entry.row->group;
+  return entry.command != nullptr || group == "transactions" || group == "pubsub" || group == "kv";
+}
+
+}  // namespace
+
+// ---- SlowLog ------------------------------------------------------------------------------------
+
+SlowLog::Words SlowLog::shorten(Arguments arguments) {
+  const size_t kept = arguments.size() > kSlowWordsMax ? kSlowWordsMax - 1 : arguments.size();
+  Words words;
+  for (const std::string_view word : arguments.first(kept)) {
+    words.push_back(shortened_word(word));
+  }
+  if (kept < arguments.size()) {
+    words.push_back("... (" + std::to_string(arguments.size() - kept) + " more arguments)");
+  }
+  return words;
+}
+
+void SlowLog::add_shortened(Client& client, Duration time, Words words) {
+  entries_.push_front({next_id_++, client.context().clock.wall(), time, client.keyspace(),
+                       std::move(words), std::string(client.connection().peer()),
+                       client.attributes.name});
+  set_size_max(size_max_);
+}
+
+// The group does not report which of several commands was slow. So their entry is the word
+// "(batch)", followed by the name and the first argument of each command.
+void SlowLog::add_batch(Client& client, Duration time, std::string_view commands, size_t count) {
+  Reader reader(commands);
+  std::vector<std::string_view> command;
+  if (count == 1 && redis::read_command(reader, command) && !command[0].starts_with('_')) {
+    add(client, time, command);
+  }
+  if (count <= 1) {
+    return;
+  }
+  Words words = {"(batch)"};
+  for (; count > 0 && words.size() + 1 < kSlowWordsMax && redis::read_command(reader, command);
+       --count) {
+    words.push_back(std::string(command[0]) +
+                    (command.size() > 1 ? " " + shortened_word(command[1]) : ""));
+  }
+  if (count > 0) {
+    words.push_back("... (" + std::to_string(count) + " more commands)");
+  }
+  add_shortened(client, time, std::move(words));
+}
+
+void SlowLog::set_size_max(size_t size) {
+  size_max_ = size;
+  entries_.resize(std::min(entries_.size(), size));
+}
+
+// ---- Monitors -----------------------------------------------------------------------------------
+
+void Monitors::add(Client& client) { clients_.emplace(client.connection().id(), &client); }
+void Monitors::remove(Client& client) { clients_.erase(client.connection().id()); }
+bool Monitors::contains(Client& client) const {
+  return clients_.contains(client.connection().id());
+}
+
+// As in Redis, administrative commands are not shown.
+void Monitors::feed(Client& sender, const Table::Entry& entry, Arguments arguments) {
+  if ((entry.row->flags & kAdmin) != 0 || entry.name == "monitor") {
+    return;
+  }
+  std::string line;
+  for (const auto& [id, monitor] : clients_) {
+    Scope& scope = monitor->scope();
+    Connection& connection = monitor->connection();
+    scope.recheck(sender.connection().used_at());
+    if (!may_inspect(scope) || connection.output_bytes() > kMonitorOutputBytesMax) {
+      // Closing the connection now would change the map during the loop.
+      sender.context().timer.defer([owner = connection.shared_from_this()] { owner->close(); });
+    } else if (scope.keyspace() == sender.keyspace() &&
+               (scope.administers() || is_within_keyspace(entry))) {
+      if (line.empty()) {
+        line = monitor_line(sender, *entry.row, arguments);
+      }
+      connection.push([&line](Reply& reply) { reply.simple(line); });
+    }
+  }
+}
+
+// ---- ClientPause --------------------------------------------------------------------------------
+
+void ClientPause::set(Duration time, bool holds_reads) {
+  if (is_active_) {
+    backend_.timer.cancel(timer_);
+  }
+  is_active_ = time > Duration();
+  holds_reads_ = is_active_ && (holds_reads_ || holds_reads);
+  if (is_active_) {
+    const Instant now = backend_.clock.now();
+    end_ = std::max(end_, now + time);
+    timer_ = backend_.run_after(end_ - now, [this] {
+      is_active_ = false;
+      set({}, false);
+    });
+    return;
+  }
+  end_ = {};
+  for (const auto& [weak, ticket] : std::exchange(waiting_, {})) {
+    if (const std::shared_ptr<Connection> connection = weak.lock()) {
+      connection->finish(ticket, [](Reply&) {});
+    }
+  }
+}
+
+void ClientPause::finish_at_end(Connection& connection, Ticket ticket) {
+  // Drop the closed connections whenever the list would have to grow.
+  if (waiting_.size() == waiting_.capacity()) {
+    std::erase_if(waiting_, [](const auto& each) { return each.first.expired(); });
+  }
+  waiting_.emplace_back(connection.weak_from_this(), ticket);
+}
+
+// ---- commands -----------------------------------------------------------------------------------
+
+namespace {
+
+void pause_all_nodes(const Place& place, Duration time, bool holds_reads) {
+  Context& context = place.client().context();
+  context.pause.set(time, holds_reads);
+  context.topology.pause_others(time, holds_reads, [place](bool is_confirmed) {
+    if (!is_confirmed) {
+      return place.fail("UNKNOWN another node has not confirmed the command; repeat it");
+    }
+    place.finish([](Reply& reply) { reply.ok(); });
+  });
+}
+
+// An administrator of the cluster sees the entries of all keyspaces.
+bool is_shown_to(const Scope& scope, const SlowLog::Entry& entry) {
+  return scope.administers() || entry.keyspace == scope.keyspace();
+}
+
+void write_slow_entry(const SlowLog::Entry& entry, Reply& reply) {
+  reply.array(6);
+  reply.integer(static_cast<int64_t>(entry.id));
+  reply.integer(entry.at.millis() / 1'000);
+  reply.integer(entry.time.micros());
+  reply.array(entry.words.size());
+  for (const std::string& word : entry.words) {
+    reply.bulk(word);
+  }
+  reply.field(entry.peer, entry.client_name);
+}
+
+void run_slowlog_get(Client& client, Arguments arguments, Reply& reply) {
+  int64_t wanted = 10;
+  if (arguments.size() > 3) {
+    return reply.error(kSyntaxError);
+  }
+  if (arguments.size() == 3 && (!parse_integer(arguments[2], wanted) || wanted < -1)) {
+    return reply.error("ERR count should be greater than or equal to -1");
+  }
+  const Reply::Mark start = reply.mark();
+  int64_t count = 0;
+  for (const SlowLog::Entry& entry : client.context().slow_log.entries()) {
+    if (count != wanted && !reply.is_full() && is_shown_to(client.scope(), entry)) {
+      write_slow_entry(entry, reply);
+      ++count;
+    }
+  }
+  reply.array_since(start, static_cast<size_t>(count));
+}
+
+void run_slowlog_len(Client& client, Arguments, Reply& reply) {
+  reply.integer(std::ranges::count_if(
+      client.context().slow_log.entries(),
+      [&client](const SlowLog::Entry& entry) { return is_shown_to(client.scope(), entry); }));
+}
+
+void run_slowlog_reset(Client& client, Arguments, Reply& reply) {
+  std::erase_if(client.context().slow_log.entries(), [&client](const SlowLog::Entry& entry) {
+    return is_shown_to(client.scope(), entry);
+  });
+  reply.ok();
+}
+
+void run_monitor(Client& client, Arguments, Reply& reply) {
+  client.context().monitors.add(client);
+  reply.ok();
+}
+
+template <Run kRun>
+void inspecting(Client& client, Arguments arguments, Reply& reply) {
+  if (!may_inspect(client.scope())) {
+    return reply.error(kNotKeyspaceAdmin);
+  }
+  client.audit(lower_case(arguments[0]) + " " + client.scope().keyspace_name(), "asked");
+  kRun(client, arguments, reply);
+}
+
+constexpr Row kSlowlogRows[] = {
+    {"get", -2, kAnyTime, 0, 0, 0, "server", "2.2.12",
+     "Returns the latest slow commands of this node's clients.", inspecting<run_slowlog_get>},
+    {"len", 2, kAnyTime, 0, 0, 0, "server", "2.2.12", "Counts the entries of the slow log.",
+     inspecting<run_slowlog_len>},
+    {"reset", 2, kAnyTime, 0, 0, 0, "server", "2.2.12", "Clears the slow log.",
+     inspecting<run_slowlog_reset>},
+    {"help", 2, kAnyTime, 0, 0, 0, "server", "6.2.0", "Lists the subcommands.", run_help},
+};
+
+constexpr Row kDiagnosticCommands[] = {
+    {"slowlog", -2, kAnyTime, 0, 0, 0, "server", "2.2.12", "A container for slow log commands.",
+     kSlowlogRows},
+    {"monitor", 1, kAnyTime | kNoMulti, 0, 0, 0, "server", "1.0.0",
+     "Streams the commands of this node's clients in the keyspace.", inspecting<run_monitor>},
+};
+
+}  // namespace
+
+void start_client_pause(Client& client, Arguments arguments, Ticket ticket) {
+  const Place place = place_of(client, ticket);
+  const std::string_view mode = arguments.size() == 4 ? arguments[3] : "all";
+  int64_t millis = 0;
+  if (arguments.size() > 4) {
+    place.fail(kSyntaxError);
+  } else if (!is_word(mode, "all") && !is_word(mode, "write")) {
+    place.fail("ERR CLIENT PAUSE mode must be WRITE or ALL");
+  } else if (!parse_integer(arguments[2], millis) || millis > kPauseMillisMax) {
+    place.fail("ERR timeout is not an integer or out of range");
+  } else if (millis < 0) {
+    place.fail("ERR timeout is negative");
+  } else if (millis == 0) {
+    place.finish([](Reply& reply) { reply.ok(); });
+  } else {
+    pause_all_nodes(place, Duration::millis(millis), is_word(mode, "all"));
+  }
+}
+
+void start_client_unpause(Client& client, Arguments, Ticket ticket) {
+  pause_all_nodes(place_of(client, ticket), {}, false);
+}
+
+std::span<const Row> diagnostic_rows() { return kDiagnosticCommands; }
+
+}  // namespace quorate::resp

@@ -1,0 +1,93 @@
+// SPDX-License-Identifier: Apache-2.0
+// The tools of an operator: SLOWLOG, MONITOR and CLIENT PAUSE. While one is not in use, it costs a
+// request one comparison.
+#pragma once
+
+#include <deque>
+#include <map>
+#include <memory>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "resp/backend.h"
+#include "resp/table.h"
+
+namespace quorate::resp {
+
+// The latest slow commands of this node's clients. Backend::slow_after is the threshold.
+class SlowLog {
+ public:
+  using Words = std::vector<std::string>;
+  struct Entry {
+    uint64_t id = 0;
+    Stamp at;
+    Duration time;
+    kv::KeyspaceId keyspace;
+    Words words;
+    std::string peer;
+    std::string client_name;
+  };
+  // The limit on slowlog-max-len. An entry has at most about 5 KiB.
+  static constexpr int64_t kEntriesMax = 10'000;
+
+  // Copies at most 32 words of 128 bytes each, as Redis does.
+  [[nodiscard]] static Words shorten(Arguments arguments);
+
+  void add(Client& client, Duration time, Arguments arguments) {
+    add_shortened(client, time, shorten(arguments));
+  }
+  void add_shortened(Client& client, Duration time, Words words);
+  // Adds the first `count` of the encoded commands, which a group has run together, as one entry.
+  void add_batch(Client& client, Duration time, std::string_view commands, size_t count);
+  void set_size_max(size_t size);
+
+  [[nodiscard]] size_t size_max() const { return size_max_; }
+  [[nodiscard]] std::deque<Entry>& entries() { return entries_; }  // the newest first
+
+ private:
+  std::deque<Entry> entries_;
+  size_t size_max_ = 128;
+  uint64_t next_id_ = 0;
+};
+
+// The clients of this node that have sent MONITOR.
+class Monitors {
+ public:
+  void add(Client& client);
+  // Must be called before a client is destroyed.
+  void remove(Client& client);
+  // Shows a command to the monitors that may see it.
+  void feed(Client& sender, const Table::Entry& entry, Arguments arguments);
+
+  [[nodiscard]] bool empty() const { return clients_.empty(); }
+  [[nodiscard]] bool contains(Client& client) const;
+
+ private:
+  std::map<uint64_t, Client*> clients_;  // by the id of the connection
+};
+
+// The state of CLIENT PAUSE on this node.
+class ClientPause {
+ public:
+  explicit ClientPause(Backend& backend) : backend_(backend) {}
+
+  // Starts or extends a pause. As in Redis, the later end and the stricter mode win. A time of zero
+  // ends the pause.
+  void set(Duration time, bool holds_reads);
+  // Finishes the ticket without a reply when the pause ends. REQUIRES: is_active().
+  void finish_at_end(Connection& connection, Ticket ticket);
+
+  [[nodiscard]] bool is_active() const { return is_active_; }
+  [[nodiscard]] bool holds_reads() const { return holds_reads_; }
+
+ private:
+  Backend& backend_;
+  bool is_active_ = false;
+  bool holds_reads_ = false;
+  Instant end_;
+  env::TimerId timer_ = {};
+  std::vector<std::pair<std::weak_ptr<Connection>, Ticket>> waiting_;
+};
+
+}  // namespace quorate::resp

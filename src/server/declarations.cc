@@ -1,0 +1,325 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "server/declarations.h"
+
+#include <sys/stat.h>
+
+#include <algorithm>
+#include <map>
+#include <set>
+
+#include "base/text.h"
+#include "cli/access.h"
+#include "cli/files.h"
+#include "meta/state.h"
+#include "redis/messages.h"
+
+namespace quorate::server {
+namespace {
+
+constexpr Duration kDeclareRetryPause = Duration::seconds(1);
+// A step may fail a few times because other nodes apply the same file.
+constexpr uint64_t kFailuresPerWarning = 10;
+
+constexpr std::string_view kEvictionPolicies[] = {"noeviction",      "allkeys-lru",  "allkeys-lfu",
+                                                  "allkeys-random",  "volatile-lru", "volatile-lfu",
+                                                  "volatile-random", "volatile-ttl"};
+
+Status invalid(std::string text) { return Status(Code::kInvalidArgument, std::move(text)); }
+
+// The group may read such a file, because Kubernetes mounts secrets that way.
+Status check_private(const std::string& path) {
+  struct stat about {};
+  return ::stat(path.c_str(), &about) == 0 && (about.st_mode & S_IRWXO) != 0
+             ? invalid(path + " contains a password, and is accessible to all users: chmod o= it")
+             : Status::success();
+}
+
+// The keys of one section, without the name of the section.
+using SectionKeys = std::map<std::string, Setting>;
+
+Status check_keys(const SectionKeys& keys, std::initializer_list<std::string_view> single,
+                  std::initializer_list<std::string_view> lists) {
+  for (const auto& [key, setting] : keys) {
+    const bool is_list = std::ranges::count(lists, key) != 0;
+    if (!is_list && std::ranges::count(single, key) == 0) {
+      return invalid("there is no key '" + key + "'");
+    }
+    if (is_list != setting.list) {
+      return invalid("'" + key + "' must " + (is_list ? "" : "not ") + "be a list in brackets");
+    }
+  }
+  return Status::success();
+}
+
+Status read_keyspace_key(const std::string& key, const std::string& value,
+                         Declarations::Keyspace& keyspace) {
+  if (key == "eviction") {
+    keyspace.settings.emplace_back(redis::kPolicySetting, value);
+    return std::ranges::count(kEvictionPolicies, value) != 0
+               ? Status::success()
+               : invalid("must be a policy such as noeviction or allkeys-lru");
+  }
+  if (key == "notify_keyspace_events") {
+    keyspace.settings.emplace_back(redis::kNotifySetting, value);
+    return value.find_first_not_of("Ag$lshzxetdnKE") == std::string::npos
+               ? Status::success()
+               : invalid("must consist of the characters Ag$lshzxetdnKE");
+  }
+  if (key == "bytes_max") {
+    const Result<uint64_t> bytes = parse_size(value);
+    RETURN_IF_ERROR(bytes);
+    keyspace.wishes.bytes_max = *bytes;
+    return Status::success();
+  }
+  std::string digits = value;
+  std::erase(digits, '_');
+  const bool is_number = key == "keys_max" ? read_whole(digits, keyspace.wishes.keys_max.emplace())
+                                           : read_whole(digits, keyspace.partitions.emplace());
+  return is_number ? Status::success() : invalid("must be a whole number");
+}
+
+Result<Declarations::Keyspace> read_keyspace(const std::string& name, const SectionKeys& keys) {
+  RETURN_IF_ERROR(check_keys(
+      keys, {"partitions", "keys_max", "bytes_max", "eviction", "notify_keyspace_events"}, {}));
+  if (kv::database_named(name) != 0) {
+    return invalid("'" + name + "' is a database of the default keyspace");
+  }
+  if (name == kv::kDefaultKeyspace && keys.contains("partitions")) {
+    return invalid("cluster.partitions sets the partitions of the default keyspace");
+  }
+  Declarations::Keyspace keyspace{name};
+  for (const auto& [key, setting] : keys) {
+    if (const Status status = read_keyspace_key(key, setting.values[0], keyspace); !status.ok()) {
+      return invalid("'" + key + "' " + status.message());
+    }
+  }
+  return keyspace;
+}
+
+Result<std::string> read_password(const SectionKeys& keys, const std::string& file) {
+  if (keys.contains("password") == keys.contains("password_file")) {
+    return invalid("a user must have either 'password' or 'password_file'");
+  }
+  if (keys.contains("password")) {
+    RETURN_IF_ERROR(check_private(file));
+    return keys.at("password").values[0];
+  }
+  const std::string& path = keys.at("password_file").values[0];
+  RETURN_IF_ERROR(check_private(path));
+  const Result<std::string> text = cli::read_file(path);
+  RETURN_IF_ERROR(text);
+  return text->substr(0, text->find('\n'));
+}
+
+Result<Declarations::User> read_user(const std::string& name, const SectionKeys& keys,
+                                     const Config& config) {
+  RETURN_IF_ERROR(check_keys(keys, {"password", "password_file", "keyspace"}, {"grants", "deny"}));
+  if (!config.access_control) {
+    return invalid("users require access.control = true");
+  }
+  const Result<std::string> password = read_password(keys, config.declarations);
+  RETURN_IF_ERROR(password);
+  RETURN_IF_ERROR(NodeAccess::check_user(name, *password));
+  if (password->empty() || !keys.contains("grants")) {
+    return invalid(password->empty() ? "the password must not be empty" : "'grants' is missing");
+  }
+  const std::vector<std::string> denied =
+      keys.contains("deny") ? keys.at("deny").values : std::vector<std::string>();
+  if (std::ranges::count(denied, "dangerous") != std::ssize(denied)) {
+    return invalid("'deny' must be a list of categories: dangerous");
+  }
+  const std::string scope = keys.contains("keyspace") ? keys.at("keyspace").values[0] : "";
+  Declarations::User user{name, *password};
+  for (const std::string& text : keys.at("grants").values) {
+    const Result<meta::Grant> grant = cli::parse_grant(text, scope);
+    RETURN_IF_ERROR(grant);
+    user.grants.push_back(*grant);
+    user.grants.back().denied = denied.empty() ? 0 : rights::kDangerous;
+  }
+  return user;
+}
+
+Status add_section(const std::string& heading, const SectionKeys& keys, const Config& config,
+                   Declarations& all) {
+  const std::string name = heading.substr(heading.find('.') + 1);
+  if (heading.starts_with("keyspace.") && !name.empty()) {
+    const Result<Declarations::Keyspace> keyspace = read_keyspace(name, keys);
+    RETURN_IF_ERROR(keyspace);
+    all.keyspaces.push_back(*keyspace);
+  } else if (heading.starts_with("user.")) {
+    const Result<Declarations::User> user = read_user(name, keys, config);
+    RETURN_IF_ERROR(user);
+    all.users.push_back(*user);
+  } else {
+    return invalid("a section must be [keyspace.NAME] or [user.NAME]");
+  }
+  return Status::success();
+}
+
+bool has_wishes(const kv::KeyspaceSettings& settings, const kv::Keyspaces::Wishes& wishes) {
+  return wishes.keys_max.value_or(settings.keys_max) == settings.keys_max &&
+         wishes.bytes_max.value_or(settings.bytes_max) == settings.bytes_max;
+}
+
+}  // namespace
+
+Result<Declarations> read_declarations(const Config& config) {
+  Declarations all;
+  if (config.declarations.empty()) {
+    return all;
+  }
+  const Result<std::string> text = cli::read_file(config.declarations);
+  if (!text.ok()) {
+    return invalid("declarations: " + text.status().message());
+  }
+  const ParsedFile file = parse_config_file(*text, config.declarations);
+  std::string problems;
+  const auto add_problem = [&problems](const std::string& origin, const std::string& problem) {
+    problems += (problems.empty() ? "" : "\n") + origin + ": " + problem;
+  };
+  // The parser quotes a value that lacks its quotes, and that value may be a password.
+  for (const FileProblem& problem : file.problems) {
+    add_problem(problem.origin, problem.name.ends_with(".password")
+                                    ? "'password' must be one text in quotes"
+                                    : problem.text);
+  }
+  std::map<std::string, SectionKeys> sections;
+  for (const Setting& setting : file.settings) {
+    const size_t dot = setting.name.rfind('.');
+    const std::string heading = setting.name.substr(0, dot == std::string::npos ? 0 : dot);
+    if (std::ranges::count(file.sections, heading, &Setting::name) == 0) {
+      add_problem(setting.origin, "a key must be in a section [keyspace.NAME] or [user.NAME]");
+    }
+    sections[heading].emplace(setting.name.substr(dot + 1), setting);
+  }
+  std::set<std::string> seen;
+  for (const Setting& section : file.sections) {
+    const Status status = seen.insert(section.name).second
+                              ? add_section(section.name, sections[section.name], config, all)
+                              : invalid("the section appears twice");
+    if (!status.ok()) {
+      add_problem(section.origin, "[" + section.name + "]: " + status.message());
+    }
+  }
+  if (!problems.empty()) {
+    return invalid(problems);
+  }
+  return all;
+}
+
+// ---- Declarer -----------------------------------------------------------------------------------
+
+void Declarer::poll(Instant now) {
+  if (is_running_ || step_ == all_.keyspaces.size() + all_.users.size() ||
+      (failures_ > 0 && now < begun_ + kDeclareRetryPause) || parts_.placement.state() == nullptr) {
+    return;
+  }
+  is_running_ = true;
+  begun_ = now;
+  if (step_ < all_.keyspaces.size()) {
+    declare_keyspace(all_.keyspaces[step_]);
+  } else {
+    declare_user(all_.users[step_ - all_.keyspaces.size()]);
+  }
+}
+
+void Declarer::declare_keyspace(const Declarations::Keyspace& wanted) {
+  const auto on_stored = [this, &wanted](const Status& status, const kv::Keyspace&) {
+    if (!status.ok()) {
+      return end_step(status);
+    }
+    store_settings(wanted);
+  };
+  parts_.keyspaces.find(wanted.name, [this, &wanted, on_stored](const Status& status,
+                                                                const kv::Keyspace& found) {
+    if (status.code() == Code::kNotFound ||
+        found.settings.stage == kv::KeyspaceSettings::Stage::kDropping) {
+      parts_.keyspaces.create({wanted.name, wanted.partitions.value_or(1), wanted.wishes},
+                              on_stored);
+    } else if (status.ok() && wanted.partitions && *wanted.partitions != found.partitions.size()) {
+      end_step(invalid("the keyspace exists with another number of partitions"));
+    } else if (status.ok() && !has_wishes(found.settings, wanted.wishes)) {
+      parts_.keyspaces.change(wanted.name, wanted.wishes, on_stored);
+    } else {
+      on_stored(status, found);
+    }
+  });
+}
+
+void Declarer::store_settings(const Declarations::Keyspace& wanted) {
+  parts_.keyspaces.resolve(wanted.name, [this, &wanted](const Status& status, kv::KeyspaceId id) {
+    if (!status.ok() || wanted.settings.empty()) {
+      return end_step(status);
+    }
+    std::string commands;
+    for (const auto& [name, value] : wanted.settings) {
+      const std::string_view words[] = {"_set", name, value};
+      redis::append_command(words, commands);
+    }
+    const std::vector<GroupId> groups = parts_.kv.groups_of(id, {});
+    const auto join = std::make_shared<std::pair<size_t, Status>>(groups.size(), Status());
+    const auto on_answer = [this, join](const Result<kv::Ran>& ran, const state::Origin&) {
+      auto& [groups_left, failure] = *join;
+      if (!ran.ok()) {
+        failure = ran.status();
+      } else if (const size_t at = ran->replies.find('-'); at != std::string_view::npos) {
+        const std::string_view error = ran->replies.substr(at + 1);
+        failure = Status(Code::kUnavailable, std::string(error.substr(0, error.find('\r'))));
+      }
+      if (--groups_left == 0) {
+        end_step(failure);
+      }
+    };
+    for (const GroupId group : groups) {
+      parts_.kv.run(group, {.kind = kv::Run::Kind::kAtomic, .keyspace = id, .commands = commands},
+                    {}, on_answer);
+    }
+  });
+}
+
+// An unchanged password keeps its hash. A new salt would make every node check the password again
+// for the open connections.
+void Declarer::declare_user(const Declarations::User& wanted) {
+  const std::optional<meta::Principal> found =
+      parts_.placement.state()->principal(meta::PrincipalKind::kUser, wanted.name);
+  const auto store = [this, &wanted, found](bool has_password) {
+    if (has_password && found->grants == wanted.grants) {
+      return end_step({});
+    }
+    if (const Status status = parts_.gate->may_change(); !status.ok()) {
+      return end_step(status);
+    }
+    parts_.gate->note("", "", "declare user " + wanted.name, "asked");
+    parts_.access.put_user(wanted.name, has_password ? "" : wanted.password, wanted.grants,
+                           [this](const Status& status) { end_step(status); });
+  };
+  if (!found.has_value()) {
+    store(false);
+  } else if (!parts_.passwords.check(wanted.password, found->hash, store)) {
+    end_step(Status(Code::kResourceExhausted, "too many passwords are being checked"));
+  }
+}
+
+void Declarer::end_step(const Status& status) {
+  is_running_ = false;
+  const size_t keyspaces = all_.keyspaces.size();
+  const std::string section = step_ < keyspaces ? "keyspace." + all_.keyspaces[step_].name
+                                                : "user." + all_.users[step_ - keyspaces].name;
+  if (status.code() == Code::kInvalidArgument) {
+    ++refused_;
+    parts_.log.error("declarations", {{"section", section}, {"refused", status.message()}});
+  } else if (!status.ok()) {
+    if (++failures_ % kFailuresPerWarning == 0) {
+      parts_.log.warning("declarations", {{"section", section}, {"retrying", status.message()}});
+    }
+    return;
+  }
+  failures_ = 0;
+  if (++step_ == keyspaces + all_.users.size()) {
+    parts_.log.info(
+        "declared",
+        {{"keyspaces", keyspaces}, {"users", all_.users.size()}, {"refused", refused_}});
+  }
+}
+
+}  // namespace quorate::server

@@ -1,0 +1,78 @@
+// SPDX-License-Identifier: Apache-2.0
+// The declaration file: keyspaces and users that a node creates or updates after it has started
+// (docs/guide/redis-applications.md).
+//
+// Every node may apply the same file at the same time. Each step is idempotent, and a step that
+// loses a race is repeated. Nothing is ever deleted.
+#pragma once
+
+#include <optional>
+#include <string>
+#include <utility>
+#include <vector>
+
+#include "kv/keyspaces.h"
+#include "listener/gate.h"
+#include "server/access/node_access.h"
+#include "server/config.h"
+#include "server/log.h"
+
+namespace quorate::server {
+
+struct Declarations {
+  struct Keyspace {
+    std::string name;
+    std::optional<uint32_t> partitions = {};
+    kv::Keyspaces::Wishes wishes = {};
+    // Pairs of a name and a value, as in CONFIG SET.
+    std::vector<std::pair<std::string_view, std::string>> settings = {};
+  };
+  struct User {
+    std::string name;
+    std::string password = {};
+    std::vector<meta::Grant> grants = {};
+  };
+
+  std::vector<Keyspace> keyspaces;
+  std::vector<User> users;
+};
+
+// Reads the file that the configuration names, if any. A failure lists all errors, one per line.
+[[nodiscard]] Result<Declarations> read_declarations(const Config& config);
+
+// Applies the keyspaces and then the users, one at a time. So a user cannot log in before its
+// keyspace has its quota and eviction policy.
+class Declarer {
+ public:
+  // All parts must outlive this object, and the node must end its requests before that.
+  struct Parts {
+    kv::Api& kv;
+    kv::Keyspaces& keyspaces;
+    node::Placement& placement;
+    NodeAccess& access;
+    PasswordWorker& passwords;
+    listener::Gate* gate;  // null without access control, and so without users
+    const Log& log;
+  };
+  Declarer(const Parts& parts, Declarations declarations)
+      : parts_(parts), all_(std::move(declarations)) {}
+
+  // Starts the next step if one is due. Call it periodically while the node is ready.
+  void poll(Instant now);
+
+ private:
+  void declare_keyspace(const Declarations::Keyspace& wanted);
+  void store_settings(const Declarations::Keyspace& wanted);
+  void declare_user(const Declarations::User& wanted);
+  void end_step(const Status& status);
+
+  Parts parts_;
+  const Declarations all_;
+  size_t step_ = 0;  // counts the keyspaces, and then the users
+  bool is_running_ = false;
+  Instant begun_;
+  uint64_t failures_ = 0;  // of the current step
+  uint64_t refused_ = 0;   // steps that cannot succeed
+};
+
+}  // namespace quorate::server
