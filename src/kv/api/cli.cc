@@ -57,6 +57,8 @@ constexpr Flag kExportFlags[] = {
     kKeyspace};
 constexpr Flag kImportFlags[] = {
     {"--force", "", "overwrite existing keys and functions when importing from Redis"},
+    {"--mirror", "", "like --force, and delete the keys and functions that Redis does not have"},
+    {"--follow", "", "keep copying the keys that change in Redis, until Ctrl-C or SIGTERM"},
     {"--redis-authority", "FILE", "PEM file of the CA that signed Redis's certificate"},
     kKeyspace};
 
@@ -248,13 +250,16 @@ const Command kKvCommands[] = {
      "  quorate kv export --prefix user: users.jsonl\n"
      "  quorate kv export --format resp | redis-cli --pipe",
      kExportFlags, 0, 1, kv_export},
-    {"import", "[FILE|-|redis://HOST]", "Import the JSON lines of an export, or a running Redis.",
+    {"import", "[FILE|-|redis://HOST]",
+     "Import the JSON lines of an export, a running Redis, or an RDB file.",
      "A line can also be {\"key\":\"a\",\"gone\":true}, which deletes the key, or have a\n"
      "\"ttl\":\"1h\". If a line is rejected, earlier lines may already be stored.\n"
      "From redis://[[USER]:PASSWORD@]HOST[:PORT][/DB], or rediss:// for TLS, it copies all\n"
      "databases, types, TTLs and functions, and then compares both sides. Stop the writers\n"
-     "first. The exit code is 1 if a key cannot be copied or differs. Examples:\n"
-     "  quorate kv import redis://10.0.0.9\n"
+     "first, or use --follow. The exit code is 1 if a key cannot be copied or differs. An RDB\n"
+     "file is read by an installed redis-server or valkey-server. Examples:\n"
+     "  quorate kv import redis://10.0.0.9 --follow\n"
+     "  quorate kv import /var/lib/redis/dump.rdb\n"
      "  quorate kv import users.jsonl\n"
      "  quorate kv export --node a:8001 | quorate kv import --node b:8001",
      kImportFlags, 0, 1, kv_import},

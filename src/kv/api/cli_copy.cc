@@ -33,6 +33,32 @@ size_t size_of(const Strings& words) {
 
 // ---- reading -----------------------------------------------------------------------------------
 
+// Runs HPEXPIRETIME commands. If the server does not have that command, its fields never expire,
+// and the replies are null.
+Result<std::vector<ReplyTree>> read_field_expiries(Peer& source,
+                                                   const std::vector<Strings>& commands) {
+  Result<std::vector<ReplyTree>> replies = source.run(commands);
+  if (replies.status().code() == Code::kInvalidArgument ||
+      (replies.ok() && !replies->empty() && replies->front().is_error() &&
+       replies->front().text.starts_with("ERR unknown command"))) {
+    return std::vector<ReplyTree>(commands.size());
+  }
+  return replies;
+}
+
+// Returns the HPEXPIRETIME for the fields in a page, or no words if the page has no fields.
+Strings field_expiry_command(Paging paging, const ReplyTree& page) {
+  if (paging.type != Type::kHash || page.is_error()) {
+    return {};
+  }
+  const std::vector<Strings> fields = paging.parse_page(page);
+  Strings command = {"HPEXPIRETIME", paging.key, "FIELDS", std::to_string(fields.size())};
+  for (const Strings& field : fields) {
+    command.push_back(field[0]);
+  }
+  return fields.empty() ? Strings() : command;
+}
+
 // Reads one collection. After an error reply, it records the key as a failure and stops.
 class CollectionReader {
  public:
@@ -40,16 +66,17 @@ class CollectionReader {
       : source_(source), paging_(std::move(paging)), key_(paging_.key), sink_(sink) {}
 
   // `reply` is the reply to the command for the first page, which the caller has already sent.
-  Status read(ReplyTree reply) {
+  // For a hash, `expiries` is the reply to field_expiry_command() for that page.
+  Status read(ReplyTree reply, ReplyTree expiries) {
     RETURN_IF_ERROR(emit({"DEL", key_}));
     const bool is_stream = paging_.type == Type::kStream;
     RETURN_IF_ERROR(is_stream ? read_groups() : Status::success());
     while (!sink_.failures.contains(key_)) {
       if (reply.is_too_large() && paging_.limit > 1) {
         paging_.limit /= 2;
-      } else if (is_good(reply)) {
+      } else if (is_good(reply) && is_good(expiries)) {
         RETURN_IF_ERROR(is_stream ? add_entries(paging_.parse_page(reply))
-                                  : add(paging_.parse_page(reply)));
+                                  : add_with_expiries(paging_.parse_page(reply), expiries));
         if (paging_.cursor.empty()) {
           return is_stream ? finish_stream() : Status::success();
         }
@@ -57,6 +84,12 @@ class CollectionReader {
       Result<std::vector<ReplyTree>> next = source_.run({paging_.command()});
       RETURN_IF_ERROR(next);
       reply = std::move(next->front());
+      expiries = {};
+      if (const Strings command = field_expiry_command(paging_, reply); !command.empty()) {
+        next = read_field_expiries(source_, {command});
+        RETURN_IF_ERROR(next);
+        expiries = std::move(next->front());
+      }
     }
     return Status::success();
   }
@@ -69,6 +102,27 @@ class CollectionReader {
       sink_.failures.emplace(key_, reply.text);
     }
     return !reply.is_error();
+  }
+
+  // `expiries` has a time for each field of a hash, or is null.
+  Status add_with_expiries(std::vector<Strings> elements, const ReplyTree& expiries) {
+    constexpr int64_t kNoSuchField = -2;
+    std::vector<Strings> kept;
+    std::vector<Strings> commands;
+    for (size_t at = 0; at < elements.size(); ++at) {
+      const ReplyTree& time = expiries.at(at);
+      if (time.number > 0) {
+        commands.push_back({"HPEXPIREAT", key_, time.text, "FIELDS", "1", elements[at][0]});
+      }
+      if (time.number != kNoSuchField) {  // otherwise the field has just expired
+        kept.push_back(std::move(elements[at]));
+      }
+    }
+    RETURN_IF_ERROR(add(std::move(kept)));
+    for (Strings& command : commands) {
+      RETURN_IF_ERROR(emit(std::move(command)));
+    }
+    return Status::success();
   }
 
   Status add(std::vector<Strings> elements) {
@@ -204,6 +258,27 @@ class CollectionReader {
   uint64_t length_ = 0;  // the entries copied so far, without placeholders
 };
 
+// Returns the reply to field_expiry_command() for each first page, all from one pipeline.
+Result<std::vector<ReplyTree>> read_first_expiries(
+    Peer& source, const std::vector<std::pair<Paging, int64_t>>& found,
+    const std::vector<ReplyTree>& pages) {
+  std::vector<Strings> commands;
+  std::vector<size_t> places;
+  for (size_t at = 0; at < found.size(); ++at) {
+    if (Strings command = field_expiry_command(found[at].first, pages[at]); !command.empty()) {
+      commands.push_back(std::move(command));
+      places.push_back(at);
+    }
+  }
+  Result<std::vector<ReplyTree>> replies = read_field_expiries(source, commands);
+  RETURN_IF_ERROR(replies);
+  std::vector<ReplyTree> all(found.size());
+  for (size_t at = 0; at < places.size(); ++at) {
+    all[places[at]] = std::move((*replies)[at]);
+  }
+  return all;
+}
+
 Status read_some_keys(Peer& source, std::span<const std::string> keys, KeySink& sink) {
   std::vector<Strings> commands;
   for (const std::string& key : keys) {  // PTTL is the fallback for Redis before version 7
@@ -229,11 +304,14 @@ Status read_some_keys(Peer& source, std::span<const std::string> keys, KeySink& 
   }
   Result<std::vector<ReplyTree>> pages = source.run(commands);
   RETURN_IF_ERROR(pages);
+  const Result<std::vector<ReplyTree>> expiries = read_first_expiries(source, found, *pages);
+  RETURN_IF_ERROR(expiries);
   for (size_t at = 0; at < found.size(); ++at) {
     const auto& [paging, end] = found[at];
     ReplyTree& page = (*pages)[at];
     if (paging.type != Type::kString) {
-      RETURN_IF_ERROR(CollectionReader(source, paging, sink).read(std::move(page)));
+      RETURN_IF_ERROR(
+          CollectionReader(source, paging, sink).read(std::move(page), (*expiries)[at]));
       RETURN_IF_ERROR(
           end == 0 ? Status::success()
                    : sink.add_command(paging.key, {"PEXPIREAT", paging.key, std::to_string(end)}));
@@ -305,7 +383,7 @@ std::string difference(const Fingerprints::Print& source, const Fingerprints::Pr
     const bool has_ended =
         end != 0 && end < static_cast<int64_t>(now_millis()) + kClocksDifferMillis;
     return has_ended              ? ""
-           : source.parts.empty() ? "it no longer exists in Redis"
+           : source.parts.empty() ? "it exists only in Quorate"
                                   : "it exists only in Redis";
   }
   return source.parts != target.parts                              ? "its contents differ"
@@ -378,6 +456,16 @@ Status KeyWriter::add_command(const std::string& key, Strings command) {
   }
   if (bytes > limits::kValueBytesMax + limits::kRedisMemberBytesMax + 2 * kEnoughBytes) {
     failures.emplace(key, "a value or an element is larger than 8 MiB");
+  }
+  if (command.front() == "HPEXPIREAT") {
+    if (!has_field_expiry_.has_value()) {
+      const auto probe = read_field_expiries(target_, {{"HPEXPIRETIME", key, "FIELDS", "1", "f"}});
+      RETURN_IF_ERROR(probe);
+      has_field_expiry_ = !probe->front().is_null();
+    }
+    if (!*has_field_expiry_) {
+      failures.emplace(key, "its fields have TTLs, which this cluster does not support");
+    }
   }
   if (failures.contains(key)) {
     return Status::success();

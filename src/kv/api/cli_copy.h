@@ -5,6 +5,7 @@
 
 #include <cstdint>
 #include <map>
+#include <optional>
 #include <span>
 #include <string>
 #include <vector>
@@ -45,6 +46,7 @@ class KeyWriter final : public KeySink {
   size_t bytes_ = 0;
   // The collections that were started. finish() deletes those whose copy has failed.
   Strings collections_;
+  std::optional<bool> has_field_expiry_;  // whether the target has HPEXPIREAT, once that matters
 };
 
 // Compares the keys on both sides. Returns a description of the difference for each key that

@@ -3,13 +3,21 @@
 
 #include <openssl/err.h>
 #include <openssl/ssl.h>
+#include <sys/prctl.h>
 #include <sys/socket.h>
+#include <sys/un.h>
+#include <sys/wait.h>
+#include <unistd.h>
 
 #include <csignal>
 #include <cstring>
+#include <filesystem>
+#include <fstream>
 #include <numeric>
+#include <thread>
 
 #include "base/text.h"
+#include "cli/programs.h"
 #include "cli/requests.h"
 #include "cli/table.h"
 #include "redis/wire/reply.h"
@@ -126,6 +134,16 @@ Status RedisPeer::connect(const RedisUrl& url, const std::string& authority) {
       .status();
 }
 
+bool RedisPeer::connect_locally(const std::string& path) {
+  (void)std::signal(SIGPIPE, SIG_IGN);
+  name_ = "the server for the RDB file";
+  sockaddr_un address{.sun_family = AF_UNIX, .sun_path = {}};
+  path.copy(address.sun_path, sizeof(address.sun_path) - 1);
+  const int descriptor = ::socket(AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC, 0);
+  socket_.reset(BIO_new_socket(descriptor, BIO_CLOSE));
+  return ::connect(descriptor, reinterpret_cast<const sockaddr*>(&address), sizeof(address)) == 0;
+}
+
 Status RedisPeer::add_tls(const std::string& host, const std::string& authority) {
   const std::unique_ptr<SSL_CTX, void (*)(SSL_CTX*)> context(SSL_CTX_new(TLS_client_method()),
                                                              SSL_CTX_free);
@@ -161,7 +179,8 @@ bool RedisPeer::next_part(redis::Part& part) {
     received_.erase(0, std::exchange(taken_, 0));
     char piece[64 * 1024];
     size_t size = 0;
-    if (BIO_read_ex(socket_.get(), piece, sizeof(piece), &size) != 1) {
+    errno = 0;
+    if (BIO_read_ex(socket_.get(), piece, sizeof(piece), &size) != 1 && errno != EINTR) {
       return false;
     }
     received_.append(piece, size);
@@ -175,18 +194,146 @@ Result<std::vector<ReplyTree>> RedisPeer::run(const std::vector<Strings>& comman
   for (const Strings& command : commands) {
     append_resp(command, bytes);
   }
-  bool is_open = true;
-  for (size_t sent = 0, size = 0; is_open && sent < bytes.size(); sent += size) {
-    is_open = BIO_write_ex(socket_.get(), bytes.data() + sent, bytes.size() - sent, &size) == 1;
+  // A signal interrupts a call on a socket with a timeout, even with SA_RESTART.
+  for (size_t sent = 0; sent < bytes.size();) {
+    size_t size = 0;
+    errno = 0;
+    if (BIO_write_ex(socket_.get(), bytes.data() + sent, bytes.size() - sent, &size) != 1 &&
+        errno != EINTR) {
+      return Status(Code::kUnavailable, "cannot send to " + name_ + ": " + socket_problem());
+    }
+    sent += size;
   }
   std::vector<ReplyTree> replies(commands.size());
   for (ReplyTree& reply : replies) {
-    if (!is_open || !kv::read_reply([this](redis::Part& part) { return next_part(part); }, reply)) {
-      return Status(Code::kUnavailable,
-                    name_ + " did not send a valid Redis reply: " + socket_problem());
-    }
+    RETURN_IF_ERROR(receive(reply));
   }
   return replies;
+}
+
+Status RedisPeer::receive(ReplyTree& reply) {
+  reply = {};
+  return kv::read_reply([this](redis::Part& part) { return next_part(part); }, reply)
+             ? Status::success()
+             : Status(Code::kUnavailable,
+                      name_ + " did not send a valid Redis reply: " + socket_problem());
+}
+
+// ---- RedisChanges ------------------------------------------------------------------------------
+
+// A RESP2 connection only gets invalidations as a subscriber, so it redirects them to itself.
+Status RedisChanges::start(const RedisUrl& url, const std::string& authority) {
+  RETURN_IF_ERROR(peer_.connect(url, authority));
+  const Result<ReplyTree> id = peer_.ask({"CLIENT", "ID"});
+  RETURN_IF_ERROR(id);
+  RETURN_IF_ERROR(peer_.ask({"CLIENT", "TRACKING", "ON", "BCAST", "REDIRECT", id->text}));
+  return peer_.ask({"SUBSCRIBE", "__redis__:invalidate"}).status();
+}
+
+// Redis broadcasts at the end of an iteration of its event loop. So the changes before the first
+// PING are only sure to precede the reply to a second one.
+Status RedisChanges::poll() {
+  for (int ping = 0; ping < 2; ++ping) {
+    Result<std::vector<ReplyTree>> replies = peer_.run({{"PING"}});
+    RETURN_IF_ERROR(replies);
+    for (ReplyTree& reply = replies->front(); reply.at(0).text != "pong";) {
+      if (reply.at(0).text != "message") {
+        return Status(Code::kUnavailable,
+                      "Redis has stopped reporting changes: " + shown(reply.text));
+      }
+      has_flushed = has_flushed || reply.at(2).is_null();
+      for (const ReplyTree& key : reply.at(2).items) {
+        keys.insert(key.text);
+      }
+      RETURN_IF_ERROR(peer_.receive(reply));
+    }
+  }
+  return Status::success();
+}
+
+// ---- RdbServer ---------------------------------------------------------------------------------
+
+RdbServer::~RdbServer() {
+  if (process_ > 0) {
+    (void)::kill(process_, SIGKILL);
+    (void)::waitpid(process_, nullptr, 0);
+  }
+  if (std::error_code ignored; !directory_.empty()) {
+    std::filesystem::remove_all(directory_, ignored);
+  }
+}
+
+bool RdbServer::is_rdb(const std::string& path) {
+  std::string start(6, ' ');
+  if (std::error_code ignored; std::filesystem::is_regular_file(path, ignored)) {
+    std::ifstream(path, std::ios::binary).read(start.data(), std::ssize(start));
+  }
+  return start.starts_with("REDIS") || start == "VALKEY";
+}
+
+// Redis and Valkey cannot read each other's newer files, so both are tried.
+Status RdbServer::start(const std::string& path, RedisPeer& peer) {
+  std::error_code error;
+  std::string directory = (std::filesystem::temp_directory_path(error) / "quorate-XXXXXX").string();
+  if (error || ::mkdtemp(directory.data()) == nullptr) {
+    return Status(Code::kUnavailable, "cannot create a temporary directory");
+  }
+  directory_ = directory;
+  std::filesystem::create_symlink(std::filesystem::absolute(path, error), directory + "/dump.rdb",
+                                  error);
+  if (error) {
+    return Status(Code::kUnavailable, "cannot create a link to " + path + ": " + error.message());
+  }
+  std::string problems;
+  for (const std::string program : {"redis-server", "valkey-server"}) {
+    const Status status = try_program(program, peer);
+    if (status.ok()) {
+      return status;
+    }
+    problems += "\n  " + program + ": " + status.message();
+  }
+  return Status(Code::kPreconditionFailed,
+                path +
+                    " is an RDB file. To read it, the PATH must have a server that is at least " +
+                    "as new as the one that wrote it." + problems);
+}
+
+Status RdbServer::try_program(const std::string& program, RedisPeer& peer) {
+  constexpr int kNotInstalled = 127;
+  const std::string log = directory_ + "/" + program + ".log";
+  const std::string socket = directory_ + "/socket";
+  Strings words = {program,    "--port",      "0",   "--unixsocket", socket, "--dir",
+                   directory_, "--save",      "",    "--logfile",    log,    "--loglevel",
+                   "warning",  "--databases", "1024"};
+  const std::vector<char*> arguments = pointers_to(words);
+  process_ = ::fork();
+  if (process_ == 0) {
+    (void)::prctl(PR_SET_PDEATHSIG, SIGKILL);
+    ::execvp(arguments[0], arguments.data());
+    ::_exit(kNotInstalled);
+  }
+  int status = 0;
+  while (process_ > 0 && ::waitpid(process_, &status, WNOHANG) == 0) {
+    if (peer.connect_locally(socket) && peer.ask({"DBSIZE"}).ok()) {  // it fails during the load
+      return Status::success();
+    }
+    std::this_thread::sleep_for(std::chrono::milliseconds(20));
+  }
+  if (std::exchange(process_, 0) < 0 ||
+      (WIFEXITED(status) && WEXITSTATUS(status) == kNotInstalled)) {
+    return Status(Code::kNotFound, "it is not installed, or cannot be started");
+  }
+  constexpr size_t kLinesShown = 2;
+  Strings lines;
+  std::ifstream file(log);
+  for (std::string line; std::getline(file, line);) {
+    lines.push_back(line);
+  }
+  std::string text = "it cannot load the file";
+  for (size_t at = lines.size() - std::min(lines.size(), kLinesShown); at < lines.size(); ++at) {
+    text += "\n    " + shown(lines[at]);
+  }
+  return Status(Code::kPreconditionFailed, text);
 }
 
 }  // namespace quorate::cli

@@ -4,6 +4,7 @@
 
 #include <memory>
 #include <optional>
+#include <set>
 #include <string>
 #include <vector>
 
@@ -58,7 +59,11 @@ class RedisPeer final : public Peer {
   // Connects and authenticates, but does not select the URL's database. `authority` is a PEM file
   // with the CA certificates to trust; if it is empty, the system's certificates are used.
   [[nodiscard]] Status connect(const RedisUrl& url, const std::string& authority);
+  // Connects to a Unix socket. Returns false if no server listens there.
+  [[nodiscard]] bool connect_locally(const std::string& path);
   [[nodiscard]] Result<std::vector<ReplyTree>> run(const std::vector<Strings>& commands) override;
+  // Waits for the next reply or message.
+  [[nodiscard]] Status receive(ReplyTree& reply);
 
  private:
   struct Close {
@@ -71,6 +76,43 @@ class RedisPeer final : public Peer {
   std::string name_;
   std::string received_;
   size_t taken_ = 0;  // the bytes of received_ that have been parsed
+};
+
+// Reports the keys that change in a Redis, by CLIENT TRACKING in broadcast mode. Redis does not say
+// in which database a key has changed, and does not report changes of consumer groups.
+class RedisChanges {
+ public:
+  [[nodiscard]] Status start(const RedisUrl& url, const std::string& authority);
+  // Adds the changes up to now to the members below. Call it often, because Redis disconnects a
+  // subscriber with too many unread messages.
+  [[nodiscard]] Status poll();
+
+  std::set<std::string> keys;
+  bool has_flushed = false;  // any key may be gone
+
+ private:
+  RedisPeer peer_;
+};
+
+// An installed redis-server or valkey-server that has loaded an RDB file. It listens only on a Unix
+// socket in a private directory, and never writes the file.
+class RdbServer {
+ public:
+  RdbServer() = default;
+  RdbServer(const RdbServer&) = delete;
+  RdbServer& operator=(const RdbServer&) = delete;
+  ~RdbServer();
+
+  // True if the path is a regular file that begins like an RDB file.
+  [[nodiscard]] static bool is_rdb(const std::string& path);
+  // Returns when the file is loaded, and `peer` is connected to the server.
+  [[nodiscard]] Status start(const std::string& path, RedisPeer& peer);
+
+ private:
+  [[nodiscard]] Status try_program(const std::string& program, RedisPeer& peer);
+
+  std::string directory_;
+  int process_ = 0;
 };
 
 }  // namespace quorate::cli

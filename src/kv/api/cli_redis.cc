@@ -1,12 +1,17 @@
 // SPDX-License-Identifier: Apache-2.0
-// quorate kv: import from a running Redis, and export as its commands.
+// quorate kv: import from a running Redis or an RDB file, and export as its commands.
 #include <unistd.h>
 
 #include <algorithm>
+#include <bitset>
 #include <boost/json/serialize.hpp>
+#include <csignal>
 #include <cstdlib>
 #include <set>
+#include <sstream>
+#include <thread>
 
+#include "base/hash.h"
 #include "base/text.h"
 #include "cli/files.h"
 #include "cli/table.h"
@@ -24,28 +29,70 @@ namespace {
 
 // ---- import ------------------------------------------------------------------------------------
 
+volatile std::sig_atomic_t is_told_to_finish = 0;
+
+// The first SIGINT or SIGTERM finishes --follow. A second one of the same kind ends the process.
+void finish_on_signal() {
+  struct sigaction action {};
+  action.sa_handler = [](int) { is_told_to_finish = 1; };
+  action.sa_flags = static_cast<int>(SA_RESTART | SA_RESETHAND);
+  (void)::sigaction(SIGINT, &action, nullptr);
+  (void)::sigaction(SIGTERM, &action, nullptr);
+}
+
+// Passes commands on to a KeyWriter, and notes which keys exist in the source.
+class NotingSink final : public KeySink {
+ public:
+  explicit NotingSink(KeyWriter& writer) : writer_(writer) {}
+  Status add_command(const std::string& key, Strings command) override {
+    found.insert(key);
+    if (command.front() == "XSETID") {
+      streams.insert(key);
+    }
+    return writer_.add_command(key, std::move(command));
+  }
+
+  std::set<std::string> found;
+  std::set<std::string> streams;
+
+ private:
+  KeyWriter& writer_;
+};
+
+// With --follow, every key is at all times in one of three states: it has compared equal since its
+// last change, or it is in RedisChanges::keys, or it is in Database::failures. So the final round
+// need not read the keys in the first state, and the verdict still covers them.
 class RedisImport {
  public:
   explicit RedisImport(Session& session)
-      : session_(session), overwrites_(session.arguments().has("--force")) {}
+      : session_(session),
+        follows_(session.arguments().has("--follow")),
+        mirrors_(session.arguments().has("--mirror")),
+        overwrites_(mirrors_ || session.arguments().has("--force")) {}
 
-  Status run(const RedisUrl& url) {
-    RETURN_IF_ERROR(
-        source_.connect(url, session_.arguments().value("--redis-authority").value_or("")));
-    RETURN_IF_ERROR(choose_databases(url));
+  // `url` is not set if the source is the RDB file `path`.
+  Status run(const std::optional<RedisUrl>& url, const std::string& path) {
+    const std::string authority = session_.arguments().value("--redis-authority").value_or("");
+    RETURN_IF_ERROR(url ? source_.connect(*url, authority) : file_server_.start(path, source_));
+    RETURN_IF_ERROR(choose_databases(url ? url->db : std::nullopt));
+    RETURN_IF_ERROR(follows_ ? changes_.start(*url, authority) : Status::success());
+    swaps_ = count_swaps();
     for (Database& database : databases_) {
-      RETURN_IF_ERROR(list_keys(database));
-      RETURN_IF_ERROR(overwrites_ ? Status::success() : check_absent(database));
+      RETURN_IF_ERROR(mirrors_ ? Status::success() : check_absent(database));
     }
-    RETURN_IF_ERROR(copy_functions());
-    RETURN_IF_ERROR(each_batch("copying", &RedisImport::copy));
-    for (Database& database : databases_) {
-      RETURN_IF_ERROR(list_keys(database));
+    RETURN_IF_ERROR(copy_functions(follows_ ? mirrors_ : overwrites_));
+    RETURN_IF_ERROR(copy_everything());
+    RETURN_IF_ERROR(follows_ ? follow() : Status::success());
+    for (const Database& database : databases_) {
+      failed += database.failures.size();
     }
-    return each_batch("comparing", &RedisImport::compare);
+    failed += library_failures_.size();
+    print_failures();
+    return Status::success();
   }
 
   uint64_t copied = 0;
+  uint64_t deleted = 0;
   uint64_t libraries = 0;
   uint64_t failed = 0;
 
@@ -55,132 +102,369 @@ class RedisImport {
   struct Database {
     uint32_t number = 0;
     std::string keyspace;
-    Strings keys = {};  // sorted, and without the keys that have failed
+    bool is_in_source = true;  // false if Redis has fewer databases
+    bool is_used = false;      // it has had keys on either side
+    Strings keys = {};         // those that each_batch() visits
     Failures failures = {};
+    std::set<std::string> streams = {};
   };
+  using Work = Result<Failures> (RedisImport::*)(Database&, Keys);
 
-  Status choose_databases(const RedisUrl& url) {
+  // ---- the databases and their keys -------------------------------------------------------------
+
+  Status choose_databases(std::optional<uint32_t> only) {
     const Result<ReplyTree> info = source_.ask({"INFO"});
     RETURN_IF_ERROR(info);
-    if (info->text.find("cluster_enabled:1") != std::string::npos) {
-      session_.io().error("quorate: this is one node of a Redis Cluster; import each master\n");
-    }
+    const bool is_cluster = info->text.find("cluster_enabled:1") != std::string::npos;
+    slots_.set();
+    RETURN_IF_ERROR(is_cluster ? read_slots() : Status::success());
     const std::optional<std::string> keyspace = session_.arguments().value("--keyspace");
-    std::set<uint32_t> numbers = {url.db.value_or(0)};
-    for (size_t at = 0; !url.db && (at = info->text.find("\ndb", at)) != std::string::npos;) {
-      numbers.insert(static_cast<uint32_t>(std::atoi(info->text.c_str() + (at += 3))));
-    }
-    for (uint32_t number = 1; !url.db && number < redis::kDatabases; ++number) {
-      if (!keyspace.has_value() && source_.ask({"SELECT", std::to_string(number)}).ok()) {
-        numbers.insert(number);  // even if empty now: it may get a key during the copy
+    if (only.has_value()) {
+      if (!keyspace.has_value() && *only >= redis::kDatabases) {
+        return needs_keyspace(*only);
       }
+      databases_.push_back({*only, keyspace.value_or(name_of_database(*only))});
+      return Status::success();
     }
-    if (keyspace.has_value() ? numbers.size() > 1 : *numbers.rbegin() >= redis::kDatabases) {
-      const std::string last = std::to_string(*numbers.rbegin());
-      return Status(Code::kInvalidArgument,
-                    "database " + last + " needs a keyspace of its own: import one database at " +
-                        "a time, as in redis://HOST/" + last + " --keyspace NAME");
+    covers_server_ = true;
+    const std::string parent = keyspace.value_or(name_of_database(0));
+    for (uint32_t db = 0; db < (kv::database_named(parent) == 0 ? redis::kDatabases : 1); ++db) {
+      const Result<std::vector<ReplyTree>> selected = source_.run({{"SELECT", std::to_string(db)}});
+      RETURN_IF_ERROR(selected);
+      databases_.push_back({db, name_of_database(db, parent), !selected->front().is_error()});
     }
-    for (const uint32_t number : numbers) {
-      databases_.push_back({number, keyspace.value_or(name_of_database(number))});
-    }
-    return Status::success();
+    databases_.front().is_in_source = true;
+    return note_used_databases();
   }
 
-  // Adds the keys that the Redis database has now to database.keys. The import calls this again
-  // before comparing, to detect keys that were created during the copy.
-  Status list_keys(Database& database) {
-    RETURN_IF_ERROR(source_.ask({"SELECT", std::to_string(database.number)}));
-    Strings& keys = database.keys;
-    std::string cursor = "0";
-    do {
-      const Result<ReplyTree> page = source_.ask({"SCAN", cursor, "COUNT", "1000"});
-      RETURN_IF_ERROR(page);
-      cursor = page->at(0).text;
-      for (const ReplyTree& key : page->at(1).items) {
-        const std::string_view error = redis::key_error(key.text);
-        if (error.empty()) {
-          keys.push_back(key.text);
-        } else {
-          fail(database, key.text, error);
+  // One master of a Redis Cluster has only the keys of its own slots. The keys of other slots in
+  // Quorate come from the other masters, so they are neither differences nor deleted.
+  Status read_slots() {
+    session_.io().error("quorate: this is one node of a Redis Cluster; import each master\n");
+    const Result<ReplyTree> nodes = source_.ask({"CLUSTER", "NODES"});
+    RETURN_IF_ERROR(nodes);
+    const std::string own =
+        nodes->text.substr(std::min(nodes->text.find("myself"), nodes->text.size()));
+    std::istringstream words(own.substr(0, own.find('\n')));
+    constexpr int kWordsBeforeSlots = 6;
+    slots_.reset();
+    std::string word;
+    for (int position = 0; words >> word; ++position) {
+      uint32_t first = 0;
+      uint32_t last = 0;
+      if (position >= kWordsBeforeSlots && read_whole(word.substr(0, word.find('-')), first) &&
+          read_whole(word.substr(word.find('-') + 1), last)) {
+        for (uint32_t slot = first; slot <= last && slot < kSlots; ++slot) {
+          slots_.set(slot);
         }
       }
-    } while (cursor != "0" && !cursor.empty());
-    std::erase_if(keys, [&](const std::string& key) { return database.failures.contains(key); });
-    std::sort(keys.begin(), keys.end());
-    keys.erase(std::unique(keys.begin(), keys.end()), keys.end());
+    }
     return Status::success();
   }
 
-  Status check_absent(const Database& database) {
-    KeyspacePeer target(session_, database.keyspace);
-    const Result<Strings> found = existing_keys(target, database.keys);
-    RETURN_IF_ERROR(found);
-    return found->empty() ? Status::success()
-                          : exists("the key " + shown(found->front()) + " of " + database.keyspace);
+  static Status needs_keyspace(uint32_t number) {
+    const std::string text = std::to_string(number);
+    return Status(Code::kInvalidArgument,
+                  "database " + text + " needs a keyspace of its own: import one database at " +
+                      "a time, as in redis://HOST/" + text + " --keyspace NAME");
+  }
+
+  // Marks the databases that have keys in Redis now. Fails if the import would miss one.
+  Status note_used_databases() {
+    if (!covers_server_) {
+      databases_.front().is_used = true;
+      return Status::success();
+    }
+    const Result<ReplyTree> info = source_.ask({"INFO", "keyspace"});
+    RETURN_IF_ERROR(info);
+    for (size_t at = 0; (at = info->text.find("\ndb", at)) != std::string::npos;) {
+      const auto number = static_cast<uint32_t>(std::atoi(info->text.c_str() + (at += 3)));
+      if (number >= databases_.size()) {
+        return needs_keyspace(number);
+      }
+      databases_[number].is_used = databases_[number].is_in_source = true;
+    }
+    return Status::success();
+  }
+
+  Status select(const Database& database) {
+    return source_.ask({"SELECT", std::to_string(database.number)}).status();
+  }
+
+  Status list_source(Database& database) {
+    RETURN_IF_ERROR(database.is_in_source ? select(database) : Status::success());
+    for (std::string cursor = database.is_in_source ? "0" : ""; !cursor.empty();) {
+      const Result<ReplyTree> page = source_.ask({"SCAN", cursor, "COUNT", "1000"});
+      RETURN_IF_ERROR(page);
+      cursor = page->at(0).text == "0" ? "" : page->at(0).text;
+      for (const ReplyTree& key : page->at(1).items) {
+        database.keys.push_back(key.text);
+      }
+      RETURN_IF_ERROR(poll_changes());
+    }
+    return Status::success();
+  }
+
+  Status list_target(Database& database) {
+    return each_page_of(session_, database.keyspace, true, [&](const json::array& items) {
+      for (const json::value& item : items) {
+        if (std::string key = get_bytes(item.as_object(), "key"); slots_[slot_of(key)]) {
+          database.keys.push_back(std::move(key));
+        }
+      }
+      return poll_changes();
+    });
+  }
+
+  // --follow deletes the keys that Redis does not have, so without --mirror there must be none.
+  Status check_absent(Database& database) {
+    RETURN_IF_ERROR(overwrites_ && !follows_ ? Status::success() : list_target(database));
+    Strings ours = std::exchange(database.keys, {});
+    if (ours.empty()) {
+      return Status::success();
+    }
+    if (follows_) {
+      return Status(Code::kAlreadyExists, database.keyspace + " has keys, so nothing was copied; " +
+                                              "use --mirror to replace them");
+    }
+    std::ranges::sort(ours);
+    RETURN_IF_ERROR(list_source(database));
+    for (const std::string& key : std::exchange(database.keys, {})) {
+      if (std::ranges::binary_search(ours, key)) {
+        return exists("the key " + shown(key) + " of " + database.keyspace);
+      }
+    }
+    return Status::success();
   }
 
   static Status exists(const std::string& what) {
-    return Status(Code::kAlreadyExists,
-                  what + " exists, so nothing was copied; use --force to overwrite it");
+    return Status(Code::kAlreadyExists, what + " exists, so nothing was copied; use --mirror to " +
+                                            "replace everything, or --force to overwrite it");
   }
 
-  Status copy_functions() {
+  // ---- copying and comparing --------------------------------------------------------------------
+
+  [[nodiscard]] bool deletes() const { return mirrors_ || follows_; }
+
+  Status copy_functions(bool overwrites) {
     KeyspacePeer target(session_, databases_.front().keyspace);
     const auto theirs = libraries_of(source_);
     const auto ours = libraries_of(target);
     RETURN_IF_ERROR(theirs);
     RETURN_IF_ERROR(ours);
     for (const auto& [name, code] : *theirs) {
-      if (!overwrites_ && ours->contains(name) && ours->at(name) != code) {
+      if (!overwrites && ours->contains(name) && ours->at(name) != code) {
         return exists("the library " + shown(name));
       }
     }
-    for (const auto& [name, code] : *theirs) {
-      const Status status = target.ask({"FUNCTION", "LOAD", "REPLACE", code}).status();
-      ++(status.ok() ? libraries : failed);
+    if (!overwrites && follows_ && covers_server_ && !ours->empty()) {
+      return exists("the library " + shown(ours->begin()->first));
+    }
+    library_failures_.clear();
+    const auto change = [&](const std::string& name, const Strings& command) {
+      const Status status = target.ask(command).status();
       if (!status.ok()) {
-        session_.io().error("quorate: library " + shown(name) + ": " + status.message() + "\n");
+        library_failures_.emplace(name, status.message());
       }
+      return status.ok();
+    };
+    // The libraries of a keyspace may come from several servers if only one database is imported.
+    for (const auto& [name, code] : *ours) {
+      if (covers_server_ && !theirs->contains(name) && deletes()) {
+        change(name, {"FUNCTION", "DELETE", name});
+      } else if (covers_server_ && !theirs->contains(name)) {
+        library_failures_.emplace(name, "it exists only in Quorate");
+      }
+    }
+    libraries = 0;
+    for (const auto& [name, code] : *theirs) {
+      libraries += change(name, {"FUNCTION", "LOAD", "REPLACE", code}) ? 1 : 0;
     }
     return Status::success();
   }
 
-  Result<Failures> copy(Peer& target, Keys keys) {
+  // Both sides are listed again for the comparison, which so finds the keys that only one has.
+  Status copy_everything() {
+    for (Database& database : databases_) {
+      database.failures.clear();
+      RETURN_IF_ERROR(list_source(database));
+      RETURN_IF_ERROR(deletes() ? list_target(database) : Status::success());
+    }
+    RETURN_IF_ERROR(each_batch("copying", &RedisImport::copy));
+    for (Database& database : databases_) {
+      database.keys.clear();
+      RETURN_IF_ERROR(list_source(database));
+      RETURN_IF_ERROR(list_target(database));
+    }
+    RETURN_IF_ERROR(each_batch("comparing", &RedisImport::compare));
+    for (Database& database : databases_) {
+      database.keys = {};
+    }
+    return note_used_databases();
+  }
+
+  Result<Failures> copy(Database& database, Keys keys) {
+    KeyspacePeer target(session_, database.keyspace);
     KeyWriter writer(target);
-    RETURN_IF_ERROR(read_keys(source_, keys, writer));
+    NotingSink sink(writer);
+    RETURN_IF_ERROR(read_keys(source_, database.is_in_source ? keys : Keys(), sink));
+    writer.failures.merge(sink.failures);
     RETURN_IF_ERROR(writer.finish());
-    copied += keys.size() - writer.failures.size();
+    database.streams.merge(sink.streams);
+    std::vector<Strings> deletions;
+    for (const std::string& key : keys) {
+      if (!writer.failures.contains(key) && sink.found.contains(key)) {
+        ++copied;
+      } else if (!writer.failures.contains(key) && deletes()) {
+        deletions.push_back({"DEL", key});
+        database.streams.erase(key);
+      }
+    }
+    const Result<std::vector<ReplyTree>> replies = target.run(deletions);
+    RETURN_IF_ERROR(replies);
+    for (const ReplyTree& reply : *replies) {  // the comparison finds a deletion that has failed
+      deleted += reply.number == 1 ? 1 : 0;
+    }
     return std::move(writer.failures);
   }
 
-  Result<Failures> compare(Peer& target, Keys keys) { return compare_keys(source_, target, keys); }
+  // Keys that differ are compared twice, because a field may have expired between the two reads.
+  Result<Failures> compare(Database& database, Keys keys) {
+    Failures found;
+    if (!database.is_in_source) {
+      for (const std::string& key : keys) {
+        found.emplace(key, "it exists only in Quorate");
+      }
+      return found;
+    }
+    KeyspacePeer target(session_, database.keyspace);
+    const Result<Failures> first = compare_keys(source_, target, keys);
+    RETURN_IF_ERROR(first);
+    Strings again;
+    for (const auto& [key, reason] : *first) {
+      again.push_back(key);
+    }
+    return compare_keys(source_, target, again);
+  }
 
-  Status each_batch(std::string_view verb, Result<Failures> (RedisImport::*work)(Peer&, Keys)) {
+  // Sorts the keys of a database, and removes those that have failed or that Quorate cannot store.
+  Status prepare_keys(Database& database) {
+    Strings& keys = database.keys;
+    std::ranges::sort(keys);
+    keys.erase(std::unique(keys.begin(), keys.end()), keys.end());
+    for (const std::string& key : keys) {
+      if (const std::string_view error = redis::key_error(key); !error.empty()) {
+        RETURN_IF_ERROR(select(database));
+        const Result<ReplyTree> count = source_.ask({"EXISTS", key});
+        RETURN_IF_ERROR(count);
+        if (count->number != 0) {
+          database.failures.emplace(key, error);
+        }
+      }
+    }
+    std::erase_if(keys, [&](const std::string& key) {
+      return !redis::key_error(key).empty() || database.failures.contains(key);
+    });
+    database.is_used = database.is_used || !keys.empty();
+    return Status::success();
+  }
+
+  Status each_batch(std::string_view verb, Work work) {
     constexpr size_t kBatchKeys = 5 * kKeysAtOnce;
     size_t total = 0;
-    for (const Database& database : databases_) {
+    for (Database& database : databases_) {
+      RETURN_IF_ERROR(prepare_keys(database));
       total += database.keys.size();
     }
     size_t done = 0;
     for (Database& database : databases_) {
-      RETURN_IF_ERROR(source_.ask({"SELECT", std::to_string(database.number)}));
-      KeyspacePeer target(session_, database.keyspace);
+      RETURN_IF_ERROR(database.is_in_source && !database.keys.empty() ? select(database)
+                                                                      : Status());
       for (Keys rest = database.keys; !rest.empty();) {
         const auto keys = rest.first(std::min(kBatchKeys, rest.size()));
         rest = rest.subspan(keys.size());
-        show_progress(verb, done, total);
-        const Result<Failures> failures = (this->*work)(target, keys);
+        show_progress(verb, done, total > kBatchKeys ? total : 0);
+        Result<Failures> failures = (this->*work)(database, keys);
         show_progress({}, 0, 0);
         RETURN_IF_ERROR(failures);
-        for (const auto& [key, reason] : *failures) {
-          fail(database, key, reason);
-        }
+        database.failures.merge(*failures);
         done += keys.size();
+        RETURN_IF_ERROR(poll_changes());
       }
     }
     return Status::success();
   }
+
+  // ---- following --------------------------------------------------------------------------------
+
+  enum class Round : uint8_t {
+    kChanged,  // copies and compares the keys that have changed
+    kRetry,    // also those that have failed
+    kLast,     // also all streams, since Redis does not report changes of their consumer groups
+    kVerdict,  // only compares the keys that have changed
+  };
+
+  Status poll_changes() { return follows_ ? changes_.poll() : Status::success(); }
+
+  // Redis reports no keys for a SWAPDB, so its calls are counted. The count is unknown if the user
+  // may not read the statistics.
+  std::string count_swaps() {
+    const Result<ReplyTree> info = source_.ask({"INFO", "commandstats"});
+    const size_t at = info.ok() ? info->text.find("cmdstat_swapdb:") : std::string::npos;
+    return at == std::string::npos ? "" : info->text.substr(at, info->text.find(',', at) - at);
+  }
+
+  Status follow() {
+    RETURN_IF_ERROR(run_round(Round::kRetry));
+    finish_on_signal();
+    print_failures();
+    session_.io().error(
+        "quorate: the copy is complete, and follows the changes. Stop the writers, and then press "
+        "Ctrl-C or send SIGTERM to finish\n");
+    while (is_told_to_finish == 0) {
+      RETURN_IF_ERROR(run_round(Round::kChanged));
+      std::this_thread::sleep_for(std::chrono::milliseconds(20));
+    }
+    RETURN_IF_ERROR(copy_functions(true));
+    RETURN_IF_ERROR(run_round(Round::kLast));
+    return run_round(Round::kVerdict);
+  }
+
+  Status run_round(Round round) {
+    RETURN_IF_ERROR(changes_.poll());
+    const std::string swaps = count_swaps();
+    const bool has_swapped = std::exchange(swaps_, swaps) != swaps;
+    if (std::exchange(changes_.has_flushed, false) || has_swapped) {
+      changes_.keys.clear();
+      return copy_everything();
+    }
+    const std::set<std::string> changed = std::exchange(changes_.keys, {});
+    RETURN_IF_ERROR(note_used_databases());
+    for (Database& database : databases_) {
+      Strings& keys = database.keys;
+      keys.assign(changed.begin(), database.is_used ? changed.end() : changed.begin());
+      if (round == Round::kRetry || round == Round::kLast) {
+        for (const auto& [key, reason] : database.failures) {
+          keys.push_back(key);
+        }
+      }
+      if (round == Round::kLast) {
+        keys.insert(keys.end(), database.streams.begin(), database.streams.end());
+      }
+      for (const std::string& key : keys) {
+        database.failures.erase(key);
+      }
+    }
+    RETURN_IF_ERROR(round == Round::kVerdict ? Status()
+                                             : each_batch("copying", &RedisImport::copy));
+    RETURN_IF_ERROR(each_batch("comparing", &RedisImport::compare));
+    for (Database& database : databases_) {
+      database.keys.clear();
+    }
+    return Status::success();
+  }
+
+  // ---- output -----------------------------------------------------------------------------------
 
   // Draws a progress bar on the terminal. A `total` of 0 erases it.
   void show_progress(std::string_view verb, size_t done, size_t total) {
@@ -194,19 +478,34 @@ class RedisImport {
     session_.io().error(::isatty(STDERR_FILENO) == 1 ? line : "");
   }
 
-  void fail(Database& database, const std::string& key, std::string_view reason) {
+  // While the writers still run, a key that has changed again is expected to differ.
+  void print_failures() {
     constexpr size_t kShownBytes = 200;
-    if (database.failures.emplace(key, reason).second) {
-      ++failed;
-      session_.io().error("quorate: database " + std::to_string(database.number) + ", key '" +
-                          shown(key.substr(0, kShownBytes)) + "': " + shown(reason) + "\n");
+    for (const auto& [name, reason] : library_failures_) {
+      session_.io().error("quorate: library " + shown(name) + ": " + reason + "\n");
+    }
+    for (const Database& database : databases_) {
+      for (const auto& [key, reason] : database.failures) {
+        if (is_told_to_finish != 0 || !changes_.keys.contains(key)) {
+          session_.io().error("quorate: database " + std::to_string(database.number) + ", key '" +
+                              shown(key.substr(0, kShownBytes)) + "': " + shown(reason) + "\n");
+        }
+      }
     }
   }
 
   Session& session_;
+  const bool follows_;
+  const bool mirrors_;
   const bool overwrites_;
+  RdbServer file_server_;
   RedisPeer source_;
+  RedisChanges changes_;
+  bool covers_server_ = false;  // the URL names no database
+  std::bitset<kSlots> slots_;   // those whose keys the source has
   std::vector<Database> databases_;
+  Failures library_failures_;
+  std::string swaps_;
 };
 
 // ---- export ------------------------------------------------------------------------------------
@@ -227,31 +526,43 @@ class RespExport final : public KeySink {
 }  // namespace
 
 Exit kv_import_redis(Session& session) {
-  Result<RedisUrl> url = RedisUrl::parse(session.arguments().words[0]);
-  if (!url.ok()) {
-    return session.usage_error(url.status().message());
-  }
-  if (const char* const password = std::getenv("REDISCLI_AUTH");
-      password && url->password.empty()) {
-    url->password = password;
+  const std::string& source = session.arguments().words[0];
+  std::optional<RedisUrl> url;
+  if (source.starts_with("redis://") || source.starts_with("rediss://")) {
+    const Result<RedisUrl> parsed = RedisUrl::parse(source);
+    if (!parsed.ok()) {
+      return session.usage_error(parsed.status().message());
+    }
+    url = *parsed;
+    if (const char* const password = std::getenv("REDISCLI_AUTH");
+        password && url->password.empty()) {
+      url->password = password;
+    }
+  } else if (session.arguments().has("--follow") || session.arguments().has("--redis-authority")) {
+    return session.usage_error("--follow and --redis-authority require an import from redis://");
   }
   RedisImport import(session);
-  if (const Status status = import.run(*url); !status.ok()) {
+  if (const Status status = import.run(url, source); !status.ok()) {
     session.tell_done("copied", import.copied);
     return session.fail(status);
   }
-  const json::object said = {
-      {"copied", import.copied}, {"libraries", import.libraries}, {"failed", import.failed}};
+  const json::object said = {{"copied", import.copied},
+                             {"deleted", import.deleted},
+                             {"libraries", import.libraries},
+                             {"failed", import.failed}};
   std::string text = std::to_string(import.copied) + " keys";
   text += import.libraries == 0 ? "" : " and " + std::to_string(import.libraries) + " libraries";
+  text += " copied";
+  text += import.deleted == 0 ? "" : ", " + std::to_string(import.deleted) + " deleted";
   session.print(session.json()       ? json::serialize(said) + "\n"
-                : import.failed == 0 ? "ok, " + text + " copied; both sides are the same\n"
-                                     : text + " copied; " + std::to_string(import.failed) +
+                : import.failed == 0 ? "ok, " + text + "; both sides are the same\n"
+                                     : text + "; " + std::to_string(import.failed) +
                                            " could not be copied or differ\n");
   return import.failed == 0 ? Exit::kDone : Exit::kRefused;
 }
 
-// Exports the keyspace that --keyspace names, or all 16 Redis databases if the flag is missing.
+// Exports all 16 databases of a keyspace. If --keyspace names one database, such as "shop:db3" or
+// "default", it exports only that.
 Status export_resp(Session& session, const ExportOutput& output, uint64_t& exported) {
   const std::optional<std::string> only = session.arguments().value("--keyspace");
   RespExport sink(output);
@@ -263,8 +574,10 @@ Status export_resp(Session& session, const ExportOutput& output, uint64_t& expor
       RETURN_IF_ERROR(sink.add_command({}, {"FUNCTION", "LOAD", "REPLACE", code}));
     }
   }
-  for (uint32_t number = 0; number < (only.has_value() ? 1 : redis::kDatabases); ++number) {
-    const std::string keyspace = only.value_or(name_of_database(number));
+  const bool is_one =
+      only.has_value() && (*only == kv::kDefaultKeyspace || kv::database_named(*only) != 0);
+  for (uint32_t number = 0; number < (is_one ? 1 : redis::kDatabases); ++number) {
+    const std::string keyspace = name_of_database(number, only.value_or(name_of_database(0)));
     KeyspacePeer source(session, keyspace);
     bool is_selected = number == 0;
     const auto write_page = [&](const json::array& items) {

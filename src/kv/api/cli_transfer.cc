@@ -11,6 +11,7 @@
 #include "cli/requests.h"
 #include "cli/table.h"
 #include "kv/api/cli.h"
+#include "kv/api/cli_peer.h"
 #include "kv/api/cli_upload.h"
 #include "kv/keyspaces.h"
 
@@ -211,11 +212,14 @@ Exit kv_export(Session& session) {
 Exit kv_import(Session& session) {
   const Arguments& arguments = session.arguments();
   const std::string source = arguments.words.empty() ? "-" : arguments.words[0];
-  if (source.starts_with("redis://") || source.starts_with("rediss://")) {
+  if (source.starts_with("redis://") || source.starts_with("rediss://") ||
+      RdbServer::is_rdb(source)) {
     return kv_import_redis(session);
   }
-  if (arguments.has("--force") || arguments.has("--redis-authority")) {
-    return session.usage_error("--force and --redis-authority require an import from redis://");
+  for (const std::string flag : {"--force", "--mirror", "--follow", "--redis-authority"}) {
+    if (arguments.has(flag)) {
+      return session.usage_error(flag + " requires an import from redis:// or from an RDB file");
+    }
   }
   Result<Lines> lines = Lines::open(source);
   if (!lines.ok()) {

@@ -1,0 +1,181 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The verdict of an import from Redis is true: with keys on one side only, with TTLs of fields,
+while the writers still run, and from an RDB file."""
+import contextlib
+import json
+import os
+import random
+import shutil
+import signal
+import subprocess
+
+import pytest
+
+from cluster import BINARY, STEADY, Cluster, free_port
+from redis_servers import RedisProcess
+from test_archive import wait_for
+from test_backup import run
+from test_redis_moving import (FAR, LIBRARY, assert_same, every_kind, everything, real_redis, send,
+                               writing)
+
+# Debian's Redis is too old for fields with TTLs. `./dev bench` installs these servers.
+NEWER = shutil.which("valkey-server")
+
+
+@pytest.fixture(scope="module")
+def shared(tmp_path_factory):
+    with Cluster(tmp_path_factory.mktemp("import") / "cluster", 1, STEADY) as made:
+        yield made.start()
+
+
+@pytest.fixture
+def ours(shared):
+    send(shared.nodes[1].resp, "FLUSHALL", "FUNCTION FLUSH")
+    return shared
+
+
+def start_import(cluster, *words, **options):
+    return subprocess.Popen([BINARY, "kv", "import", *words, "--node",
+                             f"127.0.0.1:{cluster.nodes[1].http}"], stdout=subprocess.PIPE,
+                            stderr=subprocess.PIPE, text=True, **options)
+
+
+@contextlib.contextmanager
+def following(cluster, port, *flags):
+    """Yields a function that finishes the import, once its first copy is complete."""
+    with start_import(cluster, f"redis://127.0.0.1:{port}", "--follow", *flags) as process:
+        def finish():
+            process.send_signal(signal.SIGINT)
+            said = process.stdout.read() + process.stderr.read()
+            return process.wait(), said
+        try:
+            assert any("Stop the writers" in line for line in process.stderr)
+            yield finish
+        finally:
+            process.kill()
+
+
+def test_what_only_quorate_has_is_a_difference_until_a_mirror_deletes_it(ours, tmp_path):
+    port = ours.nodes[1].resp
+    with real_redis(tmp_path, "--databases", "4") as old:
+        url = f"redis://127.0.0.1:{old}"
+        send(old, "RPUSH jobs pay-4711", "SET other 1", ("FUNCTION", "LOAD", LIBRARY))
+        assert run(ours, "kv", "import", url).returncode == 0
+        send(old, "LPOP jobs", "FUNCTION FLUSH")
+        send(port, "SELECT 2", "SET two 1", "SELECT 9", "SET nine 1")
+        done = run(ours, "kv", "import", url, "--force")
+        assert done.returncode == 1 and b"the same" not in done.stdout, done
+        for name in (b"'jobs'", b"'two'", b"'nine'", b"library shop"):
+            assert name + b": it exists only in Quorate" in done.stderr, done
+        assert b"use --mirror" in run(ours, "kv", "import", url, "--follow").stderr
+        done = run(ours, "kv", "import", url, "--mirror", "--json")
+        assert done.returncode == 0 and json.loads(done.stdout)["deleted"] == 3, done
+        assert list(everything(port)) == [(0, b"other")]
+
+
+def test_all_databases_move_into_one_keyspace(ours, tmp_path):
+    assert run(ours, "keyspace", "create", "shop").returncode == 0
+    with real_redis(tmp_path) as old:
+        send(old, "SET a 0", "SELECT 15", "SET a 15")
+        send(ours.nodes[1].resp, "SET unrelated 1")
+        done = run(ours, "kv", "import", f"redis://127.0.0.1:{old}", "--keyspace", "shop",
+                   "--mirror")
+        assert done.returncode == 0, done
+    assert send(ours.nodes[1].resp, "DBSIZE", "KV.USE shop", "GET a", "SELECT 15", "GET a") == [
+        1, b"OK", b"0", b"OK", b"15"]
+
+
+def test_the_mirror_of_one_master_keeps_the_keys_of_the_other_masters(ours, tmp_path):
+    with real_redis(tmp_path, "--cluster-enabled", "yes", "--cluster-port", str(free_port()),
+                    "--cluster-require-full-coverage", "no") as old:
+        send(old, "CLUSTER ADDSLOTSRANGE 0 8191")
+        wait_for(lambda: b"cluster_state:ok" in send(old, "CLUSTER INFO")[0])
+        send(old, "SET bar 1")
+        send(ours.nodes[1].resp, "SET foo elsewhere", "SET {bar}gone 1")
+        assert run(ours, "kv", "import", f"redis://127.0.0.1:{old}", "--mirror").returncode == 0
+    assert sorted(send(ours.nodes[1].resp, "KEYS *")[0]) == [b"bar", b"foo"]
+
+
+@pytest.mark.skipif(not NEWER, reason="it needs valkey-server 9 or later")
+def test_the_ttls_of_fields_are_copied_or_named(ours, tmp_path):
+    port = ours.nodes[1].resp
+    server = RedisProcess(tmp_path, ['save ""'], program=NEWER)
+    try:
+        send(server.resp, "HSET small a 1 b 2", f"HPEXPIREAT small {FAR} FIELDS 1 b", "HSET no a 1",
+             ("HSET", "large", *range(6_000)), f"HPEXPIREAT large {FAR} FIELDS 2 0 5998")
+        done = run(ours, "kv", "import", f"redis://127.0.0.1:{server.resp}")
+    finally:
+        server.kill()
+    if send(port, "COMMAND INFO hpexpireat") == [[None]]:
+        assert done.returncode == 1 and send(port, "KEYS *") == [[b"no"]], done
+        assert done.stderr.count(b"its fields have TTLs") == 2, done
+    else:
+        assert done.returncode == 0, done
+        assert send(port, "HPEXPIRETIME small FIELDS 2 a b",
+                    "HPEXPIRETIME large FIELDS 3 0 2 5998") == [[-1, FAR], [FAR, -1, FAR]]
+
+
+def random_writes(number):
+    chance = random.Random(number)
+    key = chance.randrange(300)
+    return [("SELECT", chance.choice([0, 3, 4 + number // 100 % 5])), ("INCR", f"n{key}"),
+            ("DEL", f"many:{key}", f"n{chance.randrange(300)}"), ("RPUSH", "queue", number),
+            ("PEXPIREAT", f"n{key // 2}", FAR), ("SADD", f"s{key}", number)]
+
+
+@pytest.mark.parametrize("event", ["PING", "FLUSHDB", "SWAPDB 0 3"])
+def test_a_following_import_ends_with_all_changes(ours, tmp_path, event):
+    with real_redis(tmp_path) as old, contextlib.ExitStack() as writers:
+        send(old, *every_kind())
+        writers.enter_context(writing(old, random_writes))
+        with following(ours, old) as finish:
+            send(old, "SET marker 1")
+            wait_for(lambda: send(ours.nodes[1].resp, "GET marker") == [b"1"])
+            writers.close()
+            # Redis reports none of these changes as the change of a key.
+            send(old, "XACK stream busy 4-0", "XGROUP SETID stream idle 0", "FUNCTION FLUSH", event)
+            if event == "PING":
+                send(old, ("FUNCTION", "LOAD", LIBRARY.replace("shop", "late")))
+            code, said = finish()
+        assert code == 0 and "both sides are the same" in said, said
+        assert_same(everything(ours.nodes[1].resp), everything(old))
+
+
+def test_a_following_import_names_what_it_cannot_copy(ours, tmp_path):
+    with real_redis(tmp_path) as old:
+        send(old, ("SET", "deleted", b"x" * (9 << 20)))
+        with following(ours, old) as finish:
+            send(old, "DEL deleted", ("SET", "large", b"x" * (9 << 20)), ("SET", "k" * 5_000, 1))
+            code, said = finish()
+    assert code == 1 and "2 could not be copied" in said and "'large'" in said, said
+
+
+def test_a_following_import_fails_if_it_misses_changes(ours, tmp_path):
+    with real_redis(tmp_path) as old, following(ours, old) as finish:
+        send(old, "CLIENT KILL TYPE pubsub", "SET missed 1")
+        code, said = finish()
+    assert code != 0 and "the same" not in said, said
+
+
+def test_an_installed_server_reads_an_rdb_file(ours, tmp_path):
+    def attempt(path):
+        with start_import(ours, path, env={**os.environ, "PATH": str(tmp_path / "bin"),
+                                           "TMPDIR": str(tmp_path / "bin")}) as process:
+            said = "".join(process.communicate())
+            return process.returncode, said
+    (tmp_path / "bin").mkdir()
+    with real_redis(tmp_path) as old:
+        send(old, *every_kind(), "SAVE")
+        expected = everything(old)
+    saved = (tmp_path / "dump.rdb").read_bytes()
+    code, said = attempt(tmp_path / "dump.rdb")
+    assert code != 0 and "redis-server: it is not installed" in said, said
+    (tmp_path / "bin/redis-server").symlink_to(shutil.which("redis-check-rdb"))
+    (tmp_path / "cut.rdb").write_bytes(saved[:-1_000])
+    code, said = attempt(tmp_path / "cut.rdb")
+    assert code != 0 and "cannot load the file" in said, said
+    code, said = attempt(tmp_path / "dump.rdb")
+    assert code == 0 and "both sides are the same" in said, said
+    assert_same(everything(ours.nodes[1].resp), expected)
+    assert (tmp_path / "dump.rdb").read_bytes() == saved
+    assert os.listdir(tmp_path / "bin") == ["redis-server"]
