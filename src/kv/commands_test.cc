@@ -95,30 +95,31 @@ std::vector<Answer> answers() {
   const Item forever{"k", "", 1, Revision(1), Revision(1), Stamp::never(), 99};
   Item forever_key = forever;
   forever_key.key = "key";
-  return {Status(Reason::kNoSuchKey),
-          Found{item},
-          Written{Revision(9), 3, 10, item},
-          Removed{2, Revision(10), true, forever},
-          Stored{10, Revision(500)},
-          Items{{item, Item{}, forever}},
-          Page{{item, forever}, "k", Revision(4)},
-          Ran{Ran::End::kBlocked, true, 3, Revision(9), "_\r\n", {3}, true, 100, "again"},
-          Rated{true, 3, Duration::micros(1), Duration::seconds(100)},
-          ChangeList{{{Change::Kind::kPut, Revision(1), "k", "v", 1, "", false},
-                      {Change::Kind::kExpire, Revision(2), "k", "", 0, "v", true}},
-                     Revision(2),
-                     Revision(3)},
-          Usage{1, 2, 3, Revision(4), Revision(5), 6, 7, 8},
-          Expired{17},
-          Settled{3},
-          Hits{{{std::string_view("\x20k"), item}, {std::string_view("\x21key"), forever_key}},
-               "\x21key",
-               Revision(4)},
-          IndexList{{{"mails", "user.mail", true, IndexStage::kFailed, 7, "k"}}},
-          Trailed{{{KeyspaceId(1), {Change::Kind::kTouch, Revision(2), "k", "", 3, "", false}},
-                   {KeyspaceId(2), {Change::Kind::kUnindex, Revision(3), "ages", "", 0, "", false}}},
-                  Revision(3),
-                  Revision(4)}};
+  return {
+      Status(Reason::kNoSuchKey),
+      Found{item},
+      Written{Revision(9), 3, 10, item},
+      Removed{2, Revision(10), true, forever},
+      Stored{10, Revision(500)},
+      Items{{item, Item{}, forever}},
+      Page{{item, forever}, "k", Revision(4)},
+      Ran{Ran::End::kBlocked, true, 3, Revision(9), "_\r\n", {3}, true, 100, "again"},
+      Rated{true, 3, Duration::micros(1), Duration::seconds(100)},
+      ChangeList{{{Change::Kind::kPut, Revision(1), "k", "v", 1, "", false},
+                  {Change::Kind::kExpire, Revision(2), "k", "", 0, "v", true}},
+                 Revision(2),
+                 Revision(3)},
+      Usage{1, 2, 3, Revision(4), Revision(5), 6, 7, 8},
+      Expired{17},
+      Settled{3},
+      Hits{{{std::string_view("\x20k"), item}, {std::string_view("\x21key"), forever_key}},
+           "\x21key",
+           Revision(4)},
+      IndexList{{{"mails", "user.mail", true, IndexStage::kFailed, 7, "k"}}},
+      Trailed{{{KeyspaceId(1), {Change::Kind::kTouch, Revision(2), "k", "", 3, "", false}},
+               {KeyspaceId(2), {Change::Kind::kUnindex, Revision(3), "ages", "", 0, "", false}}},
+              Revision(3),
+              Revision(4)}};
 }
 
 TEST(kv_codec, commands_survive_and_a_cut_is_seen) {
@@ -261,7 +262,7 @@ TEST(kv_codec, what_is_over_a_limit_is_refused) {
       {"an empty batch", PutMany{}, Code::kInvalidArgument},
       {"a time to live of nothing", Put{.key = "k", .lifetime = Lifetime::lasting(Duration())},
        Code::kInvalidArgument},
-      {"a keyspace too great", Put{.keyspace = KeyspaceId(limits::kKeyspacesMax + 1), .key = "k"},
+      {"a keyspace too great", Put{.keyspace = KeyspaceId(kDatabaseIdMax + 1), .key = "k"},
        Code::kInvalidArgument},
   };
   for (const LimitRow& row : rows) {

@@ -32,7 +32,7 @@ uint64_t string_bytes(const kv::Item& item) { return item.is_collection() ? 0 : 
 constexpr uint64_t kLargeStringBytes = 128 * 1024;
 
 uint64_t copied_in(const kv::Run& run, const kv::State& state, Stamp now) {
-  const kv::KeyspaceId keyspace = kv::keyspace_of(run.keyspace, run.keyspace.none() ? run.db : 0);
+  const kv::KeyspaceId keyspace = kv::keyspace_of(run.keyspace, run.db);
   uint64_t bytes = 0;
   std::vector<std::string_view> words;
   redis::KeyUses uses;
@@ -150,9 +150,8 @@ bool is_search(std::string_view query) {
 // A quick test of the query's tag. Single-key reads are left out, because the frontends read a
 // large value with a GetMany or a kv::Run.
 bool may_read_much(std::string_view query) {
-  return !query.empty() &&
-         (is<kv::GetMany, kv::Query>(query) || is<kv::Run, kv::Query>(query) || is_search(query) ||
-          is<kv::Trail, kv::Query>(query));
+  return !query.empty() && (is<kv::GetMany, kv::Query>(query) || is<kv::Run, kv::Query>(query) ||
+                            is_search(query) || is<kv::Trail, kv::Query>(query));
 }
 
 uint64_t read_by(std::string_view query, const state::Hosted& machine, Stamp now) {

@@ -133,7 +133,8 @@ class Copier {
   const Stamp then_;  // the moment of the backup
   const Stamp now_;   // the time against which TTLs are judged
   std::vector<kv::Keyspace> keyspaces_;
-  // These are set last: the data may exceed a limit, and must not be consumed before it is complete.
+  // These are set last: the data may exceed a limit, and must not be consumed before it is
+  // complete.
   std::map<std::string, queue::Settings> queue_settings_;
   std::set<std::pair<std::string, std::string>> indexes_;  // the keyspace and the request body
 };
@@ -158,29 +159,36 @@ Status Copier::run() {
 
 // ---- keyspaces ----------------------------------------------------------------------------------
 
+// Lists each keyspace, followed by its other 15 databases. Those have no settings of their own.
 Status Copier::select_keyspaces(const meta::State& catalogue) {
-  for (redis::Db db = 0; db < redis::kDatabases; ++db) {
-    kv::Keyspace& database = keyspaces_.emplace_back();
-    database.name = kv::name_of_database(db);
-    database.id = kv::keyspace_of({}, db);
-    for (uint32_t group = 1; group <= plan_.header().partitions; ++group) {
-      database.partitions.emplace_back(group);
-    }
+  std::vector<kv::Keyspace> parents = {{.name = std::string(kv::kDefaultKeyspace)}};
+  for (uint32_t group = 1; group <= plan_.header().partitions; ++group) {
+    parents.front().partitions.emplace_back(group);
   }
   for (const meta::Object& object : catalogue.objects(ServiceId::kKv)) {
     const Result<kv::KeyspaceSettings> settings = kv::decode_settings(object.options);
     RETURN_IF_ERROR(settings);
     if (object.name == kv::kDefaultKeyspace) {
-      keyspaces_.front().settings = *settings;
+      parents.front().settings = *settings;
     } else if (settings->stage != kv::KeyspaceSettings::Stage::kDropping) {
-      keyspaces_.push_back({object.name, kv::KeyspaceId(static_cast<uint32_t>(object.id)),
-                            object.id, object.partitions, *settings});
+      parents.push_back({object.name, kv::KeyspaceId(static_cast<uint32_t>(object.id)), object.id,
+                         object.partitions, *settings});
+    }
+  }
+  for (const kv::Keyspace& parent : parents) {
+    keyspaces_.push_back(parent);
+    for (redis::Db db = 1; db < redis::kDatabases; ++db) {
+      keyspaces_.push_back({.name = kv::name_of_database(db, parent.name),
+                            .id = kv::keyspace_of(parent.id, db),
+                            .partitions = parent.partitions});
     }
   }
   if (!options_.keyspace.has_value()) {
     return Status::success();
   }
-  std::erase_if(keyspaces_, [this](const auto& each) { return each.name != *options_.keyspace; });
+  const Strings selected = selected_databases(options_);
+  std::erase_if(keyspaces_,
+                [&](const auto& each) { return std::ranges::count(selected, each.name) == 0; });
   if (keyspaces_.empty()) {
     return Status(Code::kNotFound,
                   "there was no keyspace " + shown(*options_.keyspace) + " at that moment");
@@ -306,7 +314,8 @@ Status Copier::copy_page(Peer& source, const std::string& keyspace, Strings keys
   writer.failures.merge(sink.failures);
   RETURN_IF_ERROR(writer.finish());
   restored_.keys += keys.size() - writer.failures.size();
-  if (const auto first = writer.failures.begin(); restored_.failed == 0 && !writer.failures.empty()) {
+  if (const auto first = writer.failures.begin();
+      restored_.failed == 0 && !writer.failures.empty()) {
     restored_.first_failure = shown(first->first) + " in " + keyspace + ": " + first->second;
   }
   restored_.failed += writer.failures.size();
@@ -317,7 +326,8 @@ Status Copier::copy_page(Peer& source, const std::string& keyspace, Strings keys
 // that only EVAL has cached are skipped, because SCRIPT LOAD would exempt them from eviction.
 Status Copier::copy_scripts(Rebuilt& group, const kv::Keyspace& keyspace) {
   const auto& keys = group.service<kv::State>(ServiceId::kKv);
-  for (const kv::IndexList::Index& index : query_of(keys, kv::Indexes{keyspace.id}, then_).indexes) {
+  for (const kv::IndexList::Index& index :
+       query_of(keys, kv::Indexes{keyspace.id}, then_).indexes) {
     boost::json::object body = {{"unique", index.unique}};
     put_bytes(body, "index", index.name);
     put_bytes(body, "field", index.path);
@@ -326,7 +336,7 @@ Status Copier::copy_scripts(Rebuilt& group, const kv::Keyspace& keyspace) {
     }
   }
   if (kv::db_of(keyspace.id) != 0) {
-    return Status::success();  // the databases share the rest with the default keyspace
+    return Status::success();  // the databases share the rest with their keyspace
   }
   const std::string prefix = redis::meta_rows_prefix(keyspace.id.value());
   const std::string settings = prefix + static_cast<char>(redis::MetaRows::kSettings);
@@ -379,8 +389,10 @@ Status Copier::copy_queue(const queue::State& queues, const std::string& name) {
     const std::vector<queue::Restore::Id> ids = std::exchange(all.ids, {});
     Status status = ask(session_, all).status();
     for (size_t at = 0; status.ok() && at < ids.size(); at += limits::kBatchItemsMax) {
-      const auto part = std::span(ids).subspan(at, std::min(ids.size() - at, limits::kBatchItemsMax));
-      status = ask(session_, queue::Restore{.queue = name, .ids = {part.begin(), part.end()}}).status();
+      const auto part =
+          std::span(ids).subspan(at, std::min(ids.size() - at, limits::kBatchItemsMax));
+      status =
+          ask(session_, queue::Restore{.queue = name, .ids = {part.begin(), part.end()}}).status();
     }
     if (!status.ok()) {
       return status.saying(status.message() + "; the queue " + shown(name) +
@@ -425,7 +437,8 @@ queue::Restore Copier::restore_of(const queue::Copied& page, uint64_t partitions
     }
   }
   for (const queue::Copied::Id& id : page.ids) {
-    const Duration left = std::min(span(now_, id.end), Duration::millis(limits::kQueueDedupMillisMax));
+    const Duration left =
+        std::min(span(now_, id.end), Duration::millis(limits::kQueueDedupMillisMax));
     for (uint64_t at = 0; left > Duration() && at < std::max<uint64_t>(partitions, 1); ++at) {
       restore.ids.push_back(
           {id.id, partitions == 0 ? id.number : queue::MessageId(partitions + at), left});
@@ -461,7 +474,8 @@ Status Copier::copy_caches(const meta::State& catalogue) {
   for (const meta::Object& object : catalogue.objects(ServiceId::kCache)) {
     const Result<cache::Settings> settings = cache::decode_settings(object.options);
     RETURN_IF_ERROR(settings);
-    if (settings->is_leaving || std::ranges::count(keyspaces_, object.name, &kv::Keyspace::name) == 0) {
+    if (settings->is_leaving ||
+        std::ranges::count(keyspaces_, object.name, &kv::Keyspace::name) == 0) {
       continue;
     }
     const Result<client::Answer> there =
@@ -494,6 +508,17 @@ void list_queues(const Rebuilt& group, std::set<std::string>& names) {
       names.emplace(each.name);
     }
   }
+}
+
+Strings selected_databases(const CopyOptions& options) {
+  const std::string& name = *options.keyspace;
+  const bool is_one =
+      options.prefix.has_value() || name == kv::kDefaultKeyspace || kv::database_named(name) != 0;
+  Strings names = {name};
+  for (redis::Db db = 1; !is_one && db < redis::kDatabases; ++db) {
+    names.push_back(kv::name_of_database(db, name));
+  }
+  return names;
 }
 
 Status copy_into_cluster(Session& session, const Plan& plan, const CopyOptions& options,

@@ -8,6 +8,7 @@
 #include <optional>
 #include <set>
 #include <string>
+#include <vector>
 
 #include "cli/session.h"
 #include "programs/quorate/backup/plan.h"
@@ -34,6 +35,10 @@ struct Restored {
   uint64_t failed = 0;
   std::string first_failure = {};
 };
+
+// Returns the databases that `options.keyspace` selects. Without a prefix, a named keyspace stands
+// for all of its 16.
+[[nodiscard]] std::vector<std::string> selected_databases(const CopyOptions& options);
 
 // Adds the names of a group's queues to `names`.
 void list_queues(const Rebuilt& group, std::set<std::string>& names);

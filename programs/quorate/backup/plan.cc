@@ -88,7 +88,8 @@ Result<Plan> Plan::make(const std::string& path, const RestorePoint& point,
   std::error_code ignored;
   const bool is_archive = std::filesystem::is_directory(path, ignored);
   const Result<Archive> archive =
-      is_archive ? Archive::open(path) : Result<Archive>(Archive{.directory = path, .bases = {{0, path}}});
+      is_archive ? Archive::open(path)
+                 : Result<Archive>(Archive{.directory = path, .bases = {{0, path}}});
   RETURN_IF_ERROR(archive);
   if (archive->bases.empty()) {
     return Status(Code::kNotFound, "no base backup found in " + path);
@@ -277,13 +278,13 @@ Status Plan::stop_at_revisions(const RestorePoint& point, const std::string& key
   uint64_t limit_ms = header_.position.at_ms;
   for (const auto& [named, revision] : point.revisions) {
     uint64_t group = named;
-    if (group == 0 && (keyspace == kv::kDefaultKeyspace || kv::database_named(keyspace) != 0)) {
+    if (group == 0 && kv::parent_name(keyspace) == kv::kDefaultKeyspace) {
       group = 1;
     } else if (group == 0) {  // a keyspace begins in the group that owns the slot of its name
       const Result<Rebuilt> meta = rebuild(0, progress);
       RETURN_IF_ERROR(meta);
       const meta::Map& map = meta->service<meta::State>(state::ServiceId::kMeta).map();
-      group = map.group_of_slot(slot_of(keyspace)).value();
+      group = map.group_of_slot(slot_of(kv::parent_name(keyspace))).value();
     }
     if (group >= groups()) {
       return Status(Code::kPreconditionFailed, "the backup has no group " + std::to_string(group));
@@ -328,7 +329,8 @@ Result<Rebuilt> Plan::rebuild(uint32_t group, Progress& progress) const {
   RETURN_IF_ERROR(rebuilt);
   const auto revision = revisions_.find(group);
   RETURN_IF_ERROR(replay(group, *rebuilt, progress, [&](const LogEntry& entry) -> Result<bool> {
-    if (revision != revisions_.end() && rebuilt->applied.value() + 1 == revision->second.exceeded_at) {
+    if (revision != revisions_.end() &&
+        rebuilt->applied.value() + 1 == revision->second.exceeded_at) {
       UntilRevision pace(*rebuilt, revision->second.wanted);
       RETURN_IF_ERROR(pace.may_go_on() ? apply_entry(entry, *rebuilt, &pace) : Status::success());
       return false;

@@ -251,7 +251,9 @@ Status restore_plan(Session& session, const Plan& plan, CopyOptions options, Pro
     return restore_all(session, plan, *cluster, options, progress, restored);
   }
   if (!options.prefix.has_value() && !session.arguments().has("--force")) {
-    RETURN_IF_ERROR(check_empty(session, *options.keyspace));
+    for (const std::string& database : selected_databases(options)) {
+      RETURN_IF_ERROR(check_empty(session, database));
+    }
   }
   RETURN_IF_ERROR(copy_into_cluster(session, plan, options, progress, restored));
   if (options.prefix.has_value() &&
