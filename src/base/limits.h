@@ -214,16 +214,13 @@ inline constexpr int64_t kRespArgumentsMax = 1024 * 1024;
 inline constexpr size_t kRespOutputBytesMax = 1024 * 1024;
 // Commands of one connection in flight at once. Further ones wait in its input buffer.
 inline constexpr size_t kRespInFlightMax = 4'096;
-// Commands queued by one MULTI, and their size. They must fit into one log entry.
+// Commands queued by one MULTI. resp/transaction.cc limits their size.
 inline constexpr size_t kRespQueuedMax = 10'000;
-inline constexpr size_t kRespQueuedBytesMax = 8 * 1024 * 1024;
 // SCAN cursors that a node remembers for all its clients. Each stores a key.
 inline constexpr size_t kRespCursorsMax = 4'096;
 // The size of the names that a client gives to its connection and its library. They appear in
 // CLIENT LIST and stay in memory for as long as the connection.
 inline constexpr size_t kRespNameBytesMax = 256;
-// Keys that one connection may WATCH at once.
-inline constexpr size_t kRespWatchedMax = 1'024;
 
 // HTTP response compression. A body below the minimum fits into one packet anyway. Compression
 // blocks the loop for a time that depends mostly on the output size, so it is abandoned once the
