@@ -219,7 +219,7 @@ TEST(kv_codec, any_bytes_do_no_harm_and_are_the_same_to_every_replica) {
     heard.prefetch_more(heard.prefetch(bytes));
     heard.apply(bytes, context, &answer);
     unheard.apply(bytes, context, nullptr);
-    const Result<Command> command = decode_command(bytes);
+    const Result<Command> command = State::decode_command(bytes);
     Put put;
     const bool is_put = command.ok() && std::holds_alternative<Put>(*command);
     ASSERT_EQ(decode(bytes, put), is_put);

@@ -266,6 +266,11 @@ class Victim {
   // Runs an attack and undoes it. Returns the first bytes of its reply.
   std::string run(const Attack& attack, size_t bytes_max = limits::kRequestBytesMax) {
     const std::string body = request_of(attack, bytes_max);
+    if (kv::State::decode_command(body).status().code() == Code::kCorrupted) {
+      seconds = blocked_seconds = 0;
+      grown_bytes = 0;
+      return "-ERR no node proposes an unknown subcommand";
+    }
     TimedYielder yielder;
     yielder.is_speculating = machine_.effort_of(body) == state::Effort::kSpeculative;
     std::string answer;
