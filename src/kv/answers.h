@@ -108,6 +108,8 @@ struct Page {  // the answer to scan
 
 // The answer to a Run, which is a batch of Redis commands (redis_verbs.h).
 struct Ran {
+  static constexpr Verb kInternal = {.name = {}, .text = {}, .version = 1, .levels = {0, 1}};
+  static constexpr Rule kSinceLevel1 = {.since = 1};
   enum class End : uint8_t {
     kDone = 0,
     // A blocking command such as BLPOP found no data, so the client must wait. `replies` has the
@@ -134,6 +136,9 @@ struct Ran {
   redis::Lookups lookups = {};  // key hits and misses; only counted in a query
   // The names of commands such as FLUSHALL that scripts have called, for the audit log.
   std::vector<std::string_view> destructive = {};
+  // The changes of a write have the revisions from this one up to `revision`. It is 0 in a query,
+  // and below format level 1.
+  Revision first_revision = {};
   static void fields(auto& self, auto& io) {
     io("end", self.end);
     io("held", self.held);
@@ -145,6 +150,7 @@ struct Ran {
     io("hits", self.lookups.hits);
     io("misses", self.lookups.misses);
     io("destructive", self.destructive);
+    io("first_revision", self.first_revision, kSinceLevel1);
     if (self.end == End::kBlocked) {
       io("timeout_millis", self.timeout_millis);
       io("again", self.again);

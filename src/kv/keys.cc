@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "kv/keys.h"
 
+#include <algorithm>
 #include <map>
 
 #include "base/assert.h"
@@ -8,6 +9,7 @@
 #include "base/mutant.h"
 #include "base/prng.h"
 #include "kv/packed.h"
+#include "redis/collection.h"
 
 namespace quorate::kv {
 namespace {
@@ -38,6 +40,18 @@ Stamp expiry_of(std::string_view table_key, std::string_view record) {
     case RecordKind::kChore: break;
   }
   return Stamp::never();
+}
+
+void set_due(Due& due, std::string_view table_key, Stamp before, Stamp after) {
+  if (before == after) {
+    return;
+  }
+  if (before != Stamp::never()) {
+    due.remove(before, table_key);
+  }
+  if (after != Stamp::never()) {
+    due.add(after, table_key);
+  }
 }
 
 }  // namespace
@@ -125,7 +139,8 @@ Status Keys::check_write(const KeyHandle& handle, std::string_view value, Stamp 
 // ---- writing ------------------------------------------------------------------------------------
 
 // Every use of the old value must precede table_.put(), which may move or overwrite it.
-void Keys::write(KeyHandle& handle, std::string_view value, Stamp expires, redis::Type type) {
+void Keys::write(KeyHandle& handle, std::string_view value, Stamp expires, redis::Type type,
+                 Stamp fields_expire) {
   const Item& before = handle.item;
   const bool is_string = type == redis::Type::kString;
   redis::Head head;
@@ -151,7 +166,8 @@ void Keys::write(KeyHandle& handle, std::string_view value, Stamp expires, redis
                           .type = type},
                .packed = {is_packed ? value.size() : 0, handle.is_packed ? before.value_bytes : 0},
                .expires = expires});
-  set_due(handle.key.view(), before.expires, expires);
+  set_due(due_, handle.key.view(), before.expires, expires);
+  set_due(fields_due_, handle.key.view(), handle.fields_expire, fields_expire);
   const size_t name_bytes = before.found() ? 0 : handle.name.size();
   const auto grown =
       static_cast<int64_t>(name_bytes + value.size() + head.bytes - before.value_bytes);
@@ -166,6 +182,7 @@ void Keys::write(KeyHandle& handle, std::string_view value, Stamp expires, redis
   if (is_packed) {
     header.set_packed(value.size());
   }
+  header.set_fields_expire(fields_expire);
   header.set_type(type);
   const bool is_indexed = plan_entries(handle, is_string ? value : std::string_view());
   table_.put(handle.place, {header.view(), stored});
@@ -213,7 +230,8 @@ void Keys::remove(KeyHandle& handle, Change::Kind kind, bool keeps_rows) {
                           .previous = was_string ? handle.stored : std::string_view(),
                           .had_previous = was_string},
                .packed = {0, handle.is_packed ? handle.item.value_bytes : 0}});
-  set_due(handle.key.view(), handle.item.expires, Stamp::never());
+  set_due(due_, handle.key.view(), handle.item.expires, Stamp::never());
+  set_due(fields_due_, handle.key.view(), handle.fields_expire, Stamp::never());
   spaces_.count(handle.keyspace, amount_of(handle.name, handle, -1));
   const bool is_indexed = plan_entries(handle, {});
   table_.erase(handle.place);
@@ -229,6 +247,7 @@ void Keys::remove(KeyHandle& handle, Change::Kind kind, bool keeps_rows) {
   handle.item = {};
   handle.stored = {};
   handle.is_packed = false;
+  handle.fields_expire = Stamp::never();
   handle.unpacked.clear();
   handle.place = table_.locate(handle.key.view());
 }
@@ -240,7 +259,7 @@ void Keys::touch(KeyHandle& handle, Stamp expires) {
   }
   work_ += handle.stored.size();
   stored_.assign(handle.stored);  // copy the value, since put() overwrites the old record
-  set_due(handle.key.view(), item.expires, expires);
+  set_due(due_, handle.key.view(), item.expires, expires);
   const int64_t ending = has_end(expires) - has_end(item.expires);
   spaces_.count(handle.keyspace,
                 {.expiring = ending, .expiring_bytes = ending * stored_size(handle.name, handle)});
@@ -248,6 +267,7 @@ void Keys::touch(KeyHandle& handle, Stamp expires) {
   if (handle.is_packed) {
     header.set_packed(item.value_bytes);
   }
+  header.set_fields_expire(handle.fields_expire);
   header.set_type(item.type);
   table_.put(handle.place, {header.view(), stored_});
   log_.note(handle.keyspace,
@@ -256,7 +276,7 @@ void Keys::touch(KeyHandle& handle, Stamp expires) {
 
 void Keys::put_expiring(const Table::Place& place, std::string_view record, Stamp before,
                         Stamp after) {
-  set_due(place.key(), before, after);
+  set_due(due_, place.key(), before, after);
   if (!place.found()) {
     count_if_bucket(place.key(), 1);
   }
@@ -273,7 +293,7 @@ void Keys::erase(std::string_view table_key, Change::Kind kind) {
   }
   const Table::Place place = table_.locate(table_key);
   ASSERT(place.found());
-  set_due(table_key, expiry_of(table_key, table_.record(place)), Stamp::never());
+  set_due(due_, table_key, expiry_of(table_key, table_.record(place)), Stamp::never());
   count_if_bucket(table_key, -1);
   table_.erase(place);
 }
@@ -296,18 +316,6 @@ void Keys::expire_first() {
   ASSERT(was_there);
 }
 
-void Keys::set_due(std::string_view table_key, Stamp before, Stamp after) {
-  if (before == after) {
-    return;
-  }
-  if (before != Stamp::never()) {
-    due_.remove(before, table_key);
-  }
-  if (after != Stamp::never()) {
-    due_.add(after, table_key);
-  }
-}
-
 // ---- derived data -------------------------------------------------------------------------------
 
 // Keyspace settings and index definitions are only ever added here. `sign` is never -1 for them,
@@ -317,12 +325,8 @@ bool Keys::derive(std::string_view key, std::string_view record, int64_t sign) {
   if (!parse_key(key, parts)) {
     return false;
   }
-  const auto derive_end = [&](Stamp end) {
-    if (sign > 0) {
-      set_due(key, Stamp::never(), end);
-    } else {
-      set_due(key, end, Stamp::never());
-    }
+  const auto derive_end = [&](Due& due, Stamp end) {
+    set_due(due, key, sign > 0 ? Stamp::never() : end, sign > 0 ? end : Stamp::never());
   };
   if (parts.kind >= RecordKind::kRow) {
     return rows_.derive(key, record, sign);
@@ -332,7 +336,7 @@ bool Keys::derive(std::string_view key, std::string_view record, int64_t sign) {
     if (!parse_bucket(record, bucket)) {
       return false;
     }
-    derive_end(bucket.end);
+    derive_end(due_, bucket.end);
     spaces_.count_bucket(key, sign);
     return true;
   }
@@ -341,7 +345,7 @@ bool Keys::derive(std::string_view key, std::string_view record, int64_t sign) {
     if (!parse_mark(record, mark)) {
       return false;
     }
-    derive_end(MUTANT(fences_forgotten_in_snapshot) ? Stamp() : mark.end);
+    derive_end(due_, MUTANT(fences_forgotten_in_snapshot) ? Stamp() : mark.end);
     return true;
   }
   if (parts.kind == RecordKind::kSpace) {
@@ -356,14 +360,16 @@ bool Keys::derive(std::string_view key, std::string_view record, int64_t sign) {
     return false;
   }
   if (!(MUTANT(undo_forgets_expiry) && sign < 0)) {
-    derive_end(found.item.expires);
+    derive_end(due_, found.item.expires);
   }
+  derive_end(fields_due_, found.fields_expire);
   spaces_.count(parts.keyspace, amount_of(parts.name, found, sign));
   return true;
 }
 
 void Keys::clear() {
   due_.clear();
+  fields_due_.clear();
   rows_.clear();
   spaces_.clear();
   indexes_.clear();
@@ -379,11 +385,23 @@ uint64_t Keys::digest() const {
   return revision.none() ? table_.digest() : table_.digest() + mix64(revision.value());
 }
 
+void Keys::check_field_ttls(std::string_view table_key, const KeyRecord& record) const {
+  Stamp earliest = Stamp::never();
+  if (record.item.type == redis::Type::kHash) {
+    redis::for_each_field_ttl(table_, head_of(record), [&](std::string_view, Stamp expires) {
+      earliest = std::min(earliest, expires);
+    });
+  }
+  ASSERT(earliest == record.fields_expire);
+  ASSERT(earliest == Stamp::never() || fields_due_.contains(earliest, table_key));
+}
+
 void Keys::check_invariants() const {
   table_.check_invariants();
   due_.check_invariants();
   std::map<KeyspaceId, Amount> counted;
   size_t ending = 0;
+  size_t with_field_ttls = 0;
   for (Table::Cursor at = table_.first(); at.valid(); at.next()) {
     const TableKeyParts parts = parts_of(at.key());
     const Stamp end = expiry_of(at.key(), at.record());
@@ -397,6 +415,8 @@ void Keys::check_invariants() const {
       const Item item = opened(record, unpacked);
       ASSERT(item.created <= item.modified && item.modified <= log_.revision());
       ASSERT(item.is_collection() || item.value.size() == item.value_bytes);
+      check_field_ttls(at.key(), record);
+      with_field_ttls += record.fields_expire == Stamp::never() ? 0 : 1;
       counted[parts.keyspace].add(amount_of(parts.name, record, 1));
     } else if (parts.kind == RecordKind::kSpace && !is_mark(parts)) {
       counted.try_emplace(parts.keyspace);
@@ -404,7 +424,7 @@ void Keys::check_invariants() const {
       ASSERT(!indexes_.of(parts.keyspace).empty() || !spaces_.lives(parts.keyspace));
     }
   }
-  ASSERT(ending == due_.size());
+  ASSERT(ending == due_.size() && with_field_ttls == fields_due_.size());
   ASSERT(log_.history().end() == log_.revision());
   spaces_.check_invariants(counted);
   rows_.check_invariants();

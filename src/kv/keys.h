@@ -6,6 +6,7 @@
 //   1. An expired key counts as missing: reads skip it, and a write removes it first (with a change
 //      of its own), so that nothing depends on when the leader's expiry command comes.
 //   2. due_ holds exactly the (expiry, table key) of all keys, buckets and fences that expire.
+//   3. fields_due_ holds exactly the (earliest expiry of a field, table key) of hashes with TTLs.
 #pragma once
 
 #include <cstdint>
@@ -81,7 +82,7 @@ class Keys {
   // times, but its views and its table position are invalid. REQUIRES: `value` does not point into
   // the table.
   void write(KeyHandle& handle, std::string_view value, Stamp expires,
-             redis::Type type = redis::Type::kString);
+             redis::Type type = redis::Type::kString, Stamp fields_expire = Stamp::never());
   // Removes the key, and resets the handle to that of a missing key. With `keeps_rows`, the
   // elements of a collection stay in the table, for RENAME. REQUIRES: the key exists.
   void remove(KeyHandle& handle, Change::Kind kind, bool keeps_rows = false);
@@ -128,22 +129,27 @@ class Keys {
   [[nodiscard]] uint64_t digest() const;
   [[nodiscard]] const Table& table() const { return table_; }
   [[nodiscard]] const Due& due() const { return due_; }
+  [[nodiscard]] const Due& fields_due() const { return fields_due_; }
   [[nodiscard]] const ChangeLog& log() const { return log_; }
   [[nodiscard]] const Spaces& spaces() const { return spaces_; }
   [[nodiscard]] const SecondaryIndexes& indexes() const { return indexes_; }
   // Checks the invariants of the table and of all data that is derived from it.
   void check_invariants() const;
   [[nodiscard]] bool wants_compaction() const {
-    return table_.wants_compaction() || due_.wants_compaction();
+    return table_.wants_compaction() || due_.wants_compaction() || fields_due_.wants_compaction();
   }
   void compact() {
     if (table_.wants_compaction()) {
       table_.compact();
-    } else {
+    } else if (due_.wants_compaction()) {
       due_.compact();
+    } else {
+      fields_due_.compact();
     }
   }
-  [[nodiscard]] size_t memory_bytes() const { return due_.memory_bytes() + stored_.capacity(); }
+  [[nodiscard]] size_t memory_bytes() const {
+    return due_.memory_bytes() + fields_due_.memory_bytes() + stored_.capacity();
+  }
 
  private:
   [[nodiscard]] bool locate(KeyHandle& handle);
@@ -151,7 +157,7 @@ class Keys {
   [[nodiscard]] bool packs(KeyspaceId keyspace, std::string_view value);
   [[nodiscard]] bool plan_entries(KeyHandle& handle, std::string_view value);
   void count_if_bucket(std::string_view table_key, int64_t sign);
-  void set_due(std::string_view table_key, Stamp before, Stamp after);
+  void check_field_ttls(std::string_view table_key, const KeyRecord& record) const;
 
   Table& table_;
   ChangeLog& log_;
@@ -164,6 +170,7 @@ class Keys {
   uint64_t steps_ = 0;
   std::string stored_;  // the value of the current write, if it is compressed or copied
   Due due_;
+  Due fields_due_;
 };
 
 }  // namespace quorate::kv

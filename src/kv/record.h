@@ -4,9 +4,10 @@
 //   table key = (keyspace number * 8 + kind) varint, name        kind: 0 key, 1 bucket, 2 space,
 //                                                                3 index, 4 row, 5 chore
 //   key       = flags u8, modified varint, modified - created varint, version varint,
-//               [expiry stamp, if flag 1], [value bytes varint, if flag 2], value. With flag 2 the
-//               value is compressed (kv/packed.h). The bits from 2 up hold the type; the value of
-//               a collection is its head.
+//               [expiry stamp, if flag 1], [value bytes varint, if flag 2], [the earliest expiry
+//               stamp of a hash's fields, if flag 32], value. With flag 2 the value is compressed
+//               (kv/packed.h). The bits 2 to 4 hold the type; the value of a collection is its
+//               head.
 //   row       = see redis/store.h. Rows and chores of all keyspaces are stored under keyspace 0.
 //   chore     = see kv/rows.h
 //   bucket    = expiry stamp, refill stamp, micro-tokens varint, remainder varint
@@ -137,9 +138,7 @@ class KeyHeader {
     append(modified - created);
     append(version);
     if (has_end) {
-      const auto micros = static_cast<uint64_t>(expires.micros());
-      std::memcpy(bytes_ + size_, &micros, sizeof(micros));
-      size_ += sizeof(micros);
+      append_stamp(expires);
     }
   }
 
@@ -147,6 +146,14 @@ class KeyHeader {
   void set_packed(uint64_t value_bytes) {
     bytes_[0] = static_cast<char>(bytes_[0] | kIsPacked);
     append(value_bytes);
+  }
+
+  // REQUIRES: the value is not compressed, unless the time is never().
+  void set_fields_expire(Stamp earliest) {
+    if (earliest != Stamp::never()) {
+      bytes_[0] = static_cast<char>(bytes_[0] | kHasFieldTtls);
+      append_stamp(earliest);
+    }
   }
 
   void set_type(redis::Type type) {
@@ -158,8 +165,14 @@ class KeyHeader {
   static constexpr char kHasEnd = 1;
   static constexpr char kIsPacked = 2;
   static constexpr int kTypeShift = 2;
+  static constexpr char kHasFieldTtls = 32;
 
  private:
+  void append_stamp(Stamp stamp) {
+    const auto micros = static_cast<uint64_t>(stamp.micros());
+    std::memcpy(bytes_ + size_, &micros, sizeof(micros));
+    size_ += sizeof(micros);
+  }
   void append(uint64_t value) {
     while (value >= 0x80) {
       bytes_[size_++] = static_cast<char>(value | 0x80);
@@ -179,6 +192,7 @@ struct KeyRecord {
   // The value exactly as stored: a plain or compressed string, or the head of a collection.
   std::string_view stored = {};
   bool is_packed = false;
+  Stamp fields_expire = Stamp::never();  // see redis::Key
   // The bytes that compression has saved.
   [[nodiscard]] int64_t saved() const {
     return is_packed ? static_cast<int64_t>(item.value_bytes - stored.size()) : 0;
@@ -200,13 +214,17 @@ struct KeyRecord {
   }
   record.is_packed = (flags & kIsPacked) != 0;
   const uint64_t value_bytes = record.is_packed ? reader.varint() : 0;
+  const bool has_field_ttls = (flags & KeyHeader::kHasFieldTtls) != 0;
+  record.fields_expire = has_field_ttls ? reader.stamp() : Stamp::never();
   record.stored = reader.rest();
   item.value = record.is_packed ? std::string_view() : record.stored;
   item.value_bytes = record.is_packed ? value_bytes : record.stored.size();
-  item.type = static_cast<redis::Type>(flags >> KeyHeader::kTypeShift);
+  item.type =
+      static_cast<redis::Type>((flags & ~KeyHeader::kHasFieldTtls) >> KeyHeader::kTypeShift);
   item.count = 0;
   const bool is_valid = reader.ok() && age <= item.modified.value() && item.found() &&
-                        item.value_bytes <= limits::kValueBytesMax;
+                        item.value_bytes <= limits::kValueBytesMax &&
+                        (!has_field_ttls || item.type == redis::Type::kHash);
   if (!item.is_collection()) {
     return is_valid && (!record.is_packed || record.stored.size() < value_bytes);
   }

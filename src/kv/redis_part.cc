@@ -281,6 +281,9 @@ Result<Ran> RedisPart::perform(const Run& run, redis::Session& session) {
   const bool is_only_here = session.store == nullptr || session.effects != nullptr;
   Ran ran{.held = conditions_hold(run, session.now) &&
                   !(is_only_here && may_have_come_and_gone(run, keys_.log().history()))};
+  if (run.level >= redis::kLevel1.number() && session.store != nullptr) {
+    ran.first_revision = log_.revision().next();
+  }
   const bool is_atomic = run.kind == Run::Kind::kAtomic;
   const uint64_t work_max =
       keys_.work() + (is_atomic ? limits::kKvWorkBytesMax : kPipelineWorkBytes);
@@ -454,6 +457,7 @@ RedisStore::OwnKeyHandle::OwnKeyHandle(RedisStore& store, redis::Address at)
 redis::Key RedisStore::find(redis::Address at, bool with_value) const {
   const KeyRecord record = keys_.read(keyspace_of(parent_, at.db), at.key, now_);
   redis::Key key = record.item.as_redis_key();
+  key.fields_expire = record.fields_expire;
   if (!record.is_packed) {
     key.value = record.stored;
   } else {
@@ -474,7 +478,7 @@ Status RedisStore::put(redis::Address at, const redis::Key& key) {
     RETURN_IF_ERROR(
         keys_.indexes().check_unique(handle.keyspace, handle.name, part_.copied_, now_));
   }
-  keys_.write(handle, part_.copied_, key.expires, key.type);
+  keys_.write(handle, part_.copied_, key.expires, key.type, key.fields_expire);
   return Status::success();
 }
 
@@ -862,6 +866,35 @@ std::string RedisPart::choose_victims(KeyspaceId parent, uint64_t excess, Stamp 
   return bytes;
 }
 
+// ---- expired fields of hashes -------------------------------------------------------------------
+
+// Returns an encoded Run that removes expired fields from hashes of one database, or an empty
+// string. The hashes of a dropped keyspace are left to its cleanup.
+std::string RedisPart::expire_fields_command(Stamp now) const {
+  constexpr size_t kHashesMax = 256;
+  std::optional<KeyspaceId> database;
+  std::string commands;
+  size_t seen = 0;
+  (void)keys_.fields_due().walk(now, [&](Stamp, std::string_view table_key) {
+    const TableKeyParts parts = parts_of(table_key);
+    if (database.value_or(parts.keyspace) == parts.keyspace &&
+        keys_.spaces().lives(parent_keyspace(parts.keyspace))) {
+      database = parts.keyspace;
+      redis::append_command(std::array{redis::kExpireFieldsCommand, parts.name}, commands);
+    }
+    return ++seen < kHashesMax;
+  });
+  std::string bytes;
+  if (database.has_value()) {
+    kv::encode(Run{.keyspace = parent_keyspace(*database),
+                   .db = db_of(*database),
+                   .commands = commands,
+                   .level = redis::kLevel1.number()},
+               bytes);
+  }
+  return bytes;
+}
+
 // ---- scheduling of background work --------------------------------------------------------------
 
 // Returns when due_step() should be called next. A subscribed node (a listener) is removed when its
@@ -870,9 +903,9 @@ std::string RedisPart::choose_victims(KeyspaceId parent, uint64_t excess, Stamp 
 Stamp RedisPart::next_due() const {
   const bool has_work = rows_.has_garbage() || !rows_.listeners().empty() || is_eviction_due();
   const std::optional<Eviction::Goal>& goal = rows_.eviction().goal();
-  return has_work
-             ? Stamp()
-             : std::min(rows_.next_pop_expiry(), goal.has_value() ? goal->end : Stamp::never());
+  return has_work ? Stamp()
+                  : std::min({rows_.next_pop_expiry(), keys_.fields_due().next(),
+                              goal.has_value() ? goal->end : Stamp::never()});
 }
 
 DueStep RedisPart::due_step(Stamp now, const Heard& heard, uint64_t sweep_items) const {
@@ -909,6 +942,11 @@ DueStep RedisPart::due_step(Stamp now, const Heard& heard, uint64_t sweep_items)
       step.command.empty() && excess > 0 && !rows_.has_garbage()) {
     const KeyspaceId parent = choose_keyspace(seed_at(log_.revision(), now));
     step = {choose_victims(parent, excess, now), kEvictionRetryPause};
+  }
+  if (const Stamp next = keys_.fields_due().next(); next > now) {
+    step.pause = std::min(now + step.pause, next) - now;
+  } else if (step.command.empty()) {
+    step.command = expire_fields_command(now);
   }
   if (step.command.empty() && rows_.has_garbage()) {
     kv::encode(Command(Sweep{sweep_items}), step.command);

@@ -90,6 +90,7 @@ class RedisPart final : private Keys::Publisher {
   void add_unacked_pop(const Run& run, redis::Db db, std::string_view command);
   void give_back(const Rows::UnackedPop& unacked, const ApplyContext& context);
   uint64_t publish(redis::Event event, std::string_view name, const KeyHandle& handle) override;
+  [[nodiscard]] std::string expire_fields_command(Stamp now) const;
   [[nodiscard]] bool must_evict(KeyspaceId parent) const;
   // The nominal bytes that must be evicted to reach the goal; zero if no key may be evicted.
   [[nodiscard]] uint64_t bytes_over_goal() const;

@@ -147,7 +147,7 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   Answer run(const V& command, const ApplyContext& context);
   // The memory of the records, which is roughly proportional to their nominal size.
   [[nodiscard]] uint64_t record_memory_bytes() const {
-    return table_.used_bytes() + keys_.due().used_bytes();
+    return table_.used_bytes() + keys_.due().used_bytes() + keys_.fields_due().used_bytes();
   }
   bool on_header(std::string_view header) override;
   bool on_restored(std::string_view key, std::string_view record) override {

@@ -428,6 +428,7 @@ void Call::copy(Address source, Address target) {
   to.count = from.count;
   to.fields = from.fields;
   to.expires = from.expires;
+  to.fields_expire = from.fields_expire;
   to.save();
 }
 

@@ -89,6 +89,15 @@ bool has_all_rows(const state::Table& table, const Head& head) {
   return bytes >= head.bytes;
 }
 
+void for_each_field_ttl(const state::Table& table, const Head& head,
+                        const std::function<void(std::string_view field, Stamp expires)>& visit) {
+  const std::string prefix = rows_prefix(head.id).append(kFieldTtlTag);
+  for (auto at = table.at_or_after(prefix); at.valid() && at.key().starts_with(prefix); at.next()) {
+    visit(at.key().substr(prefix.size()),
+          Stamp::from_millis(static_cast<int64_t>(read_big_endian(at.record()))));
+  }
+}
+
 // ---- collections --------------------------------------------------------------------------------
 
 Collection::Collection(Call& call, Address at, Type type, Open open)
@@ -107,6 +116,7 @@ Collection::Collection(Call& call, Address at, Type type, Open open)
     allocate(fields.size());
     call.maybe_yield(fields.size() / 256);
     expires = key.expires;
+    fields_expire = key.fields_expire;
   }
   prefix_ = rows_prefix(id_);
 }
@@ -114,6 +124,11 @@ Collection::Collection(Call& call, Address at, Type type, Open open)
 void Collection::allocate(uint64_t bytes) {
   allocated_bytes_ += bytes;
   call_.allocate(bytes);
+}
+
+void Collection::forget_rows() {
+  id_ = bytes_ = 0;
+  prefix_ = rows_prefix(id_);
 }
 
 size_t Collection::score_bytes() const { return type_ == Type::kSortedSet ? Score::kBytes : 0; }
@@ -127,15 +142,15 @@ bool Collection::save() {
     std::string value;
     value.reserve(fields.size() + 3 * sizeof(uint64_t));
     append_head({id_, count, bytes_, fields}, value);
-    call_.put(at_, {.type = type_, .value = value, .expires = expires});
+    call_.put(at_,
+              {.type = type_, .value = value, .expires = expires, .fields_expire = fields_expire});
   }
   if (!stays) {
     call_.remove(at_);
-    id_ = bytes_ = 0;
+    forget_rows();
     fields.clear();
     forget_decoded_rows();
-    prefix_ = rows_prefix(id_);
-    expires = Stamp::never();
+    expires = fields_expire = Stamp::never();
   }
   found_ = stays;
   return stays;

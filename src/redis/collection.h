@@ -9,6 +9,7 @@
 
 #include <array>
 #include <cstdint>
+#include <functional>
 #include <memory>
 #include <optional>
 #include <string>
@@ -135,12 +136,15 @@ class Collection {
   uint64_t count = 0;  // the number of elements, maintained by the subclass
   std::string fields;  // the type-specific part of the head
   Stamp expires = Stamp::never();
+  Stamp fields_expire = Stamp::never();  // see Key::fields_expire
 
  protected:
   [[nodiscard]] Call& call() const { return call_; }
   // True once the collection has stored an element in a separate table record (a row). It stays
   // true if the rows are erased again.
   [[nodiscard]] bool has_rows() const { return id_ != 0; }
+  // Makes the head that of a collection which never had a row. REQUIRES: it has no rows now.
+  void forget_rows();
   // The size of a member's score: 0 unless this is a sorted set.
   [[nodiscard]] size_t score_bytes() const;
   // Drops the cached decoded form of a compact set. Call it after each change of `fields`.
@@ -167,6 +171,14 @@ class Collection {
 // Checks a collection for corruption: returns false if its rows in the table add up to fewer bytes
 // than its head has recorded.
 [[nodiscard]] bool has_all_rows(const state::Table& table, const Head& head);
+
+// The tags of the rows for the TTLs of a hash's fields; see plain/hash.h.
+inline constexpr std::string_view kFieldTtlTag = "t";
+inline constexpr std::string_view kExpiryOrderTag = "e";
+// Visits the fields of a stored hash that have a TTL, in the order of their names. That includes
+// the fields that have expired and are not removed yet.
+void for_each_field_ttl(const state::Table& table, const Head& head,
+                        const std::function<void(std::string_view field, Stamp expires)>& visit);
 
 // Big-endian numbers sort bytewise in numeric order.
 void append_big_endian(uint64_t number, std::string& out, size_t bytes = sizeof(uint64_t));

@@ -23,9 +23,9 @@ class Directory {
   Directory() {
     for (const std::span<const Command> family :
          {string_commands(), key_commands(), bit_commands(), hyperloglog_commands(),
-          hash_commands(), set_commands(), sort_commands(), list_commands(), sorted_set_commands(),
-          geo_commands(), stream_commands(), script_commands(), message_commands(),
-          server_commands(), versioned_commands()}) {
+          hash_commands(), hash_ttl_commands(), set_commands(), sort_commands(), list_commands(),
+          sorted_set_commands(), geo_commands(), stream_commands(), script_commands(),
+          message_commands(), server_commands(), versioned_commands()}) {
       for (const Command& command : family) {
         const size_t slot = slot_of(command.name);
         ASSERT(slots_[slot] == nullptr, "two commands have one name");

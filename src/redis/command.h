@@ -162,6 +162,12 @@ class Level {
 };
 // A level is frozen once it is released: a new command or option needs the next one.
 inline constexpr Level kLevel0{0};
+inline constexpr Level kLevel1{1};
+
+// The version of Redis whose commands we have at a format level. Clients choose commands by it.
+[[nodiscard]] constexpr std::string_view version_at(uint8_t level) {
+  return level < kLevel1.number() ? "7.0.15" : "7.4.0";
+}
 
 struct Command {
   std::string_view name;  // lower case

@@ -14,6 +14,7 @@ namespace quorate::redis {
 [[nodiscard]] std::span<const Command> bit_commands();
 [[nodiscard]] std::span<const Command> hyperloglog_commands();
 [[nodiscard]] std::span<const Command> hash_commands();
+[[nodiscard]] std::span<const Command> hash_ttl_commands();
 [[nodiscard]] std::span<const Command> set_commands();
 [[nodiscard]] std::span<const Command> sort_commands();
 [[nodiscard]] std::span<const Command> list_commands();

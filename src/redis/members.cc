@@ -120,6 +120,8 @@ ScanOptions scan_options(Call& call, size_t at, bool has_type) {
       options.count = static_cast<uint64_t>(count);
     } else if (call.is(at, "match")) {
       options.pattern = Pattern(call, call[at + 1]);
+    } else if (call.command.name == "hscan" && call.is(at, "novalues", kLevel1)) {
+      --at;  // this option has no value
     } else {
       Call::require(has_type && call.is(at, "type"), kSyntaxError);
       options.type = call[at + 1];
@@ -136,10 +138,10 @@ bool is_packed(Collection& collection) {
   return fits;
 }
 
-void scan_members(Call& call, Collection& collection, size_t each, const WriteMember& write) {
+void scan_members(Call& call, Collection& collection, const WriteScanned& write) {
   const uint64_t cursor = scan_cursor(call, 2);
   const ScanOptions options = scan_options(call, collection.found() ? 3 : call.size(), false);
-  const bool is_set = each == 1;  // Redis 7.0 never stores a set as a listpack
+  const bool is_set = call.command.name == "sscan";  // Redis 7.0 never stores a set as a listpack
   const uint64_t max = !is_set && is_packed(collection) ? kPackedCountMax : options.count;
   const Rows rows = collection.rows(kMemberTag);
   std::string begin;
@@ -157,8 +159,7 @@ void scan_members(Call& call, Collection& collection, size_t each, const WriteMe
   for (Rows::Cursor at = rows.at_rank(first);
        at.valid() && read_big_endian(at.name(), sizeof(uint32_t)) < end; at.next()) {
     if (options.pattern.matches(member_of(at.name()))) {
-      write(member_of(at.name()), at.value());
-      count += each;
+      count += write(member_of(at.name()), at.value());
     }
   }
   call.reply.array_since(mark, count);

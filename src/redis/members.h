@@ -77,7 +77,8 @@ struct ScanOptions {
   uint64_t count = 10;
   std::optional<std::string_view> type = {};
 };
-// Reads MATCH and COUNT from this position on, and TYPE if it is allowed.
+// Reads MATCH and COUNT from this position on, and TYPE if it is allowed. It skips the NOVALUES
+// of HSCAN.
 [[nodiscard]] ScanOptions scan_options(Call& call, size_t at, bool has_type);
 
 // True if the collection is small enough for Redis to store it as a listpack. Redis scans such a
@@ -85,10 +86,11 @@ struct ScanOptions {
 [[nodiscard]] bool is_packed(Collection& collection);
 inline constexpr size_t kPackedBytesMax = 64;
 
-// scan_members() writes the whole reply of SSCAN, HSCAN or ZSCAN. It calls `write` for each member,
-// which must append `each` reply elements: 1 for a set, and 2 for a hash or sorted set.
 using WriteMember = std::function<void(std::string_view member, std::string_view value)>;
-void scan_members(Call& call, Collection& collection, size_t each, const WriteMember& write);
+// scan_members() writes the whole reply of SSCAN, HSCAN or ZSCAN. It calls `write` for each member,
+// which returns the number of reply elements that it has appended.
+using WriteScanned = std::function<size_t(std::string_view member, std::string_view value)>;
+void scan_members(Call& call, Collection& collection, const WriteScanned& write);
 
 // Chooses elements for SRANDMEMBER and its relatives. Returns `count` distinct random positions
 // (ranks) below `size`, or all positions in order if count >= size. A negative count returns

@@ -64,14 +64,19 @@ struct Key {
   Type type = Type::kString;
   std::string_view value = {};  // valid until the next change, or the next key that is looked up
   Stamp expires = Stamp::never();
-  // View::find() sets the following fields, and Store::put() ignores them.
+  // View::find() sets the next six fields, and Store::put() ignores them.
   uint64_t version = 0;   // the number of changes since the key was created
   uint64_t created = 0;   // the revision at which the key was created
   uint64_t modified = 0;  // the revision of the last change
   uint64_t bytes = 0;     // the size of a string, or of a collection with all its rows
   uint64_t count = 0;     // the elements of a collection
   bool was_decompressed = false;
+  // In a hash: the earliest expiry time of a field. Store::put() stores it.
+  Stamp fields_expire = Stamp::never();
 };
+
+// The internal command that removes the expired fields of the hash in its argument.
+inline constexpr std::string_view kExpireFieldsCommand = "_hexpired";
 
 // The latest expiry time of a key: the last second of the year 9999.
 inline constexpr int64_t kExpiryMillisMax = 253'402'300'799'000;

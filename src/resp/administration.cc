@@ -29,29 +29,54 @@ void run_debug(Client&, Arguments, Reply& reply) {
   reply.error("ERR DEBUG is not supported, because it could stop a node of the cluster");
 }
 
-// Every acknowledged write is already on the disks of a majority, so WAIT returns at once. It
-// reports how many followers are sure to have each write: a majority without the leader, in the
-// group with the fewest replicas.
-void run_wait(Client& client, Arguments arguments, Reply& reply) {
-  int64_t wanted = 0;
-  int64_t timeout = 0;
-  if (!parse_integer(arguments[1], wanted)) {
-    reply.error(kNotAnInteger);
-    return;
-  }
-  if (!parse_integer(arguments[2], timeout)) {
-    reply.error("ERR timeout is not an integer or out of range");
-    return;
-  }
-  if (timeout < 0) {
-    reply.error("ERR timeout is negative");
-    return;
-  }
+// Returns how many followers are sure to have each acknowledged write: a majority without the
+// leader, in the group with the fewest replicas.
+int64_t followers_with_writes(Client& client) {
   size_t least = SIZE_MAX;
   for (const SlotsView& slots : client.context().topology.view().slots) {
     least = std::min(least, (slots.others.size() + 1) / 2);
   }
-  reply.integer(least == SIZE_MAX ? 0 : static_cast<int64_t>(least));
+  return least == SIZE_MAX ? 0 : static_cast<int64_t>(least);
+}
+
+std::string_view wait_timeout_error(std::string_view word) {
+  int64_t timeout = 0;
+  if (!parse_integer(word, timeout)) {
+    return "ERR timeout is not an integer or out of range";
+  }
+  return timeout < 0 ? "ERR timeout is negative" : "";
+}
+
+// Every acknowledged write is already on the disks of a majority, so WAIT returns at once.
+void run_wait(Client& client, Arguments arguments, Reply& reply) {
+  if (int64_t wanted = 0; !parse_integer(arguments[1], wanted)) {
+    reply.error(kNotAnInteger);
+  } else if (const std::string_view error = wait_timeout_error(arguments[2]); !error.empty()) {
+    reply.error(error);
+  } else {
+    reply.integer(followers_with_writes(client));
+  }
+}
+
+// So does WAITAOF. Its two numbers add up to the majority that has synced the write.
+void run_waitaof(Client& client, Arguments arguments, Reply& reply) {
+  int64_t local = 0;
+  int64_t followers = 0;
+  if (!parse_integer(arguments[1], local)) {
+    reply.error(kNotAnInteger);
+  } else if (local < 0 || local > 1) {
+    reply.error("ERR value is out of range, value must between 0 and 1");
+  } else if (!parse_integer(arguments[2], followers) || followers < 0) {
+    reply.error(redis::kNotPositive);
+  } else if (const std::string_view error = wait_timeout_error(arguments[3]); !error.empty()) {
+    reply.error(error);
+  } else if (!client.context().syncs_writes) {
+    reply.error("ERR WAITAOF cannot be used unless storage.sync is always");
+  } else {
+    reply.array(2);
+    reply.integer(1);
+    reply.integer(followers_with_writes(client));
+  }
 }
 
 // ---- CONFIG -------------------------------------------------------------------------------------
@@ -422,6 +447,9 @@ constexpr Row kAdministrationCommands[] = {
      "Always returns master, because every node accepts writes.", run_role},
     {"wait", 3, kNoScript, 0, 0, 0, "generic", "3.0.0",
      "Returns the number of followers that are sure to store an acknowledged write.", run_wait},
+    {"waitaof", 4, kNoScript, 0, 0, 0, "generic", "7.2.0",
+     "Returns the numbers of leaders and followers that are sure to have synced a write.",
+     run_waitaof},
     {"lastsave", 1, kFast | kAnyTime, 0, 0, 0, "server", "1.0.0",
      "Returns the current time, because every acknowledged write is on disk.", run_lastsave},
     {"slowlog", -2, kAnyTime, 0, 0, 0, "server", "2.2.12", "A container for slow log commands.",

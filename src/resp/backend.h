@@ -43,6 +43,13 @@ class Alive {
 };
 
 struct Backend {
+  // The revisions of the changes that one request has made in a group.
+  struct Write {
+    GroupId group;
+    Revision first;
+    Revision last;
+  };
+
   // Runs the callback after the delay, unless it is cancelled or the Backend is destroyed first.
   env::TimerId run_after(Duration delay, UniqueFunction<void()> callback) {
     return timer.start(clock.now() + delay, lifetime.guard(std::move(callback)));
@@ -62,6 +69,8 @@ struct Backend {
   // Called when subscribers were disconnected because they would have missed messages. May be
   // empty.
   std::function<void(size_t count, std::string_view why)> on_subscribers_dropped = {};
+  // Called before the reply of a connection's write is sent, for NOLOOP. May be empty.
+  std::function<void(uint64_t connection, const Write& write)> on_written = {};
   uint64_t random_state = 0;
   redis::Lookups lookups = {};  // keyspace_hits and keyspace_misses of INFO
   Alive lifetime = {};

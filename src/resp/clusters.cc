@@ -221,6 +221,8 @@ constexpr Row kClusterRows[] = {
     {"info", 2, kEvenStale, 0, 0, 0, "cluster", "3.0.0", "Returns the state of the cluster.",
      run_cluster_info},
     {"myid", 2, kEvenStale, 0, 0, 0, "cluster", "3.0.0", "Returns the id of this node.", run_myid},
+    {"myshardid", 2, kEvenStale, 0, 0, 0, "cluster", "7.2.0",
+     "Returns the id of this node's shard, which is that of the node.", run_myid},
     {"keyslot", 3, kEvenStale, 0, 0, 0, "cluster", "3.0.0", "Returns the slot of a key.",
      run_keyslot},
     {"countkeysinslot", 3, kEvenStale, 0, 0, 0, "cluster", "3.0.0", "Counts the keys of a slot.",

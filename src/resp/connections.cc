@@ -148,7 +148,7 @@ std::string parse_hello(Arguments arguments, Hello& hello) {
 void write_hello(Client& client, Reply& reply) {
   reply.map(7);
   reply.field("server", "redis");
-  reply.field("version", kRedisVersion);
+  reply.field("version", redis::version_at(client.context().active_level()));
   reply.field("proto", reply.protocol());
   reply.field("id", client.connection().id());
   reply.field("mode", client.context().is_cluster(client.keyspace()) ? "cluster" : "standalone");
@@ -356,13 +356,15 @@ struct KillFilter {
   std::optional<std::string_view> local;
   std::optional<std::string_view> user;
   std::optional<std::string_view> type;
+  std::optional<Instant> connected_by;  // from MAXAGE
   bool skip_me = true;
 
   [[nodiscard]] bool takes(Connection& connection) const {
     return has_type(connection, type) && (!id || *id == connection.id()) &&
            (!address || *address == connection.peer()) &&
            (!local || *local == local_address(connection)) &&
-           (!user || *user == user_of(connection));
+           (!user || *user == user_of(connection)) &&
+           (!connected_by || connection.since() <= *connected_by);
   }
 };
 
@@ -392,6 +394,16 @@ std::string parse_filter(Client& client, Arguments words, KillFilter& filter) {
       filter.type = value;
     } else if (is_word(words[at], "user")) {
       filter.user = value;
+    } else if (is_word(words[at], "maxage")) {
+      int64_t seconds = 0;
+      if (!parse_integer(value, seconds)) {
+        return "ERR maxage is not an integer or out of range";
+      }
+      if (seconds < 1) {
+        return "ERR maxage should be greater than 0";
+      }
+      filter.connected_by =
+          client.context().clock.now() - Duration::seconds(std::min<int64_t>(seconds, INT32_MAX));
     } else if (is_word(words[at], "skipme") && (is_word(value, "yes") || is_word(value, "no"))) {
       filter.skip_me = is_word(value, "yes");
     } else {

@@ -84,7 +84,11 @@ struct Context : Backend {
         services(parts.services),
         topology(parts.topology),
         server(parts.server),
-        table(parts.table) {}
+        table(parts.table) {
+    on_written = [this](uint64_t connection, const Write& write) {
+      tracking.note_write(connection, write);
+    };
+  }
 
   // A keyspace with one partition behaves like a single Redis, any other like a Redis Cluster.
   [[nodiscard]] bool is_cluster(kv::KeyspaceId keyspace) const {
@@ -121,6 +125,7 @@ struct Context : Backend {
   // The values that CONFIG SET has given to Redis settings which have no effect here.
   std::map<std::string_view, int64_t> ignored_settings;
   SetMemoryLimit set_memory_limit;  // empty if the limit is fixed
+  bool syncs_writes = true;         // false if writes are acknowledged before they are synced
 
   // The remaining fields are for INFO and CLIENT LIST.
   std::string version = "0";

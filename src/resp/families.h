@@ -14,10 +14,6 @@ namespace quorate::resp {
 
 struct Context;
 
-// The version of Redis whose commands and replies we implement. Clients choose their commands by
-// it.
-inline constexpr std::string_view kRedisVersion = "7.0.15";
-
 // Returns the commands of all the functions below. The server adds the commands of the other
 // services, such as locks and queues, to this list.
 [[nodiscard]] std::vector<std::span<const Row>> core_families();

@@ -15,6 +15,7 @@ Frontend::Frontend(const Parts& parts, Options options)
                 server_, table_}) {
   context_.version = std::move(options.version);
   context_.process = options.process;
+  context_.syncs_writes = options.syncs_writes;
   context_.process_stats = std::move(options.process_stats);
   context_.set_memory_limit = std::move(options.set_memory_limit);
   context_.on_subscribers_dropped = std::move(options.on_subscribers_dropped);

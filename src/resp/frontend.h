@@ -32,6 +32,7 @@ class Frontend {
     listener::Gate* gate = nullptr;  // null if access control is off
     std::string version;
     uint64_t process = 0;
+    bool syncs_writes = true;                          // for WAITAOF
     std::function<ProcessStats()> process_stats = {};  // for INFO; may be empty
     SetMemoryLimit set_memory_limit = {};              // for CONFIG SET; may be empty
     // Reports subscribers that were disconnected because they would have missed messages.

@@ -175,6 +175,7 @@ bool Pipeline::send_as_put(SessionId session) {
                          if (!written.ok()) {
                            return on_failure(written.status());
                          }
+                         note_write(written->revision, written->revision);
                          connection_.finish(sent_.tickets.front(),
                                             [](Reply& reply) { reply.ok(); });
                          end_batch(written.status(), {});
@@ -189,7 +190,14 @@ void Pipeline::send_later(Duration pause) {
 
 // ---- answers ------------------------------------------------------------------------------------
 
+void Pipeline::note_write(Revision first, Revision last) {
+  if (backend_.on_written && !first.none() && first <= last) {
+    backend_.on_written(connection_.id(), {group_, first, last});
+  }
+}
+
 void Pipeline::on_answer(const kv::Ran& ran) {
+  note_write(ran.first_revision, ran.revision);
   for (const std::string_view name : ran.destructive) {
     scope_.audit(std::string(name) + " " + scope_.keyspace_name() + " in a script", "asked");
   }

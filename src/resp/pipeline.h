@@ -87,6 +87,7 @@ class Pipeline {
   void send();
   [[nodiscard]] bool send_as_put(SessionId session);
   void send_later(Duration pause);
+  void note_write(Revision first, Revision last);
   void on_answer(const kv::Ran& ran);
   void on_failure(const Status& status);
   void deliver(const kv::Ran& ran);

@@ -421,6 +421,7 @@ Status Assembly::open_resp() {
   options.server.idle_timeout = config_.resp_idle_timeout;
   options.server.at_end_of_turn = at_end_of_turn();
   options.version = kVersion;
+  options.syncs_writes = sync_policy(config_.sync) == wal::SyncPolicy::kAlways;
   options.process = static_cast<uint64_t>(getpid());
   options.process_stats = [this] {
     const os::ProcessUsage usage = os::process_usage();

@@ -50,7 +50,7 @@ inline constexpr ServiceId kFenceIssuer = ServiceId::kLock;
 //     only rises when the operator finalizes an upgrade. Until then any node can be downgraded;
 //   - if a replica gets an entry above its own level, it stops applying its group instead of
 //     skipping the entry and differing from the others from then on.
-inline constexpr uint8_t kFormatLevel = 0;
+inline constexpr uint8_t kFormatLevel = 1;
 
 // Returns the message for a request that needs a format level above the active one. `what` names
 // the request.

@@ -117,7 +117,8 @@ SORTED_SETS = ({
     "SADD key member ...",
     "ZREM key member ...",
     "ZCARD key",
-    "( ZSCORE | ZRANK | ZREVRANK ) key member",
+    "ZSCORE key member",
+    "! ( ZRANK | ZREVRANK ) key member",  # Redis 7.0 has another error for a further word
     "ZMSCORE key member ...",
     "( ZRANGE | ZREVRANGE ) key index index [ REV ] [ WITHSCORES ]",
     "ZRANGE key index index LIMIT count count",
@@ -147,7 +148,8 @@ LARGE_SORTED_SETS = ({
     "rank": lambda chance: chance.randint(-200, 200),
 }, [
     "! ZADD key pairs",
-    "( ZRANK | ZREVRANK | ZREM ) key member",
+    "! ( ZRANK | ZREVRANK ) key member",
+    "ZREM key member",
     "ZRANGE key ( rank rank | member member BYSCORE LIMIT count count ) [ REV ]",
     "ZCOUNT key member member",
     "! ( ZREMRANGEBYRANK key rank rank | ZREMRANGEBYSCORE key member member )",

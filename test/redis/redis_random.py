@@ -26,6 +26,7 @@ import argparse
 import collections
 import contextlib
 import importlib
+import math
 import pathlib
 import random
 import shutil
@@ -125,10 +126,13 @@ def repeated(part, counts):
     return append
 
 
-def load_families():
+def load_families(version=(math.inf,)):
+    """Leaves out the modules whose REDIS_MIN is above this version of Redis."""
     families, contents = {}, {}
     for path in sorted(pathlib.Path(__file__).parent.glob("redis_families*.py")):
         module = importlib.import_module(path.stem)
+        if getattr(module, "REDIS_MIN", ()) > version:
+            continue
         for name, (pools, entries) in module.FAMILIES.items():
             families[name] = [Step(entry, pools) for entry in entries]
         for kind, entries in getattr(module, "CONTENTS", {}).items():
@@ -202,12 +206,18 @@ class Connection:
         return parsed(self.receive())
 
 
+def version_at(port):
+    connection = Connection(port)
+    with connection.socket:
+        return tuple(map(int, connection.ask("HELLO 2")[3].split(b".")))
+
+
 # ---- the comparison -----------------------------------------------------------------------------
 
 class Comparison:
     def __init__(self, ports, seed, names=None, with_events=True):
         """`ports` has the ports of Quorate and of Redis. Both servers are flushed."""
-        families, self.contents = load_families()
+        families, self.contents = load_families(version_at(ports[1]))
         self.families = [families[name] for name in names or families]
         self.chance = random.Random(seed)
         self.servers = [Connection(port) for port in ports]
@@ -338,12 +348,12 @@ class Comparison:
 
 
 @contextlib.contextmanager
-def real_redis(directory):
+def real_redis(directory, program=None):
     """Yields a Redis's port. In Debian's redis-tools, redis-check-rdb is also the server."""
     port = free_port()
     words = ["redis-server", "--port", str(port), "--bind", "127.0.0.1", "--save", "",
              "--dir", str(directory)]
-    with subprocess.Popen(words, executable=shutil.which("redis-check-rdb"),
+    with subprocess.Popen(words, executable=program or shutil.which("redis-check-rdb"),
                           stdout=subprocess.DEVNULL, env={"LC_ALL": "C"}) as server:
         try:
             while server.poll() is None:
@@ -363,6 +373,7 @@ def main():
     parser.add_argument("--family", action="append", choices=load_families()[0])
     parser.add_argument("--port", type=int, help="of a node that runs already; it loses all keys")
     parser.add_argument("--no-events", action="store_true", help="do not compare notifications")
+    parser.add_argument("--redis", help="the program of another Redis than Debian's")
     options = parser.parse_args()
     with contextlib.ExitStack() as stack:
         directory = stack.enter_context(tempfile.TemporaryDirectory())
@@ -370,7 +381,7 @@ def main():
         if not port:
             cluster = stack.enter_context(Cluster(directory, count=1, settings=ONE_GROUP))
             port = cluster.start().nodes[1].resp
-        ports = (port, stack.enter_context(real_redis(directory)))
+        ports = (port, stack.enter_context(real_redis(directory, options.redis)))
         begun = time.monotonic()
         count = Comparison(ports, options.seed, options.family,
                            not options.no_events).run(options.count)

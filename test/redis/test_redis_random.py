@@ -1,10 +1,16 @@
 # SPDX-License-Identifier: Apache-2.0
 """Redis and a cluster get the same random commands; their replies, notifications and keys agree."""
+import os
+import pathlib
 import random
+import shutil
+import subprocess
+import sys
 
 import pytest
 
 from cluster import Cluster
+from redis_families_newer import FAMILIES as NEWER
 from redis_random import ONE_GROUP, Comparison, load_families, real_redis
 
 
@@ -16,8 +22,20 @@ def ports(tmp_path_factory):
         cluster.wait_healthy()  # which compares the replicas
 
 
-@pytest.mark.parametrize("family", [*load_families()[0], "all"])
+@pytest.mark.parametrize("family", [*load_families((7, 0))[0], "all"])
 def test_random_commands_agree_with_redis(ports, family, rounds):
     """CI runs one round of each family, which is about a thousand commands."""
     names = None if family == "all" else [family]
     Comparison(ports, random.getrandbits(32), names).run(rounds(50_000))
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("family", NEWER)
+def test_the_commands_after_redis_7_0_agree_with_a_current_redis(ports, family, tmp_path):
+    peers = pathlib.Path(__file__).resolve().parents[2] / "bench/peers.py"
+    path = subprocess.run([sys.executable, peers, "redis"], stdout=subprocess.PIPE, text=True,
+                          check=True).stdout.strip()
+    if path == os.environ["PATH"]:
+        pytest.skip("a current Redis cannot be fetched without micromamba")
+    with real_redis(tmp_path, shutil.which("redis-server", path=path)) as port:
+        Comparison((ports[0], port), random.getrandbits(32), [family]).run(50_000)

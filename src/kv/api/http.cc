@@ -1091,11 +1091,12 @@ struct Browsing {
 // The commands that /v1/kv:commands accepts. Each has at most one key, so it is easy to route. None
 // of them blocks or runs a script.
 constexpr std::string_view kCopyingCommands[] = {
-    "del",    "exists",   "get",       "hscan",       "hset",          "lrange",
-    "rpush",  "sadd",     "set",       "sscan",       "time",          "type",
-    "pttl",   "xadd",     "xclaim",    "xdel",        "xgroup",        "xinfo",
-    "xrange", "xsetid",   "xtrim",     "zadd",        "function list", "function load",
-    "zrange", "xpending", "pexpireat", "pexpiretime", "script load",   "config set"};
+    "del",        "exists",      "get",       "hscan",       "hset",          "lrange",
+    "rpush",      "sadd",        "set",       "sscan",       "time",          "type",
+    "pttl",       "xadd",        "xclaim",    "xdel",        "xgroup",        "xinfo",
+    "xrange",     "xsetid",      "xtrim",     "zadd",        "function list", "function load",
+    "zrange",     "xpending",    "pexpireat", "pexpiretime", "script load",   "config set",
+    "hpexpireat", "hpexpiretime"};
 
 bool is_for_copying(redis::Arguments words) {
   const std::string name = lower_case(words[0]);

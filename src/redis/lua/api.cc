@@ -24,7 +24,7 @@ constexpr std::string_view kConnectionCommands[] = {
     "psubscribe", "psync",      "quit",      "punsubscribe", "readonly", "readwrite",
     "replicaof",  "reset",      "role",      "save",         "shutdown", "slaveof",
     "slowlog",    "ssubscribe", "subscribe", "sunsubscribe", "sync",     "unsubscribe",
-    "unwatch",    "wait",       "watch"};
+    "unwatch",    "wait",       "waitaof",   "watch"};
 
 // Replaces the value on top of the Lua stack by the table {name = value}.
 int wrap(lua_State* lua, const char* name) {
@@ -295,7 +295,8 @@ int call_command(lua_State* lua) {
   job.text.clear();
   Reply reply(job.text, job.protocol, limits::kRedisReplyBytesMax);
   if (error.empty() && is_word(job.words[0], "info")) {
-    reply.verbatim("# Server\r\nredis_version:7.0.15\r\n");
+    reply.verbatim("# Server\r\nredis_version:" + std::string(version_at(job.call.session.level)) +
+                   "\r\n");
   } else if (!error.empty() || !(error = command_error(job)).empty()) {
     reply.error(error);
   } else if (const Outcome outcome = job.call.run(job.words, reply); outcome != Outcome::kDone) {
@@ -493,9 +494,9 @@ void add_numbers(lua_State* lua, std::initializer_list<std::pair<const char*, in
 }  // namespace
 
 void add_redis(lua_State* lua, bool is_loading) {
-  push_text(lua, "7.0.15");
+  push_text(lua, version_at(kLevel1.number()));
   lua_setfield(lua, -2, "REDIS_VERSION");
-  add_numbers(lua, {{"REDIS_VERSION_NUM", 0x07000f},
+  add_numbers(lua, {{"REDIS_VERSION_NUM", 0x070400},
                     {"LOG_DEBUG", 0},
                     {"LOG_VERBOSE", 1},
                     {"LOG_NOTICE", 2},

@@ -99,6 +99,10 @@ EntryId Reading::read_position(size_t index) const {
     Call::require(text != ">",
                   "ERR The > ID can be specified only when calling XREADGROUP using the GROUP "
                   "<group> <consumer> option.");
+    if (call_.is(call_.size() - keys_.size() + index, "+", kLevel1)) {
+      const EntryId newest = stream.id_at(End::kLast);
+      return newest == kLeastId ? stream.last_id : newest.previous();
+    }
     return text == "$" ? stream.last_id : id_of(text);
   }
   require_key_and_group(Group(stream, *group_), stream.key(), *group_,
@@ -324,6 +328,12 @@ void xread_keys(Arguments arguments, KeyUses& uses) {
   for (size_t index = 0; at + 2 * index + 2 < arguments.size(); ++index) {
     uses.push_back({arguments[at + 1 + index], needed});
   }
+}
+
+uint8_t level_of_xread(Arguments arguments) {
+  KeyUses uses;
+  xread_keys(arguments, uses);
+  return has_option(arguments.last(uses.size()), 0, "+") ? kLevel1.number() : 0;
 }
 
 void xack(Call& call) {

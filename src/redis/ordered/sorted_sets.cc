@@ -82,15 +82,29 @@ void zmscore(Call& call) {
   zscore(call);
 }
 
+// Any further argument counts as level 1, because an older release refuses it as a wrong arity.
+uint8_t level_of_zrank(Arguments arguments) { return arguments.size() > 3 ? kLevel1.number() : 0; }
+
 template <End kFrom>
 void zrank(Call& call) {
+  if (call.size() > 4 || level_of_zrank(call.arguments) > call.session.level) {
+    Call::fail(wrong_arity(call.command.name));
+  }
+  const bool with_score = call.is(3, "withscore");
+  Call::require(with_score || call.size() == 3, kSyntaxError);
   const SortedSet set(call, call[1]);
   const std::optional<Score> score = set.score_of(call[2]);
   if (!score.has_value()) {
-    return call.reply.null();
+    return with_score ? call.reply.null_array() : call.reply.null();
   }
   const uint64_t rank = set.order.rank(Scored{call[2], *score}.row());
+  if (with_score) {
+    call.reply.array(2);
+  }
   write_count(call, kFrom == End::kFirst ? rank : set.count - 1 - rank);
+  if (with_score) {
+    call.reply.number(score->text());
+  }
 }
 
 // ---- ranges -------------------------------------------------------------------------------------
@@ -354,8 +368,9 @@ void zscan(Call& call) {
   std::ignore = scan_cursor(call, 2);  // a bad cursor is reported before WRONGTYPE
   SortedSet set(call, call[1]);
   if (set.count == 0 || !is_packed(set)) {
-    return scan_members(call, set, 2, [&](std::string_view member, std::string_view score) {
+    return scan_members(call, set, [&](std::string_view member, std::string_view score) -> size_t {
       call.reply.field(member, Score::from_bytes(score).text());
+      return 2;
     });
   }
   // Redis returns a small sorted set (a listpack) in a single page, in the order of its scores.
@@ -401,10 +416,10 @@ constexpr Command kSortedSetCommands[] = {
      zscore},
     {"zmscore", -3, kReadFast, kOneKey, kSorted, "6.2.0", kLevel0, "Returns several scores.",
      zmscore},
-    {"zrank", 3, kReadFast, kOneKey, kSorted, "2.0.0", kLevel0, "Counts the members below one.",
-     zrank<End::kFirst>},
-    {"zrevrank", 3, kReadFast, kOneKey, kSorted, "2.0.0", kLevel0, "Counts the members above one.",
-     zrank<End::kLast>},
+    {"zrank", -3, kReadFast, kOneKey, kSorted, "2.0.0", kLevel0.with(level_of_zrank),
+     "Counts the members below one.", zrank<End::kFirst>},
+    {"zrevrank", -3, kReadFast, kOneKey, kSorted, "2.0.0", kLevel0.with(level_of_zrank),
+     "Counts the members above one.", zrank<End::kLast>},
     {"zrange", -4, kReadOnly, kOneKey, kSorted, "1.2.0", kLevel0,
      "Returns a range of ranks, scores or names.", zrange},
     {"zrangestore", -5, kStore | kBlind, kTargetAndSource, kSorted, "6.2.0", kLevel0,

@@ -173,6 +173,7 @@ class Group {
 // The commands that deliver entries; xread() is XREADGROUP, too.
 void xread(Call& call);
 void xread_keys(Arguments arguments, KeyUses& uses);
+[[nodiscard]] uint8_t level_of_xread(Arguments arguments);
 void xack(Call& call);
 void xpending(Call& call);
 void xclaim(Call& call);

@@ -1,6 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "redis/plain/hash.h"
 
+#include <algorithm>
+#include <utility>
+
 #include "base/codec.h"
 
 namespace quorate::redis::plain {
@@ -10,14 +13,27 @@ namespace {
 // value, so a larger hash is converted to one table record (a row) per field.
 constexpr uint64_t kSmallFieldsMax = 128;
 constexpr size_t kSmallBytesMax = 4 * 1024;
+// One call of remove_expired() stops at either limit, and so stays far below the budget.
+constexpr size_t kExpiredFieldsMax = 1'000;
+constexpr uint64_t kExpiredBytesMax = 4 * 1024 * 1024;
+
+std::string time_bytes(Stamp time) {
+  std::string bytes;
+  append_big_endian(static_cast<uint64_t>(time.millis()), bytes);
+  return bytes;
+}
+
+Stamp time_in(std::string_view bytes) {
+  return Stamp::from_millis(static_cast<int64_t>(read_big_endian(bytes)));
+}
 
 }  // namespace
 
 Hash::Hash(Call& call, std::string_view name)
-    : Collection(call, name, Type::kHash), in_(&call), is_small_(count == 0 || !fields.empty()) {}
+    : Collection(call, name, Type::kHash), is_small_(count == 0 || !fields.empty()) {}
 
 Hash::Field Hash::locate(std::string_view name) const {
-  in_->maybe_yield(1 + count / 16);
+  call().maybe_yield(1 + count / 16);
   for (Reader reader(fields); reader.ok() && reader.left() > 0;) {
     const size_t left = reader.left();
     const bool is_wanted = reader.bytes() == name;
@@ -30,12 +46,26 @@ Hash::Field Hash::locate(std::string_view name) const {
 }
 
 Value Hash::find(std::string_view name) {
+  if (has_expired(name)) {
+    return std::nullopt;
+  }
   const Value value = is_small_ ? locate(name).value : rows(kMemberTag).find(member_row(name));
-  in_->maybe_yield_for(value.value_or("").size());
+  call().maybe_yield_for(value.value_or("").size());
   return value;
 }
 
-bool Hash::put(std::string_view name, std::string_view value) {
+bool Hash::put(std::string_view name, std::string_view value, Ttl ttl) {
+  const bool had_expired = has_expired(name);
+  if (had_expired) {
+    call().notify(Event::kHash, "hexpired", key());
+  }
+  if (had_expired || ttl == Ttl::kRemove) {
+    set_expiry(name, Stamp::never());
+  }
+  return put_stored(name, value) || had_expired;
+}
+
+bool Hash::put_stored(std::string_view name, std::string_view value) {
   if (is_small_) {
     const Field old = locate(name);
     const bool is_new = !old.value.has_value();
@@ -49,7 +79,7 @@ bool Hash::put(std::string_view name, std::string_view value) {
       count += is_new;
       return is_new;
     }
-    for_each([this](auto field, auto its) { rows(kMemberTag).put(member_row(field), its); });
+    for_each_stored([this](auto field, auto its) { rows(kMemberTag).put(member_row(field), its); });
     fields.clear();
     is_small_ = false;
   }
@@ -58,7 +88,10 @@ bool Hash::put(std::string_view name, std::string_view value) {
   return is_new;
 }
 
-bool Hash::erase(std::string_view name) {
+bool Hash::erase(std::string_view name) { return !has_expired(name) && erase_stored(name); }
+
+bool Hash::erase_stored(std::string_view name) {
+  set_expiry(name, Stamp::never());
   bool was_found = false;
   if (is_small_) {
     const Field old = locate(name);
@@ -72,13 +105,24 @@ bool Hash::erase(std::string_view name) {
 }
 
 void Hash::for_each(const WriteMember& visit) {
+  if (!has_expired_fields()) {
+    return for_each_stored(visit);
+  }
+  for_each_stored([&](std::string_view name, std::string_view value) {
+    if (!has_expired(name)) {
+      visit(name, value);
+    }
+  });
+}
+
+void Hash::for_each_stored(const WriteMember& visit) {
   if (!is_small_) {
     for (Rows::Cursor at = rows(kMemberTag).first(); at.valid(); at.next()) {
       visit(member_of(at.name()), at.value());
     }
     return;
   }
-  in_->maybe_yield(count / 2);
+  call().maybe_yield(count / 2);
   for (Reader reader(fields); reader.ok() && reader.left() > 0;) {
     const std::string_view name = reader.bytes();
     visit(name, reader.bytes());
@@ -86,17 +130,84 @@ void Hash::for_each(const WriteMember& visit) {
 }
 
 void Hash::visit_at(uint64_t rank, const WriteMember& visit) {
+  if (has_expired_fields()) {
+    if (live_ranks_.empty()) {
+      call().allocate(count * sizeof(uint64_t));
+      uint64_t stored = 0;
+      for_each_stored([&](std::string_view name, std::string_view) {
+        live_ranks_.insert(live_ranks_.end(), has_expired(name) ? 0 : 1, stored++);
+      });
+    }
+    rank = live_ranks_[rank];
+  }
   if (!is_small_) {
     const Rows::Cursor at = rows(kMemberTag).at_rank(rank);
     return visit(member_of(at.name()), at.value());
   }
-  in_->maybe_yield(1 + rank / 16);
+  call().maybe_yield(1 + rank / 16);
   Reader reader(fields);
   for (uint64_t skipped = 0; skipped < 2 * rank; ++skipped) {
     reader.bytes();
   }
   const std::string_view name = reader.bytes();
   visit(name, reader.bytes());
+}
+
+// ---- TTLs ---------------------------------------------------------------------------------------
+
+uint64_t Hash::size() {
+  if (!has_expired_fields()) {
+    return count;
+  }
+  return count - rows(kExpiryOrderTag).rank(time_bytes(call().now() + Duration::millis(1)));
+}
+
+// A hash without TTLs is not searched, so its commands cost the same at every format level.
+Stamp Hash::expiry_of(std::string_view name) {
+  const Value time = fields_expire == Stamp::never() ? Value() : rows(kFieldTtlTag).find(name);
+  return time.has_value() ? time_in(*time) : Stamp::never();
+}
+
+// Until the hash is saved, fields_expire is only a lower bound of the expiry times.
+void Hash::set_expiry(std::string_view name, Stamp expiry) {
+  const Stamp old = expiry_of(name);
+  if (old == expiry) {
+    return;
+  }
+  has_changed_ttls_ = true;
+  if (old != Stamp::never()) {
+    rows(kExpiryOrderTag).erase(time_bytes(old).append(name));
+  }
+  if (expiry == Stamp::never()) {
+    rows(kFieldTtlTag).erase(name);
+    return;
+  }
+  rows(kFieldTtlTag).put(name, time_bytes(expiry));
+  rows(kExpiryOrderTag).put(time_bytes(expiry).append(name), {});
+  fields_expire = std::min(fields_expire, expiry);
+}
+
+bool Hash::remove_expired() {
+  const uint64_t bytes_before = bytes();
+  size_t removed = 0;
+  for (Rows::Cursor at = rows(kExpiryOrderTag).first();
+       at.valid() && time_in(at.name()) <= call().now() && removed < kExpiredFieldsMax &&
+       bytes_before - bytes() < kExpiredBytesMax;
+       at.next(), ++removed) {
+    erase_stored(at.name().substr(sizeof(uint64_t)));
+  }
+  return removed > 0;
+}
+
+void Hash::encode_fields() {
+  if (!std::exchange(has_changed_ttls_, false)) {
+    return;
+  }
+  const Rows::Cursor earliest = rows(kExpiryOrderTag).first();
+  fields_expire = earliest.valid() ? time_in(earliest.name()) : Stamp::never();
+  if (is_small_ && !earliest.valid()) {
+    forget_rows();
+  }
 }
 
 }  // namespace quorate::redis::plain

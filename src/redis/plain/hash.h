@@ -1,9 +1,18 @@
 // SPDX-License-Identifier: Apache-2.0
 // Hash: the fields of a key. A small hash stores them in its head, in insertion order. Once it
 // grows too large, the fields become rows, and are never converted back.
+//
+// In both encodings, a field with a TTL has two more rows (times are milliseconds, big-endian):
+//
+//   kFieldTtlTag, field -> expiry time u64
+//   kExpiryOrderTag, expiry time u64, field -> empty
+//
+// An expired field is treated as missing, but it is stored, and counted in Collection::count, until
+// remove_expired() erases it. The leader proposes that when Collection::fields_expire has passed.
 #pragma once
 
 #include <string_view>
+#include <vector>
 
 #include "redis/members.h"
 #include "redis/plain/parts.h"
@@ -12,16 +21,31 @@ namespace quorate::redis::plain {
 
 class Hash : public Collection {
  public:
+  enum class Ttl : uint8_t { kRemove, kKeep };
+
   Hash(Call& call, std::string_view name);
 
-  // Both return true if the number of fields has changed.
-  bool put(std::string_view name, std::string_view value);
+  // Both return true if size() has changed.
+  bool put(std::string_view name, std::string_view value, Ttl ttl = Ttl::kRemove);
   bool erase(std::string_view name);
+  // never() removes the TTL. REQUIRES: the field exists, and the time is a whole millisecond in the
+  // future.
+  void set_expiry(std::string_view name, Stamp expiry);
+  // Erases expired fields, the earliest first, up to a limit. Returns false if there are none.
+  bool remove_expired();
 
   // All views are valid until the next change.
   [[nodiscard]] Value find(std::string_view name);
   void for_each(const WriteMember& visit);
+  // REQUIRES: rank < size(), and the hash has not changed since the first call.
   void visit_at(uint64_t rank, const WriteMember& visit);
+  // The number of fields that have not expired.
+  [[nodiscard]] uint64_t size();
+  // Returns never() if the field has no TTL, or does not exist.
+  [[nodiscard]] Stamp expiry_of(std::string_view name);
+  [[nodiscard]] bool has_expired(std::string_view name) {
+    return has_expired_fields() && expiry_of(name) <= call().now();
+  }
   [[nodiscard]] bool is_small() const { return is_small_; }
 
  private:
@@ -33,9 +57,16 @@ class Hash : public Collection {
     size_t size;
   };
   [[nodiscard]] Field locate(std::string_view name) const;
+  [[nodiscard]] bool has_expired_fields() const { return fields_expire <= call().now(); }
+  // These three do not distinguish expired fields from others.
+  bool put_stored(std::string_view name, std::string_view value);
+  bool erase_stored(std::string_view name);
+  void for_each_stored(const WriteMember& visit);
+  void encode_fields() override;
 
-  Call* in_;
   bool is_small_;
+  bool has_changed_ttls_ = false;
+  std::vector<uint64_t> live_ranks_;  // for visit_at(), if some fields have expired
 };
 
 }  // namespace quorate::redis::plain

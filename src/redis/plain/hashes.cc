@@ -49,7 +49,7 @@ void hincrby(Call& call) {
   const int64_t delta = call.integer(3);
   Hash hash(call, call[1]);
   const int64_t sum = add_integer(hash.find(call[2]), delta, "hash value is not an integer");
-  hash.put(call[2], std::to_string(sum));
+  hash.put(call[2], std::to_string(sum), Hash::Ttl::kKeep);
   save_changed(call, hash, Event::kHash, "hincrby");
   call.reply.integer(sum);
 }
@@ -59,7 +59,7 @@ void hincrbyfloat(Call& call) {
   Hash hash(call, call[1]);
   const std::string sum =
       add_decimal(call, hash.find(call[2]), call[3], "ERR hash value is not a float");
-  hash.put(call[2], sum);
+  hash.put(call[2], sum, Hash::Ttl::kKeep);
   save_changed(call, hash, Event::kHash, "hincrbyfloat");
   call.reply.bulk(sum);
 }
@@ -74,7 +74,7 @@ void hmget(Call& call) {
   }
 }
 
-void hlen(Call& call) { call.reply.integer(static_cast<int64_t>(Hash(call, call[1]).count)); }
+void hlen(Call& call) { call.reply.integer(static_cast<int64_t>(Hash(call, call[1]).size())); }
 
 void hexists(Call& call) { call.reply.integer(Hash(call, call[1]).find(call[2]).has_value()); }
 
@@ -84,22 +84,45 @@ void hstrlen(Call& call) {
 
 void hgetall(Call& call) {
   Hash hash(call, call[1]);
-  call.reply.map(hash.count);
+  call.reply.map(hash.size());
   hash.for_each([&](auto name, auto value) { call.reply.field(name, value); });
 }
 
 template <bool kNames>
 void hkeys(Call& call) {
   Hash hash(call, call[1]);
-  call.reply.array(hash.count);
+  call.reply.array(hash.size());
   hash.for_each([&](auto name, auto value) { call.reply.bulk(kNames ? name : value); });
+}
+
+bool has_novalues(Arguments arguments) {
+  size_t at = 3;
+  while (at < arguments.size() && !is_word(arguments[at], "novalues")) {
+    at += 2;
+  }
+  return at < arguments.size();
+}
+
+uint8_t level_of_hscan(Arguments arguments) {
+  return has_novalues(arguments) ? kLevel1.number() : 0;
 }
 
 void hscan(Call& call) {
   (void)scan_cursor(call, 2);  // a bad cursor is reported before WRONGTYPE
   Hash hash(call, call[1]);
+  const bool has_values = !has_novalues(call.arguments);
+  const auto write = [&](std::string_view name, std::string_view value) -> size_t {
+    if (hash.has_expired(name)) {
+      return 0;
+    }
+    call.reply.bulk(name);
+    if (has_values) {
+      call.reply.bulk(value);
+    }
+    return has_values ? 2 : 1;
+  };
   if (!hash.found() || !hash.is_small()) {
-    return scan_members(call, hash, 2, [&](auto name, auto its) { call.reply.field(name, its); });
+    return scan_members(call, hash, write);
   }
   const ScanOptions options = scan_options(call, 3, false);
   call.reply.array(2);
@@ -107,10 +130,7 @@ void hscan(Call& call) {
   const Reply::Mark mark = call.reply.mark();
   size_t count = 0;
   hash.for_each([&](auto name, auto value) {
-    if (options.pattern.matches(name)) {
-      call.reply.field(name, value);
-      count += 2;
-    }
+    count += options.pattern.matches(name) ? write(name, value) : 0;
   });
   call.reply.array_since(mark, count);
 }
@@ -122,7 +142,7 @@ void hrandfield(Call& call) {
   Call::require(call.size() <= 3 || with_values, kSyntaxError);
   Call::require(!with_values || std::abs(count) <= INT64_MAX / 2, "ERR value is out of range");
   Hash hash(call, call[1]);
-  const std::vector<uint64_t> ranks = random_ranks(call, hash.count, count);
+  const std::vector<uint64_t> ranks = random_ranks(call, hash.size(), count);
   const bool has_pairs = with_values && call.reply.protocol() > 2;
   if (has_count) {
     call.reply.array(ranks.size() * (with_values && !has_pairs ? 2 : 1));
@@ -170,7 +190,8 @@ constexpr Command kHashCommands[] = {
     {"hkeys", 2, kReadOnly, kOneKey, "hash", "2.0.0", kLevel0, "Returns all field names.",
      hkeys<true>},
     {"hvals", 2, kReadOnly, kOneKey, "hash", "2.0.0", kLevel0, "Returns all values.", hkeys<false>},
-    {"hscan", -3, kReadOnly, kOneKey, "hash", "2.8.0", kLevel0, "Returns a page of fields.", hscan},
+    {"hscan", -3, kReadOnly, kOneKey, "hash", "2.8.0", kLevel0.with(level_of_hscan),
+     "Returns a page of fields.", hscan},
     {"hrandfield", -2, kReadOnly, kOneKey, "hash", "6.2.0", kLevel0, "Returns random fields.",
      hrandfield},
 };

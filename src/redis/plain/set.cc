@@ -287,7 +287,10 @@ void sscan(Call& call) {
   Set source(call, call[1]);
   std::vector<int64_t> numbers = source.integers();
   if (numbers.empty()) {
-    return scan_members(call, source, 1, [&](auto member, auto) { call.reply.bulk(member); });
+    return scan_members(call, source, [&](auto member, auto) -> size_t {
+      call.reply.bulk(member);
+      return 1;
+    });
   }
   const Pattern pattern = scan_options(call, 3, false).pattern;
   std::erase_if(numbers, [&](int64_t number) { return !pattern.matches(std::to_string(number)); });

@@ -17,6 +17,7 @@ namespace {
 struct SetOptions {
   bool if_absent = false;
   bool if_present = false;
+  Value if_equal = {};
   bool with_old = false;
   bool has_no_time = false;  // KEEPTTL or PERSIST
   std::optional<Time> time = {};
@@ -31,6 +32,8 @@ SetOptions set_options(const Call& call, bool is_set) {
       options.if_absent = true;
     } else if (is_set && call.is(at, "xx")) {
       options.if_present = true;
+    } else if (is_set && call.is(at, "ifeq", kLevel1) && !options.if_equal.has_value()) {
+      options.if_equal = call[++at];
     } else if (is_set && call.is(at, "get")) {
       options.with_old = true;
     } else if (call.is(at, is_set ? "keepttl" : "persist")) {
@@ -44,7 +47,8 @@ SetOptions set_options(const Call& call, bool is_set) {
       options.time = form;
     }
   }
-  Call::require(!(options.if_absent && options.if_present), kSyntaxError);
+  Call::require(options.if_absent + options.if_present + options.if_equal.has_value() <= 1,
+                kSyntaxError);
   Call::require(!(options.has_no_time && options.time.has_value()), kSyntaxError);
   return options;
 }
@@ -62,8 +66,11 @@ void set(Call& call) {
   const bool has_time = options.time.has_value();
   const Stamp expires =
       has_time ? expiry_at(call, options.time_at, *options.time, true) : Stamp::never();
-  const Key old = options.with_old ? call.find_string(call[1]) : call.find(call[1]);
-  const bool is_refused = old.found ? options.if_absent : options.if_present;
+  const bool compares = options.if_equal.has_value();
+  const Key old = options.with_old || compares ? call.find_string(call[1]) : call.find(call[1]);
+  const bool is_refused = compares    ? value_of(old) != options.if_equal
+                          : old.found ? options.if_absent
+                                      : options.if_present;
   if (options.with_old) {
     tell_value(call.reply, value_of(old));
   } else if (is_refused) {
@@ -79,10 +86,18 @@ void set(Call& call) {
   }
 }
 
+// GET and IFEQ reveal something about the value, so they need the right to read it.
 void keys_of_set(Arguments arguments, KeyUses& uses) {
-  const bool with_old =
-      std::ranges::any_of(arguments.subspan(3), [](auto word) { return is_word(word, "get"); });
-  uses.push_back({arguments[1], with_old ? kReadWrite : rights::kWrite});
+  const bool reads = has_option(arguments, 3, "get") || has_option(arguments, 3, "ifeq");
+  uses.push_back({arguments[1], reads ? kReadWrite : rights::kWrite});
+}
+
+uint8_t level_of_set(Arguments arguments) {
+  return has_option(arguments, 3, "ifeq") ? kLevel1.number() : 0;
+}
+
+void delifeq(Call& call) {
+  call.reply.integer(value_of(call.find_string(call[1])) == call[2] && delete_key(call, call[1]));
 }
 
 template <Time kForm>
@@ -296,7 +311,10 @@ constexpr Keys kKeysOfPairs = {1, -1, 2};
 
 constexpr Command kStringCommands[] = {
     {"set", -3, kStore | kPut, Keys{1, 1, 1, keys_of_set, copied_with_get<3>}, "string", "1.0.0",
-     kLevel0, "Sets the value of a key, with conditions and an expiry as wanted.", set},
+     kLevel0.with(level_of_set),
+     "Sets the value of a key, with conditions and an expiry as wanted.", set},
+    {"delifeq", 3, kWrite | kFast, kOneKey.with(nothing_copied), "string", "9.0.0", kLevel1,
+     "Deletes a key if it has this value.", delifeq},
     {"setnx", 3, kStoreFast | kBlind, kOneKey, "string", "1.0.0", kLevel0,
      "Sets a key if there is none.", mset<true>},
     {"setex", 4, kStore | kBlind, kOneKey.with(nothing_copied), "string", "2.0.0", kLevel0,

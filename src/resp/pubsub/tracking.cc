@@ -14,6 +14,8 @@ constexpr size_t kTrackedBytes = 96;
 constexpr size_t kInvalidationBytesMax = 4 * 1024 * 1024;
 // A client with more unread output is disconnected, like a subscriber.
 constexpr size_t kTrackerOutputBytesMax = 32 * 1024 * 1024;
+// NOLOOP remembers this many writes of a client. An older one causes a spurious invalidation.
+constexpr size_t kOwnWritesMax = 256;
 constexpr Duration kTrackingTick = Duration::seconds(1);
 
 // Sends one invalidation message. If `keys` is null, it invalidates all keys.
@@ -73,6 +75,39 @@ void Tracker::invalidate(const std::string& message, std::string_view key) {
   state_ = std::max(state_, State::kPending);
 }
 
+// A write may remove expired keys on its way, and those are not the client's changes.
+bool Tracker::invalidate_change(const std::string& message, GroupId group,
+                                const kv::Change& change) {
+  const bool may_be_own = options_.is_noloop && change.kind != kv::Change::Kind::kExpire;
+  if (may_be_own && has_written(group, change.revision)) {
+    return false;
+  }
+  if (!may_be_own || connection_.in_flight() == 0 || fresh_.is_all) {
+    invalidate(message, change.key);
+    return true;
+  }
+  fresh_.undecided.push_back({group, change.revision, message, std::string(change.key)});
+  fresh_.bytes += kTrackedBytes + message.size() + change.key.size();
+  if (fresh_.bytes > kInvalidationBytesMax) {
+    invalidate_all();
+  }
+  state_ = std::max(state_, State::kPending);
+  return false;
+}
+
+void Tracker::note_write(const Backend::Write& write) {
+  if (options_.is_noloop) {
+    writes_.push_front(write);
+    writes_.resize(std::min(writes_.size(), kOwnWritesMax));
+  }
+}
+
+bool Tracker::has_written(GroupId group, Revision revision) const {
+  return std::ranges::any_of(writes_, [&](const Backend::Write& write) {
+    return write.group == group && write.first <= revision && revision <= write.last;
+  });
+}
+
 void Tracker::invalidate_all() {
   fresh_ = {.is_all = true};
   state_ = std::max(state_, State::kPending);
@@ -105,8 +140,12 @@ bool Tracker::resume() {
   return true;
 }
 
-void Tracker::send(const Invalidations& invalidations, const Subscribers& subscribers,
-                   env::Timer& timer) {
+void Tracker::send(Invalidations invalidations, const Subscribers& subscribers, env::Timer& timer) {
+  for (Undecided& change : invalidations.undecided) {
+    if (!has_written(change.group, change.revision)) {
+      invalidations.keys[change.message].insert(std::move(change.key));
+    }
+  }
   const uint64_t redirect = options_.redirect;
   const auto target = redirect == 0 ? connection_.shared_from_this() : options_.target.lock();
   if (target == nullptr || !target->is_open()) {
@@ -244,6 +283,12 @@ void Tracking::before_read(uint64_t connection, uint64_t command, const redis::K
   set_keys_max(keys_max_);
 }
 
+void Tracking::note_write(uint64_t connection, const Backend::Write& write) {
+  if (Tracker* const tracker = find(connection)) {
+    tracker->note_write(write);
+  }
+}
+
 void Tracking::set_keys_max(size_t count) {
   keys_max_ = count;
   while ((count > 0 && readers_.size() > count) ||
@@ -260,7 +305,7 @@ void Tracking::on_change(GroupId group, kv::KeyspaceId keyspace, const kv::Chang
   const bool was_idle = due_.empty();
   if (const auto entry = readers_.find({parent, std::string(change.key)});
       entry != readers_.end()) {
-    invalidate(entry);
+    invalidate(entry, group, &change);
   }
   for (const uint64_t id : broadcast_) {
     Tracker& tracker = trackers_.at(id);
@@ -271,7 +316,7 @@ void Tracking::on_change(GroupId group, kv::KeyspaceId keyspace, const kv::Chang
     if (prefix != prefixes.begin() && change.key.starts_with(*--prefix) &&
         tracker.keyspace() == parent && tracker.scope().keyspace() == parent &&
         tracker.scope().may(rights::kRead, change.key)) {
-      tracker.invalidate(*prefix, change.key);
+      tracker.invalidate_change(*prefix, group, change);
       flush_soon(id);
     }
   }
@@ -292,24 +337,28 @@ void Tracking::on_gap(GroupId) {
   }
 }
 
-void Tracking::invalidate(Readers::iterator entry) {
+void Tracking::invalidate(Readers::iterator entry, GroupId group, const kv::Change* change) {
   const std::string& key = entry->first.second;
-  for (const uint64_t id : entry->second) {
+  items_ -= std::erase_if(entry->second, [&](uint64_t id) {
     Tracker* const tracker = find(id);
     if (tracker == nullptr || broadcast_.contains(id)) {
-      continue;
-    }
-    // A client that has lost the right to the key must not learn that this key has changed.
-    if (tracker->scope().may(rights::kRead, key)) {
-      tracker->invalidate(key, key);
-    } else {
-      tracker->invalidate_all();
+      return true;
     }
     flush_soon(id);
+    // A client that has lost the right to the key must not learn that this key has changed.
+    if (!tracker->scope().may(rights::kRead, key)) {
+      tracker->invalidate_all();
+    } else if (change == nullptr) {
+      tracker->invalidate(key, key);
+    } else {
+      return tracker->invalidate_change(key, group, *change);
+    }
+    return true;
+  });
+  if (entry->second.empty()) {
+    key_bytes_ -= kTrackedBytes + key.size();
+    readers_.erase(entry);
   }
-  items_ -= entry->second.size();
-  key_bytes_ -= kTrackedBytes + key.size();
-  readers_.erase(entry);
 }
 
 // ---- Tracking: sending --------------------------------------------------------------------------

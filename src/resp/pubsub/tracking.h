@@ -8,6 +8,9 @@
 //   2. An invalidation is sent only after the replies that were in flight when it was created. So a
 //      client never caches a value after the invalidation for that value.
 //   3. If the keys are unknown or too many, the client is told to invalidate all keys.
+//   4. With NOLOOP, a key stays registered while a change may be the client's own. A follower may
+//   see
+//      that change after the client has read the key again.
 //
 // The states of a Tracker:
 //
@@ -19,11 +22,13 @@
 // As in Redis, keys with the same name in different databases are not distinguished.
 #pragma once
 
+#include <deque>
 #include <map>
 #include <memory>
 #include <optional>
 #include <set>
 #include <string>
+#include <vector>
 
 #include "redis/command.h"
 #include "resp/backend.h"
@@ -43,6 +48,7 @@ class Tracker {
     uint64_t redirect = 0;  // the id of the client that gets the invalidations, or 0 for this one
     std::weak_ptr<Connection> target = {};
     std::set<std::string, std::less<>> prefixes = {};  // none is a prefix of another
+    bool is_noloop = false;  // the client's own writes cause no invalidation
   };
 
   Tracker(Connection& connection, Scope& scope)
@@ -59,7 +65,11 @@ class Tracker {
   // Queues the invalidation of a key. Keys with the same `message` are sent in one push. That is
   // the matching prefix in BCAST mode, and otherwise usually the key itself.
   void invalidate(const std::string& message, std::string_view key);
+  // Like invalidate(), for a change that may be the client's own. Returns false if, because of
+  // NOLOOP, the invalidation is not sent, or may not be.
+  bool invalidate_change(const std::string& message, GroupId group, const kv::Change& change);
   void invalidate_all();
+  void note_write(const Backend::Write& write);
   // Sends the queued invalidations, except those that must wait for replies in flight (invariant 2
   // above). A RESP2 connection only receives them if it is a Pub/Sub subscriber, as it has no push
   // messages otherwise.
@@ -81,15 +91,24 @@ class Tracker {
   [[nodiscard]] Scope& scope() const { return scope_; }
 
  private:
+  // A change that was seen before the replies which tell whether the client has made it.
+  struct Undecided {
+    GroupId group;
+    Revision revision;
+    std::string message;
+    std::string key;
+  };
   struct Invalidations {
+    std::vector<Undecided> undecided = {};
     std::map<std::string, std::set<std::string>> keys = {};  // by message
     size_t bytes = 0;
     bool is_all = false;
 
-    [[nodiscard]] bool empty() const { return keys.empty() && !is_all; }
+    [[nodiscard]] bool empty() const { return keys.empty() && undecided.empty() && !is_all; }
   };
 
-  void send(const Invalidations& invalidations, const Subscribers& subscribers, env::Timer& timer);
+  [[nodiscard]] bool has_written(GroupId group, Revision revision) const;
+  void send(Invalidations invalidations, const Subscribers& subscribers, env::Timer& timer);
 
   Connection& connection_;
   Scope& scope_;
@@ -102,7 +121,8 @@ class Tracker {
   // These invalidations are sent when all replies before the ticket waits_until_ are written.
   Invalidations waiting_;
   Ticket waits_until_ = 0;
-  Invalidations fresh_;  // the invalidations that were queued after those in waiting_
+  Invalidations fresh_;                // the invalidations that were queued after those in waiting_
+  std::deque<Backend::Write> writes_;  // with NOLOOP: the client's latest writes
 };
 
 class Tracking final : private Feed::Listener {
@@ -129,6 +149,7 @@ class Tracking final : private Feed::Listener {
   // Call this when the reply that a client's invalidations were waiting for has been written, or
   // its command has blocked. The invalidations are then sent.
   void resume(uint64_t connection);
+  void note_write(uint64_t connection, const Backend::Write& write);
   // Sets the limit on tracked keys, and invalidates keys until it is met. With 0, only their memory
   // is limited.
   void set_keys_max(size_t count);
@@ -146,7 +167,8 @@ class Tracking final : private Feed::Listener {
   void on_change(GroupId group, kv::KeyspaceId keyspace, const kv::Change& change) override;
   void on_gap(GroupId group) override;
   void add(Connection& connection, Scope& scope, Tracker::Options options);
-  void invalidate(Readers::iterator entry);
+  // `change` is null if the key is only dropped from the table.
+  void invalidate(Readers::iterator entry, GroupId group = {}, const kv::Change* change = nullptr);
   void flush_soon(uint64_t connection);
   void flush();
   void tick();

@@ -69,9 +69,7 @@ std::string check_modes(const TrackingWords& words, const Tracker* before) {
   if ((words.optin && old == Mode::kOptOut) || (words.optout && old == Mode::kOptIn)) {
     return "ERR You can't switch OPTIN/OPTOUT mode" + until;
   }
-  return words.noloop
-             ? "ERR NOLOOP is not supported: the log does not record which connection changed a key"
-             : "";
+  return {};
 }
 
 // Adds prefixes to the options. Returns an error text, or an empty string.
@@ -127,6 +125,11 @@ std::string find_target(Client& client, int64_t id, Tracker::Options& options) {
 std::string plan_tracking(Client& client, const TrackingWords& words, Tracker::Options& options) {
   const Tracker* const before = client.context().tracking.find(client.connection().id());
   options.mode = words.mode();
+  options.is_noloop = words.noloop;
+  // Below this level, the answer of a write does not say which changes it has made.
+  if (words.noloop && client.context().active_level() < redis::kLevel1.number()) {
+    return "ERR " + state::not_finalized("NOLOOP", redis::kLevel1.number());
+  }
   if (before != nullptr) {
     options.prefixes = before->options().prefixes;
   }
@@ -196,6 +199,7 @@ void run_client_trackinginfo(Client& client, Arguments arguments, Reply& reply) 
       {"optin", mode == Mode::kOptIn},
       {"optout", mode == Mode::kOptOut},
       {mode == Mode::kOptIn ? "caching-yes" : "caching-no", is_caching},
+      {"noloop", options.is_noloop},
       {"broken_redirect", found != nullptr && found->has_lost_target()}};
   reply.map(3);
   reply.bulk("flags");

@@ -1,0 +1,302 @@
+// SPDX-License-Identifier: Apache-2.0
+// The commands on the TTLs of hash fields, and the others that take "FIELDS count field ...".
+#include <algorithm>
+#include <array>
+
+#include "redis/families.h"
+#include "redis/plain/hash.h"
+
+namespace quorate::redis::plain {
+namespace {
+
+// The latest expiry time that Redis accepts for a field. It lies in the year 4199.
+constexpr int64_t kFieldExpiryMillisMax = (int64_t{1} << 46) - 1;
+
+// The replies for one field.
+constexpr int64_t kNoSuchField = -2;
+constexpr int64_t kFieldHasNoTtl = -1;
+constexpr int64_t kConditionNotMet = 0;
+constexpr int64_t kTtlChanged = 1;
+constexpr int64_t kFieldDeleted = 2;
+
+// ---- arguments ----------------------------------------------------------------------------------
+
+Stamp field_expiry_at(const Call& call, size_t at, Time form) {
+  const int64_t number = call.integer(at);
+  Call::require(number >= 0, "ERR invalid expire time, must be >= 0");
+  const int64_t base = is_absolute(form) ? 0 : call.now().millis();
+  if (number > (kFieldExpiryMillisMax - base) / millis_of(form)) {
+    Call::fail("ERR invalid expire time in '" + std::string(call.command.name) + "' command");
+  }
+  return Stamp::from_millis(base + number * millis_of(form));
+}
+
+// As in Redis, the quoted word ends at a zero byte, and before trailing line breaks.
+[[noreturn]] void fail_as_unknown(std::string_view word) {
+  word = word.substr(0, std::min<size_t>(word.find('\0'), 128));
+  word = word.substr(0, word.find_last_not_of("\r\n") + 1);
+  Call::fail("ERR unknown argument: " + std::string(word));
+}
+
+uint64_t field_count_at(const Call& call, size_t at, std::string_view error) {
+  const int64_t count = call.integer(at, error);
+  Call::require(count > 0, error);
+  return static_cast<uint64_t>(count);
+}
+
+// Parses the arguments of a command without options.
+Arguments only_fields(const Call& call) {
+  Call::require(call.is(2, "fields"),
+                "ERR Mandatory argument FIELDS is missing or not at the right position");
+  Call::require(
+      field_count_at(call, 3, "ERR Number of fields must be a positive integer") == call.size() - 4,
+      "ERR The `numfields` parameter must match the number of arguments");
+  return call.arguments.subspan(4);
+}
+
+// The list "FIELDS count ..." of a command whose options may come before or after it.
+struct FieldList {
+  // Reads the list that begins at `at`, and returns the position of its last word.
+  size_t read(const Call& call, size_t at, size_t words_each, std::string_view count_error) {
+    Call::require(words.empty(), "ERR FIELDS keyword specified multiple times");
+    Call::require(at + 1 < call.size(), count_error);
+    const uint64_t count = field_count_at(call, at + 1, count_error);
+    Call::require(count <= (call.size() - at - 2) / words_each, "ERR wrong number of arguments");
+    words = call.arguments.subspan(at + 2, count * words_each);
+    return at + 1 + words.size();
+  }
+
+  Arguments words = {};
+};
+
+// The arguments of HGETEX and HSETEX.
+struct FieldOptions : FieldList {
+  FieldOptions(const Call& call, bool is_set) {
+    constexpr std::array<std::string_view, 4> kTimes = {"ex", "px", "exat", "pxat"};
+    for (size_t at = 2; at < call.size(); ++at) {
+      const auto time = std::ranges::find_if(kTimes, [&](auto each) { return call.is(at, each); });
+      if (call.is(at, "fields")) {
+        at = read(call, at, is_set ? 2 : 1, "ERR invalid number of fields");
+      } else if (is_set && (call.is(at, "fnx") || call.is(at, "fxx"))) {
+        Call::require(!must_exist.has_value(),
+                      "ERR Only one of FXX or FNX arguments can be specified");
+        must_exist = call.is(at, "fxx");
+      } else if (time == kTimes.end() && !call.is(at, is_set ? "keepttl" : "persist")) {
+        fail_as_unknown(call[at]);
+      } else if (expiry.has_value() || has_no_time) {
+        Call::fail(std::string("ERR Only one of EX, PX, EXAT, PXAT or ") +
+                   (is_set ? "KEEPTTL" : "PERSIST") + " arguments can be specified");
+      } else if (time == kTimes.end()) {
+        has_no_time = true;
+      } else {
+        Call::require(++at < call.size(), "ERR missing expire time");
+        expiry = field_expiry_at(call, at, static_cast<Time>(time - kTimes.begin()));
+      }
+    }
+    Call::require(!words.empty(), "ERR missing FIELDS argument");
+  }
+
+  std::optional<Stamp> expiry;
+  bool has_no_time = false;  // KEEPTTL or PERSIST
+  std::optional<bool> must_exist;
+};
+
+// ---- changes ------------------------------------------------------------------------------------
+
+// Gives fields of a hash one expiry time, and then saves the hash and sends the notification. A
+// time in the past deletes the fields, and never() removes their TTLs.
+class ExpiryChange {
+ public:
+  ExpiryChange(Call& call, Hash& hash, Stamp expiry) : call_(call), hash_(hash), expiry_(expiry) {}
+
+  // REQUIRES: the field exists.
+  int64_t apply(std::string_view field) {
+    if (expiry_ == Stamp::never() && hash_.expiry_of(field) == Stamp::never()) {
+      return kFieldHasNoTtl;
+    }
+    has_changed_ = true;
+    if (expiry_ <= call_.now()) {
+      hash_.erase(field);
+      return kFieldDeleted;
+    }
+    hash_.set_expiry(field, expiry_);
+    return kTtlChanged;
+  }
+
+  void save() {
+    if (has_changed_) {
+      save_changed(call_, hash_, Event::kHash,
+                   expiry_ == Stamp::never() ? "hpersist"
+                   : expiry_ <= call_.now()  ? "hdel"
+                                             : "hexpire");
+    }
+  }
+
+ private:
+  Call& call_;
+  Hash& hash_;
+  const Stamp expiry_;
+  bool has_changed_ = false;
+};
+
+// ---- commands -----------------------------------------------------------------------------------
+
+template <Time kForm>
+void hexpire(Call& call) {
+  Hash hash(call, call[1]);
+  const Stamp expiry = field_expiry_at(call, 2, kForm);
+  FieldList fields;
+  std::string condition;
+  for (size_t at = 3; at < call.size(); ++at) {
+    if (call.is(at, "fields")) {
+      Call::require(!fields.words.empty() || at + 2 < call.size(),
+                    "ERR FIELDS requires at least numfields and one field argument");
+      at = fields.read(call, at, 1, "ERR Parameter `numFields` should be greater than 0");
+    } else if (call.is(at, "nx") || call.is(at, "xx") || call.is(at, "gt") || call.is(at, "lt")) {
+      Call::require(condition.empty() || call.is(at, condition),
+                    "ERR Multiple condition flags specified");
+      condition = lower_case(call[at]);
+    } else {
+      fail_as_unknown(call[at]);
+    }
+  }
+  Call::require(!fields.words.empty(), "ERR missing FIELDS argument");
+  ExpiryChange change(call, hash, expiry);
+  call.reply.array(fields.words.size());
+  for (const std::string_view field : fields.words) {
+    const Stamp old = hash.expiry_of(field);
+    const bool is_refused = condition == (old == Stamp::never() ? "xx" : "nx") ||
+                            (condition == "gt" && expiry <= old) ||
+                            (condition == "lt" && expiry >= old);
+    call.reply.integer(!hash.find(field).has_value() ? kNoSuchField
+                       : is_refused                  ? kConditionNotMet
+                                                     : change.apply(field));
+  }
+  change.save();
+}
+
+void hpersist(Call& call) {
+  Hash hash(call, call[1]);
+  const Arguments fields = only_fields(call);
+  ExpiryChange change(call, hash, Stamp::never());
+  call.reply.array(fields.size());
+  for (const std::string_view field : fields) {
+    call.reply.integer(hash.find(field).has_value() ? change.apply(field) : kNoSuchField);
+  }
+  change.save();
+}
+
+// Unlike TTL, these commands round up to whole seconds.
+template <Time kForm>
+void httl(Call& call) {
+  Hash hash(call, call[1]);
+  const Arguments fields = only_fields(call);
+  const int64_t base = is_absolute(kForm) ? 0 : call.now().millis();
+  call.reply.array(fields.size());
+  for (const std::string_view field : fields) {
+    const Stamp expiry = hash.expiry_of(field);
+    if (!hash.find(field).has_value()) {
+      call.reply.integer(kNoSuchField);
+    } else if (expiry == Stamp::never()) {
+      call.reply.integer(kFieldHasNoTtl);
+    } else {
+      call.reply.integer((expiry.millis() - base + millis_of(kForm) - 1) / millis_of(kForm));
+    }
+  }
+}
+
+void get_and_expire(Call& call, Hash& hash, Arguments fields, std::optional<Stamp> expiry) {
+  ExpiryChange change(call, hash, expiry.value_or(Stamp::never()));
+  call.reply.array(fields.size());
+  for (const std::string_view field : fields) {
+    const Value value = hash.find(field);
+    tell_value(call.reply, value);
+    if (value.has_value() && expiry.has_value()) {
+      change.apply(field);
+    }
+  }
+  change.save();
+}
+
+void hgetdel(Call& call) {
+  Hash hash(call, call[1]);
+  get_and_expire(call, hash, only_fields(call), Stamp());
+}
+
+void hgetex(Call& call) {
+  Hash hash(call, call[1]);
+  const FieldOptions options(call, false);
+  get_and_expire(call, hash, options.words, options.has_no_time ? Stamp::never() : options.expiry);
+}
+
+void hsetex(Call& call) {
+  const FieldOptions options(call, true);
+  const Arguments pairs = options.words;
+  Hash hash(call, call[1]);
+  for (size_t at = 0; options.must_exist.has_value() && at < pairs.size(); at += 2) {
+    if (hash.find(pairs[at]).has_value() != *options.must_exist) {
+      return call.reply.integer(0);
+    }
+  }
+  for (size_t at = 0; at < pairs.size(); at += 2) {
+    hash.put(pairs[at], pairs[at + 1], options.has_no_time ? Hash::Ttl::kKeep : Hash::Ttl::kRemove);
+  }
+  save_changed(call, hash, Event::kHash, "hset");
+  if (options.expiry.has_value()) {
+    ExpiryChange change(call, hash, *options.expiry);
+    for (size_t at = 0; at < pairs.size(); at += 2) {
+      if (hash.find(pairs[at]).has_value()) {  // a repeated field may have been deleted already
+        change.apply(pairs[at]);
+      }
+    }
+    change.save();
+  }
+  call.reply.integer(1);
+}
+
+// The internal command `_hexpired key`, which the leader proposes when fields have expired.
+void hexpired(Call& call) {
+  Hash hash(call, call[1]);
+  if (hash.remove_expired()) {
+    save_changed(call, hash, Event::kHash, "hexpired");
+  }
+  call.reply.ok();
+}
+
+// Like EXPIRE, these commands still run at the memory limit, because a TTL leads to less data.
+constexpr Keys kKeyWithReserve = kOneKey.using_reserve();
+
+constexpr Command kHashTtlCommands[] = {
+    {"hexpire", -6, kStoreFast | kBlind, kKeyWithReserve, "hash", "7.4.0", kLevel1,
+     "Makes fields expire after seconds.", hexpire<Time::kEx>},
+    {"hpexpire", -6, kStoreFast | kBlind, kKeyWithReserve, "hash", "7.4.0", kLevel1,
+     "Makes fields expire after milliseconds.", hexpire<Time::kPx>},
+    {"hexpireat", -6, kStoreFast | kBlind, kKeyWithReserve, "hash", "7.4.0", kLevel1,
+     "Makes fields expire at a Unix time in seconds.", hexpire<Time::kExAt>},
+    {"hpexpireat", -6, kStoreFast | kBlind, kKeyWithReserve, "hash", "7.4.0", kLevel1,
+     "Makes fields expire at a Unix time in milliseconds.", hexpire<Time::kPxAt>},
+    {"hpersist", -5, kWrite | kFast | kBlind, kOneKey, "hash", "7.4.0", kLevel1,
+     "Removes the TTLs of fields.", hpersist},
+    {"httl", -5, kReadFast, kOneKey, "hash", "7.4.0", kLevel1,
+     "Returns the TTLs of fields in seconds.", httl<Time::kEx>},
+    {"hpttl", -5, kReadFast, kOneKey, "hash", "7.4.0", kLevel1,
+     "Returns the TTLs of fields in milliseconds.", httl<Time::kPx>},
+    {"hexpiretime", -5, kReadFast, kOneKey, "hash", "7.4.0", kLevel1,
+     "Returns the expiry times of fields in seconds.", httl<Time::kExAt>},
+    {"hpexpiretime", -5, kReadFast, kOneKey, "hash", "7.4.0", kLevel1,
+     "Returns the expiry times of fields in milliseconds.", httl<Time::kPxAt>},
+    {"hgetdel", -5, kWrite | kFast, kOneKey, "hash", "8.0.0", kLevel1,
+     "Returns the values of fields, and deletes the fields.", hgetdel},
+    {"hgetex", -5, kWrite | kFast, kKeyWithReserve, "hash", "8.0.0", kLevel1,
+     "Returns the values of fields, and sets or removes their TTLs.", hgetex},
+    {"hsetex", -6, kStoreFast | kBlind, kOneKey, "hash", "8.0.0", kLevel1,
+     "Sets fields, with a condition and a TTL as wanted.", hsetex},
+    {kExpireFieldsCommand, 2, kInternal | kWrite, kOneKey, "hash", "", kLevel1, "", hexpired},
+};
+
+}  // namespace
+}  // namespace quorate::redis::plain
+
+std::span<const quorate::redis::Command> quorate::redis::hash_ttl_commands() {
+  return plain::kHashTtlCommands;
+}

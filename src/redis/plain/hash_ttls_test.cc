@@ -1,0 +1,115 @@
+// SPDX-License-Identifier: Apache-2.0
+// The TTLs of hash fields as time passes, which the comparison with Redis cannot cover.
+#include "redis/rig_test.h"
+
+namespace quorate::redis {
+namespace {
+
+// The parameter is the number of further fields: the hash is small, or has rows.
+class FieldTtls : public ::testing::TestWithParam<int> {
+ protected:
+  FieldTtls() {
+    std::vector<std::string> words = {"hset", "h", "a", "1", "b", "2"};
+    for (int number = 0; number < GetParam(); ++number) {
+      words.insert(words.end(), {"f" + std::to_string(number), "v"});
+    }
+    rig_.run(words);
+  }
+
+  [[nodiscard]] const kv::State& state() const { return rig_.leader.machine(); }
+  [[nodiscard]] static std::string count(int more) {
+    return ":" + std::to_string(GetParam() + more);
+  }
+  void pass(int64_t millis) { rig_.now = rig_.now + Duration::millis(millis); }
+  // Applies what the leader would propose by now, and returns the number of commands.
+  int run_due() {
+    int commands = 0;
+    for (; state().next_due() <= rig_.now && commands < 100; ++commands) {
+      rig_.apply(state().due_command(rig_.now));
+    }
+    return commands;
+  }
+
+  Rig rig_;
+};
+INSTANTIATE_TEST_SUITE_P(plain, FieldTtls, ::testing::Values(0, 200));
+
+TEST_P(FieldTtls, an_expired_field_is_missing_before_it_is_removed) {
+  EXPECT_EQ(rig_("hpexpire h 1500 fields 1 a"), "*1 :1");
+  pass(1'499);
+  EXPECT_EQ(rig_("httl h fields 2 a b"), "*2 :1 :-1");
+  EXPECT_EQ(rig_("hlen h"), count(2));
+  pass(1);
+  EXPECT_EQ(rig_("hlen h"), count(1));
+  EXPECT_EQ(rig_("hmget h a b"), "*2 _ 2");
+  EXPECT_EQ(rig_("hscan h 0 match ? count 1000"), "*2 0 *2 b 2");
+  EXPECT_EQ(rig_("hpttl h fields 1 a"), "*1 :-2");
+  EXPECT_EQ(rig_("hpersist h fields 1 a"), "*1 :-2");
+  EXPECT_EQ(rig_("hdel h a"), ":0");
+  for (const char* const line : {"hkeys h", "hrandfield h 1000", "hrandfield h -3000"}) {
+    const std::string names = rig_(line) + " ";
+    EXPECT_TRUE(names.find(" a ") == names.npos && names.find(" b ") != names.npos) << line;
+  }
+  EXPECT_EQ(rig_("hincrby h a 5"), ":5");
+  EXPECT_EQ(rig_("httl h fields 1 a"), "*1 :-1");
+  EXPECT_EQ(rig_("hlen h"), count(2));
+  EXPECT_EQ(state().next_due(), Stamp::never());
+}
+
+TEST_P(FieldTtls, a_hash_without_ttls_has_its_former_size_again) {
+  const uint64_t bytes = state().usage().bytes;
+  rig_("hexpire h 10 fields 2 a b");
+  EXPECT_GT(state().usage().bytes, bytes);
+  rig_("hpersist h fields 1 a");
+  rig_("hset h b 2");
+  EXPECT_EQ(state().usage().bytes, bytes);
+  EXPECT_EQ(state().next_due(), Stamp::never());
+}
+
+TEST_P(FieldTtls, the_leader_removes_fields_also_after_a_copy_a_move_and_a_snapshot) {
+  rig_("hpexpire h 100 fields 1 a");
+  rig_("hpexpire h 200 fields 1 b");
+  rig_("copy h copied");
+  rig_("expire copied 100");
+  rig_("rename h renamed");
+  rig_("move renamed 3");
+  std::string image;
+  for (const auto source = rig_.leader.freeze(); source->next(1 << 20, image);) {
+  }
+  rig_.leader.restore_begin();
+  ASSERT_TRUE(rig_.leader.restore_piece(image).ok() && rig_.leader.restore_end().ok());
+  pass(99);
+  EXPECT_EQ(run_due(), 0);
+  pass(1);
+  EXPECT_EQ(run_due(), 2) << "one for each database";
+  EXPECT_EQ(rig_("hpttl copied fields 2 a b"), "*2 :-2 :100");
+  pass(100);
+  EXPECT_EQ(run_due(), 2);
+  EXPECT_EQ(state().usage().keys, GetParam() == 0 ? 0u : 2u);
+}
+
+TEST_P(FieldTtls, many_expired_fields_are_removed_in_several_commands) {
+  std::vector<std::string> words = {"hsetex", "h", "px", "5", "fields", "2500"};
+  for (int number = 0; number < 2'500; ++number) {
+    words.insert(words.end(), {"n" + std::to_string(number), "v"});
+  }
+  EXPECT_EQ(rig_.run(words), ":1\r\n");
+  pass(5);
+  EXPECT_EQ(rig_("hlen h"), count(2));
+  EXPECT_EQ(run_due(), 3);
+  EXPECT_EQ(rig_("hlen h"), count(2));
+}
+
+TEST_P(FieldTtls, a_script_cannot_use_a_level_that_is_not_active) {
+  rig_.level = 0;
+  for (const char* const call : {"'hexpire','h',5,'fields',1,'a'", "'set','k','v','ifeq','v'",
+                                 "'hscan','h',0,'novalues'", "'zrank','z','m','withscore'"}) {
+    const std::string reply =
+        rig_.run({"eval", "return redis.call(" + std::string(call) + ")", "0"});
+    EXPECT_NE(reply.find("quorate cluster upgrade finalize"), reply.npos) << reply;
+  }
+  EXPECT_EQ(rig_("hscan h 0 match novalues count 1000"), "*2 0 *0");
+}
+
+}  // namespace
+}  // namespace quorate::redis

@@ -1,0 +1,58 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The commands and options that came after Redis 7.0, for redis_random.py. They are compared only
+if the installed Redis has them."""
+from redis_families import WORDS, near, page, pairs
+
+REDIS_MIN = (8, 8)
+# Quorate quotes at most 128 bytes of an unknown argument in its error, and Redis all of it.
+SHORT_VALUES = [value for value in WORDS["value"] if len(str(value)) <= 128]
+
+
+def fields(width):
+    """Returns a pool of the words after FIELDS: a count, and as many fields, or pairs."""
+    def draw(chance):
+        count = chance.choice((1, 1, 2, 3, 5))
+        pools = (WORDS["member"], SHORT_VALUES)[:width]
+        return [count, *(chance.choice(pool) for _ in range(count) for pool in pools)]
+    return draw
+
+
+def each_near(most):
+    return lambda ours, theirs: len(*ours) == len(*theirs) and near(most)(*ours, *theirs)
+
+
+POOLS = {**WORDS, "fields": fields(1), "pairs": fields(2), "id": ["1-1", "1-2", "2-0", "3-7"]}
+TIME = "EX seconds | PX millis | EXAT second | PXAT milli"
+CONDITION = "[ NX | XX | GT | LT | GT | LT | 'other ]"
+ALL_FIELDS = "FIELDS 13 " + " ".join(["member"] * 13)
+
+FAMILIES = {
+    "field_ttls": (POOLS, [
+        *["HSET key ( member value ) ..."] * 3, "( HSET | HDEL ) key many", "HDEL key member ...",
+        "HINCRBY key member integer", "HLEN key", ("HGETALL key", pairs),
+        *(f"! {command} {CONDITION} FIELDS fields [ XX ]" for command in (
+            "HEXPIRE key seconds", "HPEXPIRE key millis", "HEXPIREAT key second",
+            "HPEXPIREAT key milli")),
+        "HPEXPIREAT 'fixed 7000000000500 FIELDS fields ; HSET 'fixed member 1 ; "
+        "( HEXPIRETIME | HPEXPIRETIME ) 'fixed FIELDS fields",
+        "! HEXPIREAT key second ( FIELDS ( 0 | 2 | 'x ) member | NX NX FIELDS | 'x 1 member )",
+        ("( HTTL | HEXPIRETIME ) key FIELDS fields", each_near(1000)),
+        (f"( HPTTL | HPEXPIRETIME ) key {ALL_FIELDS}", each_near(1_000_000)),
+        "( HPERSIST | HGETDEL ) key FIELDS fields", "HGETEX key [ PERSIST ] FIELDS fields",
+        f"! HGETEX key ( {TIME} ) FIELDS fields [ PERSIST | EX ]",
+        "HSETEX key [ FNX | FXX ] [ KEEPTTL ] FIELDS pairs",
+        *[f"! HSETEX key [ FNX | FXX ] ( {TIME} ) FIELDS pairs [ FXX | KEEPTTL ]"] * 2,
+        ("! HSCAN key 0 [ MATCH pattern ] NOVALUES COUNT 100000", page(1)),
+        "RENAME key key", "COPY key key REPLACE", "! EXPIRE key seconds", "SET key value",
+        "DEL key",
+    ]),
+    "additions": (POOLS, [
+        "SET key value", "! SET key value [ XX ] IFEQ value [ GET | KEEPTTL | EX seconds ]",
+        "SET key value ; SET =key 'new IFEQ =value ; GET =key", "DEL key",
+        "! ZADD key count member", "( ZRANK | ZREVRANK ) key member [ WITHSCORE ]",
+        # The stream is deleted, because XINFO of a newer Redis has more fields than ours.
+        "XADD 'x id 'f 'v ; XADD 'x id 'g 'w ; XDEL 'x id ... ; "
+        "XREAD [ COUNT 2 ] STREAMS 'x ( key | 'x ) + ( + | 0 ) ; DEL 'x",
+    ]),
+}
+CONTENTS = {"hash": [("! HPEXPIRETIME =key FIELDS 4 'a 'b 1 'm7", each_near(1_000_000))]}

@@ -1,0 +1,37 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The leader removes expired fields of hashes, and every node reports that to its clients."""
+import pytest
+
+from cluster import Cluster
+from redis_random import ONE_GROUP, Connection, parsed
+
+
+@pytest.fixture(scope="module")
+def nodes(tmp_path_factory):
+    with Cluster(tmp_path_factory.mktemp("fields") / "nodes", settings=ONE_GROUP) as cluster:
+        yield cluster.start().nodes
+        cluster.wait_healthy()  # which compares the replicas
+
+
+def test_expired_fields_are_removed_with_notifications(nodes):
+    listener, writer = Connection(nodes[1].resp), Connection(nodes[2].resp)
+    with listener.socket, writer.socket:
+        assert writer.ask("CONFIG SET notify-keyspace-events Khg") == "+OK"
+        listener.ask("SUBSCRIBE __keyspace@0__:h")
+        assert writer.ask("HSETEX h PX 50 FIELDS 2 a 1 b 2") == 1
+        events = [parsed(listener.receive())[2] for _ in range(4)]
+        assert events == [b"hset", b"hexpire", b"hexpired", b"del"]
+        assert writer.ask("EXISTS h") == 0
+
+
+@pytest.mark.parametrize("number", [1, 2, 3])
+def test_noloop_hides_own_writes_but_not_the_expiry_of_a_field(nodes, number):
+    client, key = Connection(nodes[number].resp), f"tracked{number}"
+    with client.socket:
+        client.ask("HELLO 3")
+        assert client.ask("CLIENT TRACKING ON NOLOOP") == "+OK"
+        for count in range(1, 51):
+            assert client.ask(f"HINCRBY {key} n 1") == count
+            assert client.ask(f"HGET {key} n") == b"%d" % count
+        assert client.ask(f"HPEXPIRE {key} 50 FIELDS 1 n") == [1]
+        assert parsed(client.receive()) == [b"invalidate", [key.encode()]]
