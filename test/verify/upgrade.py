@@ -1,0 +1,225 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Moves three nodes from the baseline release to this build and back, many times, under load and
+with kills. At the end it upgrades them, finalizes the upgrade, and uses a new command.
+
+The exit code is 1 if an acknowledged write is lost, if replicas have unequal digests, or if the
+clients had to pause for too long. docs/guide/upgrades.md explains the procedure.
+"""
+import argparse
+import pathlib
+import random
+import re
+import signal
+import subprocess
+import sys
+import tempfile
+import threading
+import time
+
+HERE = pathlib.Path(__file__).resolve().parent
+ROOT = HERE.parents[1]
+sys.path.append(str(ROOT / "test/support"))
+
+import redis
+from cluster import BINARY, STOP_WITHIN, Cluster
+
+PAUSE_SECONDS_MAX = 2.0
+WRITERS = 3
+# With small logs, each release also has to read the snapshots of the other.
+SETTINGS = {"storage.snapshot_log_bytes": "1MiB", "storage.segment_bytes": "1MiB",
+            "loop.spin": "0s"}
+SCRIPT = "redis.call('zadd', KEYS[1], ARGV[1], ARGV[1]); return redis.call('incr', KEYS[2])"
+FINALIZE = "quorate cluster upgrade finalize"
+
+
+def build_baseline():
+    """Builds the commit that the file `baseline` names, and returns the path of its server."""
+    commit = (HERE / "baseline").read_text().strip()
+    tree = ROOT / "build/baseline" / commit
+    server = tree / "build/release/quorate"
+    if not server.exists():
+        tree.mkdir(parents=True, exist_ok=True)
+        archive = subprocess.run(["git", "archive", commit], cwd=ROOT, stdout=subprocess.PIPE,
+                                 check=True).stdout
+        subprocess.run(["tar", "-x"], input=archive, cwd=tree, check=True)
+        subprocess.run(["./dev", "build"], cwd=tree, check=True)
+    return server
+
+
+def connect(node):
+    return redis.Redis(port=node.resp, socket_timeout=30, retry=None, decode_responses=True)
+
+
+class Writer(threading.Thread):
+    """Adds the numbers 0, 1, 2, ... to keys of every type, through any node that responds."""
+
+    def __init__(self, number, nodes):
+        super().__init__(daemon=True)
+        self.nodes, self.tag = nodes, f"{{{number}}}"
+        self.acknowledged = []
+        self.errors = []
+        self.longest_pause = 0.0
+        self.must_stop = False
+
+    def write(self, client, number):
+        batch = client.pipeline(transaction=number % 2 == 0)
+        batch.set(f"{self.tag}string{number % 1000}", "v" * 300, px=500)
+        batch.hset(self.tag + "hash", number, number).sadd(self.tag + "set", number)
+        batch.rpush(self.tag + "list", number).xadd(self.tag + "stream", {"n": number})
+        batch.execute()
+        client.eval(SCRIPT, 2, self.tag + "zset", self.tag + "count", number)
+
+    def run(self):
+        client, number, last = connect(random.choice(self.nodes)), 0, time.monotonic()
+        while not self.must_stop:
+            number += 1
+            try:
+                self.write(client, number)
+                self.acknowledged.append(str(number))
+            except redis.RedisError as error:
+                if not isinstance(error, (redis.ConnectionError, redis.TimeoutError)):
+                    self.errors.append(str(error))
+                client.close()
+                client = connect(random.choice(self.nodes))
+            self.longest_pause = max(self.longest_pause, time.monotonic() - last)
+            if self.acknowledged[-1:] == [str(number)]:
+                last = time.monotonic()
+            time.sleep(0.01)
+
+    def count_lost(self, client):
+        entries, first = [], "-"
+        while page := client.xrange(self.tag + "stream", first, count=10_000):
+            entries += [fields["n"] for _, fields in page]
+            first = "(" + page[-1][0]
+        stored = [entries, client.hkeys(self.tag + "hash"), client.smembers(self.tag + "set"),
+                  client.lrange(self.tag + "list", 0, -1), client.zrange(self.tag + "zset", 0, -1)]
+        return sum(len(set(self.acknowledged) - set(numbers)) for numbers in stored)
+
+
+class Upgrades:
+    def __init__(self, cluster, old, new):
+        self.cluster, self.old, self.new = cluster, str(old), str(new)
+        self.nodes = list(cluster.nodes.values())
+        self.unequal = self.kills = self.lost = 0
+        for node in self.nodes:
+            node.binary = self.old
+        cluster.start()
+        self.writers = [Writer(number, self.nodes) for number in range(WRITERS)]
+
+    def count_unequal(self, node):
+        """A follower compares its digest with the leader's, and counts until it is restarted."""
+        client = node.client(30)
+        metrics = client.get("/metrics").body.decode()
+        client.close()
+        self.unequal += int(re.search(r"\nquorate_node_states_unequal_total (\d+)", metrics)[1])
+
+    def restart(self, node, binary, kills):
+        self.count_unequal(node)
+        node.process.send_signal(signal.SIGKILL if kills else signal.SIGTERM)
+        node.process.wait(STOP_WITHIN)
+        self.kills += kills
+        node.binary = binary
+        node.start()
+        self.cluster.wait_caught_up()
+
+    def roll(self, binary):
+        """Replaces one node after the other. In between, a node is killed and keeps its release."""
+        for node in random.sample(self.nodes, len(self.nodes)):
+            self.restart(node, binary, kills=random.random() < 0.5)
+            if random.random() < 0.3:
+                victim = random.choice(self.nodes)
+                self.restart(victim, victim.binary, kills=True)
+
+    def finalize(self):
+        return subprocess.run([self.new, *FINALIZE.split()[1:], "--node",
+                               f"127.0.0.1:{self.nodes[0].http}"], text=True, check=False,
+                              stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
+
+    def refusal_of_hexpire(self, node):
+        """Returns the error, or an empty string if the node accepts the command."""
+        try:
+            with connect(node) as client:
+                client.hset("session", "token", 1)
+                assert client.hpexpire("session", 200, "token") == [1]
+                return ""
+        except redis.RedisError as error:
+            return str(error)
+
+    def upgrade_for_good(self):
+        first, last = self.nodes[0], self.nodes[-1]
+        old_level = first.status(30)["format_level"]
+        self.restart(first, self.new, kills=False)
+        is_newer = first.status(30)["nodes"][0]["format_level"] > old_level
+        assert is_newer, "this build has the format level of the baseline"
+        assert first.status(30)["upgrade"] == "in_progress"
+        assert "runs an older release" in self.finalize().stdout
+        self.roll(self.new)
+        self.cluster.wait(lambda: "" if first.status(30)["upgrade"] == "ready" else "not ready")
+        assert FINALIZE in self.refusal_of_hexpire(first)
+        assert (done := self.finalize()).returncode == 0, done.stdout
+        for node in self.nodes:
+            self.cluster.wait(lambda node=node: self.refusal_of_hexpire(node))
+        with connect(first) as client:
+            self.cluster.wait(lambda: "it has not expired" if client.exists("session") else "")
+        self.check_refused_downgrade(last)
+
+    def check_refused_downgrade(self, node):
+        def files():
+            return {path: path.read_bytes() for path in node.data.rglob("*")
+                    if path.is_file() and path.name != "crashes"}
+        self.count_unequal(node)
+        node.stop()
+        before = files()
+        node.binary = self.old
+        node.start()
+        assert node.process.wait(STOP_WITHIN) == 3 and "has been upgraded" in node.log_text()
+        assert files() == before, "the baseline has changed the data directory"
+        node.binary = self.new
+        node.start()
+        self.cluster.wait_caught_up()
+
+    def run(self, cycles):
+        for writer in self.writers:
+            writer.start()
+        for cycle in range(1, cycles + 1):
+            self.roll(self.new)
+            self.roll(self.old)
+            print(f"cycle {cycle} of {cycles}: {self.summary()}", flush=True)
+        self.upgrade_for_good()
+        for writer in self.writers:
+            writer.must_stop = True
+            writer.join()
+        self.cluster.wait_healthy()  # which fails if the digests of the replicas differ
+        for node in self.nodes:
+            self.count_unequal(node)
+        with connect(self.nodes[0]) as client:
+            self.lost = sum(writer.count_lost(client) for writer in self.writers)
+
+    def longest_pause(self):
+        return max(writer.longest_pause for writer in self.writers)
+
+    def summary(self):
+        return (f"{sum(len(writer.acknowledged) for writer in self.writers)} rounds of writes, "
+                f"{self.kills} kills, {self.unequal} unequal digests, "
+                f"longest pause {self.longest_pause():.2f} s")
+
+
+def main():
+    parser = argparse.ArgumentParser(prog="./dev verify upgrade", description=__doc__)
+    parser.add_argument("--cycles", type=int, default=30, help="from old to new and back (30)")
+    parser.add_argument("--old", type=pathlib.Path, help="a server to use instead of the baseline")
+    options = parser.parse_args()
+    old = (options.old or build_baseline()).resolve()
+    with Cluster(tempfile.mkdtemp(prefix="quorate-upgrade-"), settings=SETTINGS) as cluster:
+        upgrades = Upgrades(cluster, old, BINARY)
+        upgrades.run(options.cycles)
+        errors = [error for writer in upgrades.writers for error in writer.errors]
+        cluster.keeps = bool(upgrades.lost or upgrades.unequal or errors or
+                             upgrades.longest_pause() > PAUSE_SECONDS_MAX)
+    print(f"{'FAILED' if cluster.keeps else 'passed'}: {upgrades.summary()}, "
+          f"{upgrades.lost} lost writes, {len(errors)} errors", *errors[:3], sep="\n  ")
+    return 1 if cluster.keeps else 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())
