@@ -45,6 +45,13 @@ class Alive {
 };
 
 struct Backend {
+  // The revisions of the changes that one request has made in a group.
+  struct Write {
+    GroupId group;
+    Revision first;
+    Revision last;
+  };
+
   // Runs the callback after the delay, unless it is cancelled or the Backend is destroyed first.
   env::TimerId run_after(Duration delay, UniqueFunction<void()> callback) {
     return timer.start(clock.now() + delay, lifetime.guard(std::move(callback)));
@@ -71,6 +78,8 @@ struct Backend {
   // (redis::append_command).
   Duration slow_after = Duration::millis(10);
   std::function<void(Connection&, Duration, std::string_view commands, size_t count)> on_slow = {};
+  // Called before the reply of a connection's write is sent, for NOLOOP. May be empty.
+  std::function<void(uint64_t connection, const Write& write)> on_written = {};
   uint64_t random_state = 0;
   redis::Lookups lookups = {};  // keyspace_hits and keyspace_misses of INFO
   Alive lifetime = {};

@@ -95,7 +95,11 @@ struct Context : Backend {
         services(parts.services),
         topology(parts.topology),
         server(parts.server),
-        table(parts.table) {}
+        table(parts.table) {
+    on_written = [this](uint64_t connection, const Write& write) {
+      tracking.note_write(connection, write);
+    };
+  }
 
   // A keyspace with one partition behaves like a single Redis, any other like a Redis Cluster.
   [[nodiscard]] bool is_cluster(kv::KeyspaceId keyspace) const {
@@ -148,6 +152,7 @@ struct Context : Backend {
   SetMemoryLimit set_memory_limit;  // empty if the limit is fixed
   PutUser put_user;                 // may be empty
   bool is_always_cluster = false;
+  bool syncs_writes = true;  // false if writes are acknowledged before they are synced
 
   // The remaining fields are for INFO and CLIENT LIST.
   std::string version = "0";
