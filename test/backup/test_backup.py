@@ -85,7 +85,7 @@ def test_a_backup_made_under_load_is_restored_into_another_cluster(source, direc
         with http_to(source) as http:
             number = 0
             while not stop.is_set():
-                key = f"busy{number % 500}"
+                key = f"busy{len(shape)}-{number % 500}"
                 tried[key] = number
                 assert http.put(f"/v1/kv/{key}", content=str(number)).status_code == 200
                 number += 1
@@ -111,7 +111,7 @@ def test_a_backup_made_under_load_is_restored_into_another_cluster(source, direc
         quiet = {k: v for k, v in before.items() if not k.startswith("busy")}
         assert {k: v for k, v in after.items() if not k.startswith("busy")} == quiet
         assert all(int(value) <= tried[key] for key, (value, _) in after.items()
-                   if key.startswith("busy"))
+                   if key.startswith(f"busy{len(shape)}-"))
         assert contents(target, "orders") == contents(source, "orders")
         said = json.loads(run(target, "keyspace", "status", "orders", "--json").stdout)
         assert said["keys_max"] == 100

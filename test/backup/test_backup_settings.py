@@ -94,8 +94,9 @@ def test_users_and_tokens_log_in_after_a_restore(directory, tmp_path, settings, 
         assert http_to(node, auth=("ops", "the new password")).get("/access/users").is_success
         assert http_to(node, auth=("ops", "the old password")).get("/access/users").is_error
         with redis.Redis(port=node.resp, username="ada", password="correct horse battery") as link:
+            assert link.get("app/1") == b"1"  # in her home keyspace
             with pytest.raises(redis.RedisError, match="may not"):
-                link.get("app/1")  # of another keyspace
+                link.get("other")
         with redis.Redis(port=node.resp, password=token) as link:
             assert link.get("app/1") is None
         with redis.Redis(port=node.resp, username="ada", password="wrong") as link:

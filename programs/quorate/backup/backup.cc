@@ -149,7 +149,7 @@ Status verify_archive(Session& session, const std::string& path, Progress& progr
   std::map<uint64_t, Plan> plans;
   for (const auto& [number, base] : archive->bases) {
     Result<Plan> plan = Plan::of_base(base, Plan::Depth::kVerify, progress);
-    problem = plan.ok() ? problem : plan.status();
+    problem = problem.ok() ? plan.status() : problem;
     if (plan.ok()) {
       plans.emplace(number, std::move(*plan));
     }
@@ -164,7 +164,7 @@ Status verify_archive(Session& session, const std::string& path, Progress& progr
     const Status status = plan.extend(*archive, at->first, until_ms, Plan::Depth::kVerify, progress);
     // The log may not have reached a new base yet.
     const bool is_joined = status.ok() || status.code() == Code::kPreconditionFailed;
-    problem = is_joined ? problem : status;
+    problem = is_joined || !problem.ok() ? problem : status;
     if (is_last || !status.ok()) {
       progress.clear();
       print_range(session, std::exchange(from_ms, 0), plan.as_of_ms());
@@ -213,7 +213,7 @@ const Command kCommands[] = {
      "compressed, and appears when it is complete. With -, it goes to standard output.\n"
      "If FILE has a dot or a slash, you can leave out 'create'. Examples:\n"
      "  quorate backup monday.qb\n"
-     "  quorate backup - > monday.qb\n"
+     "  quorate backup - | tee monday.qb | quorate backup verify -\n"
      "If a majority of the nodes was lost for good, save the data of a surviving node:\n"
      "  quorate backup rescue.qb --survivor --node 10.0.0.1:8001",
      kCreateFlags, 1, 1, with_local_path<create>},
