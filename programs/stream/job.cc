@@ -834,6 +834,7 @@ Result<Barriers::Fill> Job::save() {
     states.push_back(std::move(*state));
     const auto rows = query.sink->seal();
     RETURN_IF_ERROR(rows);
+    RETURN_IF_ERROR(query.at_sink(query.sink->reserve(*rows)));
     writer.bytes(query.statement->target);
     writer.bytes(kind_of_sink(query));
     writer.bytes(shape_of_query(query));

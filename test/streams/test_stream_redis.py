@@ -3,6 +3,7 @@
 import collections
 import itertools
 import json
+import re
 import signal
 import subprocess
 import sys
@@ -102,6 +103,26 @@ def test_a_restart_does_not_repeat_the_entries_of_its_checkpoint(tmp_path, clust
         assert done.returncode == 0, done.stderr
         client.xadd("out", {"n": f"other {turn}"})
     assert [fields["n"] for _, fields in client.xrange("out")] == [*"01234", "other 0", "other 1"]
+
+
+@pytest.mark.parametrize("choice, entries", [(0, 10), (1, 5)])
+def test_a_restart_without_its_counter_is_refused(tmp_path, cluster, client, choice, entries):
+    def run_job():
+        return run(cluster, tmp_path, """
+          CREATE TABLE t (n BIGINT) WITH (connector = 'stream', stream = 'in', stop = 'latest');
+          CREATE MATERIALIZED VIEW out WITH (connector = 'stream') AS FROM t WHERE n >= 0;""",
+                   "--checkpoints", "state", "--interval", "3600000")
+    # The first page makes the first checkpoint, so the last one has the rows of the second.
+    add(client, "in", [{"n": n} for n in [0, *[-1] * 2100, *range(1, 6)]])
+    client.hset("{out}:written", mapping={old: f"1 {old + 1}" for old in range(1000)})
+    assert run_job().returncode == 0 and client.xlen("out") == 6
+    assert client.hlen("{out}:written") == 1000 and not client.hexists("{out}:written", "0")
+    assert client.ttl("{out}:written") == -1
+    client.delete(*client.keys("*written*"))
+    done = run_job()
+    assert done.returncode == 1 and client.xlen("out") == 6, done.stderr
+    client.execute_command(*re.findall("`(HSET .*?)`", done.stderr)[choice].split())
+    assert run_job().returncode == 0 and client.xlen("out") == 1 + entries
 
 
 @pytest.mark.parametrize("remove, is_lost", [

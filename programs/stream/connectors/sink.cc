@@ -246,6 +246,12 @@ class LineSink final : public Sink {
     return sealed;
   }
 
+  Status reserve(std::string_view sealed) override {
+    Reader reader(sealed);
+    const uint64_t place = reader.varint();
+    return output_.reserve ? output_.reserve(place, reader.rest()) : Status::success();
+  }
+
   Status put_out(std::string_view sealed) override {
     Reader reader(sealed);
     const uint64_t place = reader.varint();

@@ -57,6 +57,8 @@ struct Output {
   // Writes the text at this position, and truncates the output after it. This is idempotent. If it
   // is not set, the output cannot seek, so a restart may duplicate the last rows.
   std::function<Status(uint64_t, std::string_view)> put = {};
+  // If this is set, it is called with the arguments of `put` before their checkpoint is stored.
+  std::function<Status(uint64_t, std::string_view)> reserve = {};
   // An output that deduplicates rows by their position, such as a queue, sets this to a start
   // position that is unique to this process. Otherwise writing starts at 0, or where the rows of
   // the restored checkpoint ended.
@@ -83,6 +85,8 @@ class Sink : public Operator {
   [[nodiscard]] virtual size_t held_bytes() const { return 0; }
   // Removes the buffered rows and returns them for a checkpoint.
   [[nodiscard]] virtual Result<std::string> seal() { return std::string(); }
+  // Prepares the output for rows that seal() returned, before their checkpoint is stored.
+  [[nodiscard]] virtual Status reserve(std::string_view) { return Status::success(); }
   // Writes rows that seal() returned to the output, once their checkpoint is complete. It must be
   // idempotent, because it is called again for the same rows after a restart.
   [[nodiscard]] virtual Status put_out(std::string_view) { return Status::success(); }

@@ -435,88 +435,144 @@ Result<std::unique_ptr<Sink>> open_queue(Client& client, kernel::Engine& engine,
        .count = [is_csv](std::string_view text) { return count_rows(text, is_csv); }});
 }
 
-// Appends the entries whose places are not below the counter KEYS[2], and advances that counter.
-// The arguments are the first place, the limit of the length, and each entry as a JSON array.
+// The scripts for a stream keep a counter for each writer in the hash KEYS[2]. Its value is the
+// place of the writer's next row, followed by the time of its creation.
 //
-// An error does not undo the earlier writes of a script, so the counter must be right on every
-// path. It is set once before the first entry, in case the worker has no right to write it.
+// This script creates the counter ARGV[1] with the place ARGV[2], unless it exists. Each attempt of
+// a job adds a counter, so the oldest one is dropped when the hash has a thousand.
+constexpr const char* kReserveScript = R"lua(
+if redis.call('HEXISTS', KEYS[2], ARGV[1]) == 1 then return 0 end
+if redis.call('HLEN', KEYS[2]) >= 1000 then
+  local all, oldest, since = redis.call('HGETALL', KEYS[2]), nil, math.huge
+  for i = 1, #all, 2 do
+    local created = tonumber(string.match(all[i + 1], ' (%d+)$')) or 0
+    if created < since then oldest, since = all[i], created end
+  end
+  redis.call('HDEL', KEYS[2], oldest)
+end
+return redis.call('HSET', KEYS[2], ARGV[1], ARGV[2] .. ' ' .. redis.call('TIME')[1])
+)lua";
+
+// This script appends the entries whose places are not below the counter, and advances the counter.
+// The arguments are the writer, the first place, the limit of the length, and each entry as a JSON
+// array. An error does not undo the earlier writes of a script, so the counter must be right on
+// every path. It is set once before the first entry, in case the worker has no right to write it.
 constexpr const char* kAppendScript = R"lua(
-local place, done = tonumber(ARGV[1]), tonumber(redis.call('GET', KEYS[2]) or 0)
-local function count() redis.call('SET', KEYS[2], math.max(place, done), 'EX', 7 * 24 * 3600) end
+local counted, created = string.match(redis.call('HGET', KEYS[2], ARGV[1]) or '', '^(%d+)(.*)$')
+local place, done = tonumber(ARGV[2]), tonumber(counted)
+if not done or done < place then return redis.error_reply('ERR the counter is lost') end
+local function count() redis.call('HSET', KEYS[2], ARGV[1], math.max(place, done) .. created) end
 count()
-for at = 3, #ARGV do
+for at = 4, #ARGV do
   local id = place < done or redis.pcall('XADD', KEYS[1], '*', unpack(cjson.decode(ARGV[at])))
   if type(id) == 'table' then count() return id end
   place = place + 1
 end
 count()
-return ARGV[2] == '' or redis.call('XTRIM', KEYS[1], 'MAXLEN', ARGV[2])
+return ARGV[3] == '' or redis.call('XTRIM', KEYS[1], 'MAXLEN', ARGV[3])
 )lua";
 
-// Appends rows to a Redis stream. As for a queue, each row has a place. A key beside the stream
-// counts the rows of each writer for a week, so a row that is sent again is dropped, and other
-// programs may append to the same stream. No fence is needed: a stale attempt can only send rows of
-// a completed checkpoint, which its successor sends with the same places.
+// Appends rows to a Redis stream. As for a queue, each row has a place. A hash beside the stream
+// counts the rows of each writer, so a row that is sent again is dropped, and other programs may
+// append to the same stream. No fence is needed: a stale attempt can only send rows of a completed
+// checkpoint, which its successor sends with the same places.
+//
+// A counter is created before the checkpoint with its rows is stored. A missing counter has
+// therefore been deleted or evicted, and is never mistaken for one that has counted nothing yet.
 class StreamWriter {
  public:
-  StreamWriter(Client& client, const kernel::Table& table)
-      : client_(client), key_(name_in_cluster(table)), length_max_(option(table, "maxlen")) {}
+  StreamWriter(Client& client, const kernel::Table& table, std::string counters)
+      : client_(client),
+        key_(name_in_cluster(table)),
+        counters_(std::move(counters)),
+        length_max_(option(table, "maxlen")) {}
 
-  // The counter must be in the same slot as the stream, so its name has the same hash tag.
-  [[nodiscard]] Result<std::string> counter_prefix() const {
-    const size_t open = key_.find('{');
-    const size_t close = key_.find('}', open);
-    if (close != std::string::npos && close > open + 1) {
-      return key_ + ":written:";
+  // REQUIRES: this process has written all of its rows before `place`.
+  Status reserve(uint64_t place, std::string_view text) const {
+    for (uint64_t left = count_rows(text, false); left > 0;) {
+      RETURN_IF_ERROR(send(call_of(kReserveScript, place)));
+      const uint64_t rows = std::min(left, kPlacesPerWriter - place % kPlacesPerWriter);
+      place += rows;
+      left -= rows;
     }
-    if (key_.find('}') != std::string::npos) {
-      return Status(Code::kInvalidArgument, "the name of a stream may have a } only in a hash tag");
-    }
-    return "{" + key_ + "}:written:";
+    return Status::success();
   }
 
   Status put(uint64_t place, std::string_view text) const {
-    const auto prefix = counter_prefix();
-    RETURN_IF_ERROR(prefix);
     const std::vector<std::string> rows = rows_in(text, false);
     for (size_t row = 0; row < rows.size();) {
       const uint64_t first = place + row;
-      std::vector<std::string> words = {"EVAL",
-                                        kAppendScript,
-                                        "2",
-                                        key_,
-                                        *prefix + std::to_string(first / kPlacesPerWriter),
-                                        std::to_string(first % kPlacesPerWriter),
-                                        length_max_};
+      std::vector<std::string> words = call_of(kAppendScript, first);
+      words.push_back(length_max_);
       for (const size_t end = end_of_batch(rows, row, first); row < end; ++row) {
         words.push_back(rows[row]);
       }
-      RETURN_IF_ERROR(send_items(
-          std::vector{&words}, [this](const auto* all) { return client_.write(*all, 3); },
-          Clock::duration::max()));
+      const Status status = send(words);
+      RETURN_IF_ERROR(status.message().find("the counter is lost") == std::string::npos
+                          ? status
+                          : lost_counter(first));
     }
     return Status::success();
   }
 
  private:
+  [[nodiscard]] std::vector<std::string> call_of(const char* script, uint64_t place) const {
+    return {"EVAL", script, "2", key_, counters_, std::to_string(place / kPlacesPerWriter),
+            std::to_string(place % kPlacesPerWriter)};
+  }
+
+  Status send(const std::vector<std::string>& words) const {
+    return send_items(
+        std::vector{&words}, [this](const auto* all) { return client_.write(*all, 3); },
+        Clock::duration::max());
+  }
+
+  [[nodiscard]] Status lost_counter(uint64_t place) const {
+    const std::string set = "HSET " + counters_ + " " + std::to_string(place / kPlacesPerWriter);
+    return Status(Code::kPreconditionFailed,
+                  "the job cannot tell whether the stream " + key_ +
+                      " has the rows of its last checkpoint, because their counter was deleted or "
+                      "evicted. Before you resume the job, run `" + set + " " +
+                      std::to_string(place % kPlacesPerWriter) + "` to write these rows, or `" +
+                      set + " " + std::to_string(kPlacesPerWriter) + "` to skip them");
+  }
+
   Client& client_;
   const std::string key_;
+  const std::string counters_;
   const std::string length_max_;  // empty: no limit
 };
+
+// The counters must be in the same slot as the stream, so their key has the same hash tag.
+Result<std::string> counters_of(const std::string& stream) {
+  const size_t open = stream.find('{');
+  const size_t close = stream.find('}', open);
+  if (close != std::string::npos && close > open + 1) {
+    return stream + ":written";
+  }
+  if (stream.find('}') != std::string::npos) {
+    return Status(Code::kInvalidArgument, "the name of a stream may have a } only in a hash tag");
+  }
+  return "{" + stream + "}:written";
+}
 
 Result<std::unique_ptr<Sink>> open_redis_stream(Client& client, kernel::Engine& engine,
                                                 const kernel::Table& table,
                                                 const std::vector<kernel::Column>& columns) {
-  const StreamWriter writer(client, table);
-  RETURN_IF_ERROR(writer.counter_prefix());
+  const auto counters = counters_of(name_in_cluster(table));
+  RETURN_IF_ERROR(counters);
+  const StreamWriter writer(client, table, *counters);
   const uint64_t begin = begin_of_places();
   return make_field_sink(
       engine, columns,
       {.write =
            [writer, next = begin](std::string_view text) mutable {
-             return writer.put(std::exchange(next, next + count_rows(text, false)), text);
+             const uint64_t place = std::exchange(next, next + count_rows(text, false));
+             RETURN_IF_ERROR(writer.reserve(place, text));
+             return writer.put(place, text);
            },
        .put = [writer](uint64_t place, std::string_view text) { return writer.put(place, text); },
+       .reserve = [writer](uint64_t at, std::string_view text) { return writer.reserve(at, text); },
        .begin = begin,
        .count = [](std::string_view text) { return count_rows(text, false); }});
 }
