@@ -2,6 +2,7 @@
 #include "programs/stream/connectors/changes.h"
 
 #include <algorithm>
+#include <ctime>
 
 #include "base/text.h"
 #include "programs/stream/connectors/json.h"
@@ -29,12 +30,28 @@ bool is_unavailable(std::string_view value) {
          value == "\"X19kZWJleml1bV91bmF2YWlsYWJsZV92YWx1ZQ==\"";
 }
 
+// Returns milliseconds since 1970 as JSON, in a form of the option `timestamps`.
+std::string json_time(int64_t millis, const std::string& form) {
+  const std::string fraction = "." + std::to_string(1'000 + millis % 1'000).substr(1);
+  if (form == "s" || form == "ms" || form == "us") {
+    return form == "s" ? std::to_string(millis / 1'000) + fraction
+                       : std::to_string(millis) + (form == "us" ? "000" : "");
+  }
+  const std::time_t seconds = millis / 1'000;
+  std::tm parts = {};
+  char text[64] = {};
+  (void)::gmtime_r(&seconds, &parts);
+  (void)std::strftime(text, sizeof(text), "%Y-%m-%d %H:%M:%S", &parts);
+  return json_text(text + fraction);
+}
+
 Status no_change(const std::string& why) { return Status(Code::kInvalidArgument, why); }
 
 }  // namespace
 
-Changes::Changes(const kernel::Table& table)
-    : is_debezium_(option(table, "format") == "debezium"), has_keys_(is_in_kafka(table)) {
+Changes::Changes(const kernel::Table& table, bool dates_deletions)
+    : is_debezium_(option(table, "format") == "debezium"), has_keys_(is_in_kafka(table)),
+      dated_column_(dates_deletions ? table.event_time : ""), time_form_(timestamps_of(table)) {
   for (const kernel::Column& column : read_table(table).columns) {
     columns_.push_back(column.name);
     if (std::find(table.key.begin(), table.key.end(), column.name) != table.key.end()) {
@@ -90,7 +107,7 @@ Status Changes::add_event(std::string_view value, std::vector<std::string>& obje
     if (!has_before) {
       return no_change("a deletion must have the row in the field before");
     }
-    objects.push_back(object_of(before, {}, true));
+    objects.push_back(deletion_of(before, event));
     return Status::success();
   }
   if (op != "\"c\"" && op != "\"r\"" && op != "\"u\"") {
@@ -107,10 +124,28 @@ Status Changes::add_event(std::string_view value, std::vector<std::string>& obje
   }
   // An update that changes the key also deletes the old key.
   if (const Key old = key_in(before); !old.empty() && old != key_in(after)) {
-    objects.push_back(object_of(before, {}, true));
+    objects.push_back(deletion_of(before, event));
   }
   objects.push_back(object_of(after, {}, false));
   return Status::success();
+}
+
+std::string Changes::deletion_of(Fields before, const Fields& event) {
+  if (dated_column_.empty()) {
+    return object_of(before, {}, true);
+  }
+  std::erase_if(before, [this](const JsonFields::Member& field) {
+    return lower_case(field.name) == lower_case(dated_column_);
+  });
+  Fields source;
+  const bool has_commit =
+      json_.split(value_of(event, "source"), source) && !value_of(source, "ts_ms").empty();
+  std::string time;
+  if (int64_t millis = 0; read_whole(value_of(has_commit ? source : event, "ts_ms"), millis)) {
+    time = json_time(millis, time_form_);
+    before.push_back({dated_column_, time});
+  }
+  return object_of(before, {}, true);
 }
 
 std::string_view Changes::payload_of(std::string_view text) {

@@ -23,7 +23,9 @@ namespace quorate::stream {
 
 class Changes {
  public:
-  explicit Changes(const kernel::Table& table);
+  // With `dates_deletions`, a deletion of Debezium gets the time of its commit as its event time.
+  // The event itself only has the time of the row that it deletes.
+  Changes(const kernel::Table& table, bool dates_deletions);
 
   // Appends zero, one or two objects. An empty `value` is a tombstone. An empty `key` means that
   // the message has none.
@@ -37,6 +39,7 @@ class Changes {
   [[nodiscard]] Status add_event(std::string_view value, std::vector<std::string>& objects);
   // Removes the envelope of Kafka Connect, {"schema": ..., "payload": ...}, if there is one.
   [[nodiscard]] std::string_view payload_of(std::string_view text);
+  [[nodiscard]] std::string deletion_of(Fields before, const Fields& event);
   [[nodiscard]] Key key_in(const Fields& fields) const;
   [[nodiscard]] Key key_of_message(std::string_view key);
   // Builds an object from the fields. Unless `key` is empty, it replaces their key columns.
@@ -46,6 +49,8 @@ class Changes {
   const bool has_keys_;               // true for Kafka, whose messages have keys
   std::vector<std::string> key_;      // the PRIMARY KEY columns; empty if one of them is computed
   std::vector<std::string> columns_;  // all columns that are not computed
+  const std::string dated_column_;    // the event time if deletions are dated, or else empty
+  const std::string time_form_;       // the option `timestamps`
   bool is_text_key_ = false;          // the first key column is a VARCHAR
   JsonFields json_;
 };

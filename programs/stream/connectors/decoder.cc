@@ -213,7 +213,7 @@ Status Decoder::prepare_rows(kernel::Engine& engine, const Table& table) {
     ahead_ = table.ahead == 0 ? kAhead : table.ahead;
   }
   if (table.is_changing) {
-    changes_.emplace(table);
+    changes_.emplace(table, !engine.used_columns(kernel::versions_table(table.name)).empty());
   }
   std::vector<Column> input = read_table(table).columns;
   std::string from = "edge";

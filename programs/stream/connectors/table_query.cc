@@ -93,13 +93,14 @@ bool has_word(const std::string& text, const std::string& word) {
 
 // Wraps the expressions of computed columns so that they yield NULL for a deleted row. A deletion
 // may carry only its key fields, so evaluating them could fail. Columns that the key may depend on
-// are left unchanged.
+// are left unchanged, and so is an event time that comes from the message.
 kernel::Table sparing_deletions(kernel::Table table) {
   std::string needed;  // the expressions that the key may depend on
   for (size_t i = table.computed.size(); table.is_changing && i-- > 0;) {
     auto& [name, expression] = table.computed[i];
     if (std::ranges::count(table.key, name) > 0 || name.find('"') != std::string::npos ||
-        has_word(needed, lower_case(name))) {
+        has_word(needed, lower_case(name)) ||
+        (name == table.event_time && has_word(lower_case(expression), "_timestamp"))) {
       needed += lower_case(expression) + " ";
     } else {
       expression =

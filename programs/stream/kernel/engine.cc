@@ -4,10 +4,15 @@
 #include <duckdb/optimizer/cte_inlining.hpp>
 #include <duckdb/parser/constraints/unique_constraint.hpp>
 #include <duckdb/parser/expression/cast_expression.hpp>
+#include <duckdb/parser/expression/comparison_expression.hpp>
+#include <duckdb/parser/expression/conjunction_expression.hpp>
+#include <duckdb/parser/expression/subquery_expression.hpp>
 #include <duckdb/parser/parsed_data/create_view_info.hpp>
 #include <duckdb/parser/query_node/select_node.hpp>
 #include <duckdb/parser/statement/drop_statement.hpp>
 #include <duckdb/parser/statement/multi_statement.hpp>
+#include <duckdb/parser/tableref/basetableref.hpp>
+#include <duckdb/parser/tableref/joinref.hpp>
 #include <duckdb/parser/tableref/subqueryref.hpp>
 #include <duckdb/storage/buffer_manager.hpp>
 
@@ -330,6 +335,28 @@ bool stays_inside(const duckdb::SQLStatement& statement) {
   }
 }
 
+// Returns the query of a SELECT, an INSERT or a view, or null.
+duckdb::QueryNode* query_in(duckdb::SQLStatement& statement) {
+  switch (statement.type) {
+    case duckdb::StatementType::SELECT_STATEMENT:
+      return statement.Cast<duckdb::SelectStatement>().node.get();
+    case duckdb::StatementType::INSERT_STATEMENT:
+      return statement.Cast<duckdb::InsertStatement>().node.get();
+    case duckdb::StatementType::EXPLAIN_STATEMENT:
+      return query_in(*statement.Cast<duckdb::ExplainStatement>().stmt);
+    case duckdb::StatementType::CREATE_STATEMENT: {
+      auto& info = *statement.Cast<duckdb::CreateStatement>().info;
+      duckdb::SelectStatement* const select =
+          info.type == duckdb::CatalogType::VIEW_ENTRY ? info.Cast<duckdb::CreateViewInfo>().query.get()
+          : info.type == duckdb::CatalogType::TABLE_ENTRY
+              ? info.Cast<duckdb::CreateTableInfo>().query.get()
+              : nullptr;
+      return select == nullptr ? nullptr : select->node.get();
+    }
+    default: return nullptr;
+  }
+}
+
 void check_target(const Table& target) {
   if (target.is_companion) {
     throw duckdb::BinderException(
@@ -410,6 +437,8 @@ struct Engine::Body {
   void describe_view(Table& view, const Plan& plan);
   duckdb::ColumnList columns_of(duckdb::unique_ptr<duckdb::SQLStatement> query);
   void forbid_rounding(duckdb::InsertQueryNode& insert, const Table& target);
+  void rewrite_temporal_joins(duckdb::QueryNode& query);
+  void rewrite_temporal_join(duckdb::JoinRef& join);
   void keep(const duckdb::CatalogEntry& table);
   void keep_tables_of(const duckdb::LogicalOperator& plan);
   void check_kept();
@@ -639,6 +668,48 @@ void Engine::Body::forbid_rounding(duckdb::InsertQueryNode& insert, const Table&
   if (is_needed) {
     insert.select_statement = wrap(list);
   }
+}
+
+void Engine::Body::rewrite_temporal_joins(duckdb::QueryNode& query) {
+  duckdb::ParsedExpressionIterator::EnumerateQueryNodeChildren(
+      query,
+      [this](duckdb::unique_ptr<duckdb::ParsedExpression>& expression) {
+        duckdb::ParsedExpressionIterator::VisitExpressionMutable<duckdb::SubqueryExpression>(
+            *expression, [this](duckdb::SubqueryExpression& subquery) {
+              rewrite_temporal_joins(*subquery.SubqueryMutable()->node);
+            });
+      },
+      [this](duckdb::TableRef& table) {
+        if (table.type == duckdb::TableReferenceType::JOIN) {
+          rewrite_temporal_join(table.Cast<duckdb::JoinRef>());
+        }
+      });
+}
+
+// Turns a join with a stream that mark_temporal_joins() has marked into an ASOF join.
+void Engine::Body::rewrite_temporal_join(duckdb::JoinRef& join) {
+  if (join.right->type != duckdb::TableReferenceType::BASE_TABLE) {
+    return;
+  }
+  auto& right = join.right->Cast<duckdb::BaseTableRef>();
+  const Table* const table = right.at_clause ? stream_named(right.GetQualifiedName()) : nullptr;
+  if (table == nullptr) {
+    return;
+  }
+  if (!table->is_changing || table->event_time.empty() || !join.condition) {
+    throw duckdb::BinderException(
+        "FOR SYSTEM_TIME AS OF needs a changing table with the option watermark, which names the "
+        "time of each change. %s is not such a table", table->name);
+  }
+  auto is_valid = duckdb::make_uniq<duckdb::ComparisonExpression>(
+      duckdb::ExpressionType::COMPARE_GREATERTHANOREQUALTO,
+      std::move(right.at_clause->ExpressionMutable()),
+      duckdb::make_uniq<duckdb::ColumnRefExpression>(
+          duckdb::Identifier(table->event_time), right.alias.empty() ? right.Table() : right.alias));
+  right.at_clause.reset();
+  join.ref_type = duckdb::JoinRefType::ASOF;
+  join.condition = duckdb::make_uniq<duckdb::ConjunctionExpression>(
+      duckdb::ExpressionType::CONJUNCTION_AND, std::move(join.condition), std::move(is_valid));
 }
 
 // Returns the stream with this name, or null.
@@ -885,6 +956,7 @@ Result<std::vector<Statement>> Engine::read(std::string_view name, std::string_v
   try {
     auto functions = body_->outside ? take_functions(name, text) : std::deque<FunctionText>();
     mark_materialized_views(text);
+    mark_temporal_joins(text);
     duckdb::Parser parser(*body_->connection.context);
     parser.ParseQuery(text);
     for (auto& statement : parser.statements) {
@@ -897,6 +969,9 @@ Result<std::vector<Statement>> Engine::read(std::string_view name, std::string_v
       // and drop the position.
       const bool is_view = is_materialized_view(*statement);
       const std::string own = std::exchange(statement->query, {});
+      if (duckdb::QueryNode* const query = query_in(*statement)) {
+        body_->rewrite_temporal_joins(*query);
+      }
       if (is_function) {
         create_function(body_->connection, std::move(functions.front()), *body_->outside);
         functions.pop_front();

@@ -70,6 +70,11 @@ struct Table {
   return table + "_skipped";
 }
 
+// A query that joins the versions of a changing table T counts as a reader of this name.
+[[nodiscard]] inline std::string versions_table(const std::string& table) {
+  return table + " versions";
+}
+
 struct Statement {
   enum class Kind {
     kTable,     // CREATE TABLE ... WITH (...); a materialized view is a table and a query

@@ -224,6 +224,36 @@ void mark_materialized_views(std::string& script) {
   }
 }
 
+void mark_temporal_joins(std::string& script) {
+  const std::string original = script;
+  const std::vector<Token> tokens = tokens_of(original);
+  const auto is_at = [&tokens](size_t at, std::string_view word) {
+    return at < tokens.size() && is_word(tokens[at], word);
+  };
+  for (size_t i = 0; i + 4 < tokens.size(); ++i) {
+    if (!is_at(i, "for") || !is_at(i + 1, "system_time") || !is_at(i + 2, "as") ||
+        !is_at(i + 3, "of")) {
+      continue;
+    }
+    size_t end = i + 5;
+    std::string column(tokens[i + 4]);
+    for (; is_at(end, ".") && end + 1 < tokens.size(); end += 2) {
+      column += "." + std::string(tokens[end + 1]);
+    }
+    end += is_at(end, "as") ? 1 : 0;
+    const std::string alias(is_at(end + 1, "on") ? tokens[end++] : "");
+    const auto begin = static_cast<size_t>(tokens[i].data() - original.data());
+    if (!is_at(end, "on")) {
+      throw duckdb::Exception({{"position", std::to_string(begin)}}, duckdb::ExceptionType::PARSER,
+                              "write JOIN table FOR SYSTEM_TIME AS OF column ON ..., where the "
+                              "column is the event time of the left table");
+    }
+    std::string text = alias + " AT(TIMESTAMP=>" + column + ")";
+    text.resize(static_cast<size_t>(tokens[end].data() - tokens[i].data()), ' ');
+    script.replace(begin, text.size(), text);
+  }
+}
+
 bool is_materialized_view(const duckdb::SQLStatement& statement) {
   return statement.type == duckdb::StatementType::CREATE_STATEMENT &&
          statement.Cast<duckdb::CreateStatement>().info->type == duckdb::CatalogType::TABLE_ENTRY &&

@@ -3,6 +3,7 @@
 //
 //   CREATE FUNCTION name(a TYPE, ...) RETURNS TYPE LANGUAGE python [WITH (...)] AS $$ ... $$
 //   CREATE MATERIALIZED VIEW name [WITH (...)] AS query
+//   JOIN table FOR SYSTEM_TIME AS OF column [[AS] alias] ON ...
 #pragma once
 
 #include <deque>
@@ -28,6 +29,10 @@ struct FunctionText {
 // is_materialized_view() finds.
 void mark_materialized_views(std::string& script);
 [[nodiscard]] bool is_materialized_view(const duckdb::SQLStatement& statement);
+
+// Rewrites each FOR SYSTEM_TIME AS OF as DuckDB's clause AT (TIMESTAMP => column), with the same
+// length. Throws if it is not followed by a column and ON.
+void mark_temporal_joins(std::string& script);
 
 // Adds the function to the catalogue. `outside` runs it, and must outlive the database.
 void create_function(duckdb::Connection& connection, FunctionText text, Outside& outside);

@@ -99,6 +99,9 @@ struct Node {
   // which must be kept. Its input is the output of `map`, which appends the join keys to right
   // rows.
   std::shared_ptr<Query> newest;
+  // For an ASOF join with a changing table: a query that turns the stored changes into versions,
+  // at most one for each key and time. It expects the row number as an extra last column.
+  std::shared_ptr<Query> versions;
   std::vector<size_t> times;  // kExpand: the columns that identify the window
 
   // ---- For the kinds from kLimit on

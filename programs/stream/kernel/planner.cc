@@ -191,6 +191,9 @@ void Planner::cut_inputs(LogicalOperator& clause) {
       is_live(clause)) {
     decorrelate(clause.Cast<duckdb::LogicalComparisonJoin>());
   }
+  if (versioned_table(clause) != nullptr) {
+    cut_versioned(clause.Cast<duckdb::LogicalComparisonJoin>());
+  }
   for (LogicalOperator* const input : inputs_of(clause)) {
     cut(*input);
   }
@@ -295,13 +298,12 @@ std::optional<Planner::Flow> Planner::make_waiting(LogicalOperator& clause) {
   }
 }
 
-Planner::Flow Planner::source(duckdb::LogicalGet& scan) {
+Planner::Flow Planner::source(duckdb::LogicalGet& scan, bool as_versions) {
   const Table& table = *stream_of(scan, tables_);
   Node node;
   node.kind = Node::Kind::kSource;
   node.table = node.text = table.name;
   const size_t source = add(std::move(node), "source " + table.name);
-
   auto& used = used_[table.name];
   used.resize(table.columns.size());
   Flow flow{0, scan.GetColumnBindings(), scan.types};
@@ -320,7 +322,17 @@ Planner::Flow Planner::source(duckdb::LogicalGet& scan) {
       times_.set(flow.columns[i], {TimeColumn::Kind::kEvent, table.keep, 0});
     }
   }
-  if (!table.is_changing) {
+  if (as_versions) {
+    used_[versions_table(table.name)] = {true};
+    const auto time = std::ranges::find(table.columns, table.event_time, &Column::name);
+    columns.push_back(reference(duckdb::LogicalType::TIMESTAMP,
+                                static_cast<size_t>(time - table.columns.begin())));
+    columns.push_back(reference(duckdb::LogicalType::BOOLEAN, table.columns.size() - 1));
+    flow.add(version_time(), duckdb::LogicalType::TIMESTAMP);
+    flow.add(version_deletes(), duckdb::LogicalType::BOOLEAN);
+    times_.set(version_time(), {TimeColumn::Kind::kEvent, table.keep, 0});
+  }
+  if (!table.is_changing || as_versions) {
     flow.node = map(source, {}, std::move(columns), "columns");
     return flow;
   }

@@ -60,6 +60,11 @@ void refuse_row_ids(const duckdb::LogicalOperator& clause,
   return {duckdb::TableIndex(4'000'000), duckdb::ProjectionIndex(number)};
 }
 
+// The last two columns of the changes of a table that is joined as of a time: when a change takes
+// effect, and whether it is a deletion.
+[[nodiscard]] inline duckdb::ColumnBinding version_time() { return own_column(1'000'000); }
+[[nodiscard]] inline duckdb::ColumnBinding version_deletes() { return own_column(1'000'001); }
+
 // Obstacle: thrown if a query cannot emit rows before its input ends. The text says why, and how to
 // rewrite the query.
 struct Obstacle {
@@ -139,7 +144,8 @@ class Planner {
   std::optional<Flow> choose(duckdb::LogicalOperator& clause);
   std::optional<Flow> make(duckdb::LogicalOperator& clause);
   std::optional<Flow> make_waiting(duckdb::LogicalOperator& clause);
-  Flow source(duckdb::LogicalGet& scan);
+  // With `as_versions`, a changing table yields its changes as they are, for join_versions().
+  Flow source(duckdb::LogicalGet& scan, bool as_versions = false);
   Flow filter(duckdb::LogicalFilter& clause, Flow& input);
   Flow timed(Flow input, const duckdb::ColumnBinding& time);
   Flow project(duckdb::LogicalProjection& clause, Flow& input);
@@ -238,6 +244,12 @@ class Planner {
   std::shared_ptr<Query> lookup_in_order(duckdb::LogicalOperator& clause);
   Node join_node(Draft draft, Expressions columns, const std::string& text);
   std::optional<Flow> as_of_join(duckdb::LogicalComparisonJoin& join);
+  // Returns the right table of an ASOF join if it is a changing table with an event time, or null.
+  [[nodiscard]] const Table* versioned_table(const duckdb::LogicalOperator& join) const;
+  void cut_versioned(duckdb::LogicalComparisonJoin& join);
+  [[nodiscard]] Node join_versions(duckdb::LogicalComparisonJoin& join, const Table& table);
+  [[nodiscard]] std::shared_ptr<Query> versions_query(const Table& table, const Flow& changes,
+                                                      const std::set<size_t>& keys) const;
   Flow interval_join(duckdb::LogicalComparisonJoin& join, const Interval& interval);
   Node interval_node(duckdb::LogicalComparisonJoin& join, Interval interval, duckdb::JoinType type,
                      bool is_swapped);

@@ -28,10 +28,38 @@ JoinType type_of_join(const duckdb::LogicalOperator& join) {
              : static_cast<const duckdb::LogicalJoin&>(join).join_type;
 }
 
+bool is_column(const duckdb::Expression& expression, const duckdb::ColumnBinding& column) {
+  return expression.GetExpressionClass() == duckdb::ExpressionClass::BOUND_COLUMN_REF &&
+         expression.Cast<duckdb::BoundColumnRefExpression>().Binding() == column;
+}
+
 bool is_equality(const duckdb::JoinCondition& condition) {
   return condition.IsComparison() &&
          (condition.GetComparisonType() == duckdb::ExpressionType::COMPARE_EQUAL ||
           condition.GetComparisonType() == duckdb::ExpressionType::COMPARE_NOT_DISTINCT_FROM);
+}
+
+// Returns the index of the scan's column if the condition equates a column of the table's PRIMARY
+// KEY. A cast between integers is allowed, because it keeps different keys apart.
+std::optional<size_t> key_column(const duckdb::JoinCondition& condition, duckdb::LogicalGet& scan,
+                                 const Table& table) {
+  if (!is_equality(condition)) {
+    return std::nullopt;
+  }
+  const duckdb::Expression* value = &condition.GetRHS();
+  if (duckdb::BoundCastExpression::IsCast(*value) && value->GetReturnType().IsIntegral()) {
+    const auto& child =
+        duckdb::BoundCastExpression::Child(value->Cast<duckdb::BoundFunctionExpression>());
+    value = child.GetReturnType().IsIntegral() ? &child : value;
+  }
+  const auto columns = scan.GetColumnBindings();
+  for (size_t i = 0; i < columns.size(); ++i) {
+    const std::string& name = table.columns[scan.GetColumnIndex(columns[i]).GetPrimaryIndex()].name;
+    if (is_column(*value, columns[i]) && std::ranges::count(table.key, name) > 0) {
+      return i;
+    }
+  }
+  return std::nullopt;
 }
 
 }  // namespace
@@ -117,10 +145,13 @@ std::optional<Planner::Flow> Planner::as_of_join(duckdb::LogicalComparisonJoin& 
   if (condition == join.conditions.end() || !is_linear(join, 0)) {
     return std::nullopt;
   }
-  Node node = join_node(draft_of(join), names_of(join), text_of_join(join));
-  const std::vector<Flow*> inputs = flows_below(join);
+  const Table* const table = versioned_table(join);
   const auto left = condition->GetLHS().Cast<duckdb::BoundColumnRefExpression>().Binding();
-  const auto right = condition->GetRHS().Cast<duckdb::BoundColumnRefExpression>().Binding();
+  const auto right = table ? version_time()
+                           : condition->GetRHS().Cast<duckdb::BoundColumnRefExpression>().Binding();
+  Node node = table ? join_versions(join, *table)
+                    : join_node(draft_of(join), names_of(join), text_of_join(join));
+  const std::vector<Flow*> inputs = flows_below(join);
   node.left_waits = true;
   node.windows = {event_time_at(left, *inputs[0]), event_time_at(right, *inputs[1])};
   if (node.windows[1].size > 0) {
@@ -132,6 +163,114 @@ std::optional<Planner::Flow> Planner::as_of_join(duckdb::LogicalComparisonJoin& 
   forget_times(flow);
   times_.set(left, time);
   return flow;
+}
+
+const Table* Planner::versioned_table(const duckdb::LogicalOperator& join) const {
+  if (join.type != duckdb::LogicalOperatorType::LOGICAL_ASOF_JOIN) {
+    return nullptr;
+  }
+  const duckdb::LogicalOperator& right = *join.children[1];
+  const bool is_filter = right.type == duckdb::LogicalOperatorType::LOGICAL_FILTER;
+  const Table* const table = stream_of(is_filter ? *right.children[0] : right, tables_);
+  return table && table->is_changing && !table->is_view && !table->event_time.empty() ? table
+                                                                                      : nullptr;
+}
+
+// DuckDB turns the parts of ON that only use the right table into a filter. They must not hide a
+// version, because the join would find an outdated one instead. So they go back into the join.
+void Planner::cut_versioned(duckdb::LogicalComparisonJoin& join) {
+  auto& right = join.children[1];
+  if (right->type == duckdb::LogicalOperatorType::LOGICAL_FILTER) {
+    for (auto& condition : right->expressions) {
+      join.conditions.emplace_back(std::move(condition));
+    }
+    right = duckdb::unique_ptr<duckdb::LogicalOperator>(std::move(right->children[0]));
+  }
+  flows_[right.get()] = source(right->Cast<duckdb::LogicalGet>(), true);
+}
+
+// Joins each left row with the version of its key that was valid at its time. The version is found
+// by the key and the time alone. It is a match unless it is a deletion or fails another condition.
+Node Planner::join_versions(duckdb::LogicalComparisonJoin& join, const Table& table) {
+  const std::string text = text_of_join(join) + " with the versions of " + table.name;
+  const bool is_usable = !is_volatile(join) &&
+                         (join.join_type == JoinType::INNER || join.join_type == JoinType::LEFT);
+  const Flow& changes = flows_.at(join.children[1].get());
+  Expressions names = names_of(changes);
+  auto matches = duckdb::BoundComparisonExpression::Create(
+      duckdb::ExpressionType::COMPARE_EQUAL, std::move(names.back()), constant(duckdb::Value(false)));
+  std::set<size_t> keys;
+  for (duckdb::JoinCondition& condition : std::exchange(join.conditions, {})) {
+    if (const auto key = key_column(condition, join.children[1]->Cast<duckdb::LogicalGet>(), table)) {
+      keys.insert(*key);
+    } else if (matches_only_past(condition)) {
+      condition.RightReference() = names[names.size() - 2]->Copy();
+    } else {
+      matches = duckdb::make_uniq<duckdb::BoundConjunctionExpression>(
+          duckdb::ExpressionType::CONJUNCTION_AND, std::move(matches),
+          duckdb::JoinCondition::CreateExpression(std::move(condition)));
+      continue;
+    }
+    join.conditions.push_back(std::move(condition));
+  }
+  if (!is_usable || keys.size() < table.key.size()) {
+    throw duckdb::BinderException(
+        "a join with %s as of a time must be an inner or left join whose condition is deterministic "
+        "and has an equality for each column of the PRIMARY KEY", table.name);
+  }
+  Draft draft = draft_of(join);
+  Expressions columns = names_of(join);
+  for (auto& column : columns) {
+    const auto binding = column->Cast<duckdb::BoundColumnRefExpression>().Binding();
+    if (join.join_type == JoinType::LEFT && std::ranges::count(changes.columns, binding) > 0) {
+      auto null = constant(duckdb::Value(column->GetReturnType()));
+      column = duckdb::make_uniq<duckdb::BoundCaseExpression>(matches->Copy(), std::move(column),
+                                                              std::move(null));
+    }
+  }
+  if (join.join_type == JoinType::INNER) {
+    auto filter = duckdb::make_uniq<duckdb::LogicalFilter>(std::move(matches));
+    filter->children.push_back(std::move(draft.plan));
+    draft.plan = std::move(filter);
+  }
+  Node node = join_node(std::move(draft), std::move(columns), text);
+  node.versions = versions_query(table, changes, keys);
+  return node;
+}
+
+// A change never takes effect before the previous change of its key, so the last version is always
+// the table's current row. A deletion that is read as a plain row often repeats the time of the row
+// that it deletes. That would erase the row from the past, so it is an error.
+std::shared_ptr<Query> Planner::versions_query(const Table& table, const Flow& changes,
+                                               const std::set<size_t>& keys) const {
+  const auto name = [](size_t column) { return "c" + std::to_string(column); };
+  const size_t count = changes.types.size();
+  const std::string time = name(count - 2);
+  const std::string deletes = name(count - 1);
+  std::string key;
+  for (const size_t column : keys) {
+    key += (key.empty() ? "PARTITION BY " : ", ") + name(column);
+  }
+  std::string columns;
+  for (size_t column = 0; column + 2 < count; ++column) {
+    columns += name(column) + ", ";
+  }
+  const bool is_plain = table.options.contains("changes") && table.arrival != table.event_time &&
+                        std::ranges::count(table.computed, table.event_time, &Computed::name) == 0;
+  const std::string error = duckdb::Value(
+      "a change of " + table.name + " has no time of its own in the column " + table.event_time +
+      ", which a join as of a time needs. For a topic, declare that column AS (_timestamp)").ToSQLString();
+  auto types = changes.types;
+  types.push_back(duckdb::LogicalType::BIGINT);
+  return make_query_(
+      types, "SELECT " + columns + "since, " + deletes + " FROM (SELECT *, max(" + time +
+                 ") OVER w AS since, lag(" + time + ") OVER w AS earlier, " + deletes + " AND lag(" +
+                 deletes + ", 1, true) OVER w AS is_void FROM (SELECT * FROM edge) WINDOW w AS (" +
+                 key + " ORDER BY " + name(count) + ")) WHERE CASE WHEN is_void THEN false WHEN " +
+                 time + " IS NULL" +
+                 (is_plain ? " OR " + deletes + " AND " + time + " <= earlier" : "") +
+                 " THEN error(" + error + ") ELSE true END QUALIFY row_number() OVER (" + key +
+                 ", since ORDER BY " + name(count) + " DESC) = 1 ORDER BY " + name(count));
 }
 
 // Plans a join whose condition limits the distance between two event times. An inner join emits
@@ -329,7 +468,8 @@ void Planner::keep_newest(const duckdb::LogicalComparisonJoin& join, const Flow&
   // With the subquery, DuckDB's plan keeps the input columns in their original order.
   node.newest = make_query_(
       types, "SELECT " + names + " FROM (SELECT * FROM edge) QUALIFY row_number() OVER (" + keys +
-                 " ORDER BY c" + std::to_string(node.windows[1].column) + " DESC NULLS LAST) = 1");
+                 " ORDER BY c" + std::to_string(node.windows[1].column) + " DESC NULLS LAST) = 1" +
+                 (node.versions ? " AND NOT c" + std::to_string(right.types.size() - 1) : ""));
   node.map = std::make_shared<Map>(
       std::make_unique<Map::Body>(context_, Expressions(), std::move(columns)));
 }
@@ -433,11 +573,6 @@ std::optional<int64_t> count_in(const duckdb::Expression& expression) {
   const duckdb::Value& value = expression.Cast<duckdb::BoundConstantExpression>().GetValue();
   return value.IsNull() || value.GetValue<int64_t>() < 0 ? std::nullopt
                                                          : std::optional(value.GetValue<int64_t>());
-}
-
-bool is_column(const duckdb::Expression& expression, const duckdb::ColumnBinding& column) {
-  return expression.GetExpressionClass() == duckdb::ExpressionClass::BOUND_COLUMN_REF &&
-         expression.Cast<duckdb::BoundColumnRefExpression>().Binding() == column;
 }
 
 // Returns the upper bound that the condition imposes on the column, if any.
@@ -929,9 +1064,9 @@ Planner::Flow Planner::updating_join(duckdb::LogicalOperator& clause) {
   }
   if (is_as_of) {
     throw Obstacle{
-        "an ASOF JOIN needs left.time >= right.time between event times, and rows that do not "
-        "change. Read the versions of a table as plain rows, without a PRIMARY KEY and without the "
-        "options changes and format = 'debezium'"};
+        "an ASOF JOIN needs left.time >= right.time between event times, and left rows that do "
+        "not change. If the right rows change, they must come directly from a table with a PRIMARY "
+        "KEY and the option watermark"};
   }
   const auto keys = keys_of_join(clause);
   Node node;

@@ -99,7 +99,23 @@ Status JoinOperator::join_passed() {
   fresh_[1].clear();
   std::vector<kernel::Rows> ready = query_->make_inputs();
   RETURN_IF_ERROR(take_before(before(now(), node_.delay), 0, fresh_[0], ready[0]));
-  return run(ready[0], kept_[1]);
+  if (!node_.versions || ready[0].count() == 0) {
+    return run(ready[0], kept_[1]);
+  }
+  const auto right = versions();
+  RETURN_IF_ERROR(right);
+  return run(ready[0], *right);
+}
+
+Result<kernel::Rows> JoinOperator::versions() const {
+  kernel::Rows changes = std::move(node_.versions->make_inputs().front());
+  RETURN_IF_ERROR(kept_[1].each([&](Batch& batch) {
+    return kernel::with_numbers(batch, static_cast<int64_t>(changes.count()),
+                                [&](Batch& rows) { return changes.push(rows); });
+  }));
+  kernel::Rows result = std::move(query_->make_inputs().back());
+  RETURN_IF_ERROR(node_.versions->run({&changes}, [&](Batch& rows) { return result.push(rows); }));
+  return result;
 }
 
 Status JoinOperator::take_before(Time time, size_t side, kernel::Rows& rows,
@@ -130,6 +146,15 @@ Status JoinOperator::forget() {
     }
     std::vector<kernel::Rows> old = query_->make_inputs();
     forgotten_to_[side] = now() - keep;
+    if (side == 1 && node_.versions) {
+      // The changes of a key must stay in order, so the newest old version is stored first.
+      auto recent = versions();
+      RETURN_IF_ERROR(recent);
+      RETURN_IF_ERROR(take_before(forgotten_to_[side], side, *recent, old[side]));
+      kept_[side].clear();
+      RETURN_IF_ERROR(keep_newest(old[side]));
+      return append(*recent, kept_[side]);
+    }
     RETURN_IF_ERROR(take_before(forgotten_to_[side], side, kept_[side], old[side]));
     RETURN_IF_ERROR(side == 1 && node_.newest ? keep_newest(old[side]) : Status::success());
   }

@@ -69,6 +69,8 @@ class JoinOperator final : public Operator {
   // Moves the rows of this side that are older than `time` from `rows` to `before`.
   [[nodiscard]] Status take_before(Time time, size_t side, kernel::Rows& rows,
                                    kernel::Rows& before) const;
+  // Returns the versions that the stored changes of a changing table make.
+  [[nodiscard]] Result<kernel::Rows> versions() const;
   [[nodiscard]] Status forget();
   // Stores the newest row of each key among these expired right rows again (for ASOF joins).
   [[nodiscard]] Status keep_newest(const kernel::Rows& old);
