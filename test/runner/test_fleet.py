@@ -125,6 +125,19 @@ def test_pytest_has_the_verdicts_of_one_machine(project):
     assert set(again) == {name for name, outcome in here.items() if outcome == "failed"}
 
 
+def test_a_failure_names_the_package_that_a_worker_lacks(project, tmp_path):
+    """Only the first import succeeds, which is the one that lists the tests."""
+    project.write("test_a.py", f"""
+import os, pytest
+if os.path.exists("{tmp_path}/listed"):
+    pytest.importorskip("rare")
+os.mkdir("{tmp_path}/listed")
+def test_it(): pass
+""")
+    results = project.run("pytest", code=1)
+    assert "could not import 'rare'" in results["test_a.py::test_it"]["message"]
+
+
 def test_a_fixture_of_the_session_may_fail_after_the_last_test(project):
     project.write("test_a.py", """
 import pytest

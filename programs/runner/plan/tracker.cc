@@ -229,6 +229,12 @@ void Tracker::close_records(const Task& task, const TaskUpdate& update, const Ba
       Report report;
       report.outcome = Outcome::kFailed;
       report.message = "the worker reported no result for this test";
+      // A worker skips a whole file if it lacks a package that the file takes by importorskip().
+      for (const Record& file : update.records) {
+        if (file.is_done && ledger_.records()[test].name.starts_with(file.name + "::")) {
+          report.message = "the worker could not collect its file: " + file.report().message;
+        }
+      }
       ledger_.close(test, {report, batch.slot, batch.next, update.worker, update.attempt}, false);
     }
   }
