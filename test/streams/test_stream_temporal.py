@@ -49,15 +49,16 @@ def make_changes(directory, form="ms"):
 
 @pytest.mark.parametrize("form, join, is_kept", [
     ("ms", f"JOIN {AS_OF}", lambda price: price is not None),
-    ("zoned", f"JOIN {AS_OF} WHERE price % 2 = 0", lambda price: price is not None and not price % 2),
+    ("zoned", f"JOIN {AS_OF} WHERE price % 2 = 1", lambda price: (price or 0) % 2),
     ("s", f"JOIN {AS_OF} AND price % 2 = 0", lambda price: price is not None and not price % 2),
+    ("ms", f"JOIN {AS_OF} AND price >= o.id - o.id + 900", lambda price: (price or 0) >= 900),
     ("us", "ASOF LEFT JOIN prices p ON o.item = p.item AND o.t >= since", lambda price: True),
     ("ms", "LEFT JOIN prices for system_time as of t on o.item = prices.item", lambda price: True)])
 def test_an_event_gets_the_row_of_its_time(tmp_path, form, join, is_kept):
     expected = make_changes(tmp_path, form)
     found = rows(run(tmp_path, PRICES.format(DEBEZIUM.replace("'ms'", f"'{form}'"))
                      + ORDERS.format(0) + f"SELECT id, price FROM orders o {join};"))
-    assert sorted(tuple(row.values()) for row in found) == [
+    assert sorted(found) == [
         (order, price) for order, price in expected.items() if is_kept(price)]
 
 
@@ -85,19 +86,20 @@ def test_a_change_with_an_earlier_time_still_replaces_the_row(tmp_path):
                      {"item": 0, "since": 200, "_deleted": True}, {"item": 0, "_deleted": True}])
     assert rows(run(tmp_path, PRICES.format("changes = 'upsert', timestamps = 'ms'")
                     + ORDERS.format(0)
-                    + f"SELECT id, price, epoch_ms(since) AS at FROM orders o JOIN {AS_OF};")) == [
-                        {"id": 14, "price": 2, "at": 50}]
+                    + f"SELECT id, price, epoch_ms(since) FROM orders o JOIN {AS_OF};")) == [
+                        (14, 2, 50)]
 
 
 def test_a_deletion_has_the_time_of_its_arrival(tmp_path):
-    write(tmp_path, [{"item": 0, "price": 1}, {"item": 1, "price": 2}, {"item": 0, "_deleted": True}])
+    write(tmp_path, [{"item": 0, "price": 1}, {"item": 1, "price": 2},
+                     {"item": 0, "_deleted": True}])
     found = rows(run(tmp_path, """
       CREATE TABLE prices (item INT PRIMARY KEY, price BIGINT, since AS (_arrival))
         WITH (connector = 'file', path = 'prices', watermark = 'since', changes = 'upsert');"""
                      + ORDERS.format(0).replace("epoch_ms(n * 10)", "DATE ''2200-01-01''") + f"""
       CREATE TABLE out (price BIGINT) WITH (connector = 'stdout');
       INSERT INTO out WITH priced AS (SELECT price FROM orders o JOIN {AS_OF}) FROM priced;"""))
-    assert found == [{"price": 2}] * 429
+    assert found == [(2,)] * 429
 
 
 @pytest.mark.parametrize("options, change, join, said", [

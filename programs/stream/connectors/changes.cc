@@ -50,8 +50,10 @@ Status no_change(const std::string& why) { return Status(Code::kInvalidArgument,
 }  // namespace
 
 Changes::Changes(const kernel::Table& table, bool dates_deletions)
-    : is_debezium_(option(table, "format") == "debezium"), has_keys_(is_in_kafka(table)),
-      dated_column_(dates_deletions ? table.event_time : ""), time_form_(timestamps_of(table)) {
+    : is_debezium_(option(table, "format") == "debezium"),
+      has_keys_(is_in_kafka(table)),
+      dated_column_(dates_deletions ? table.event_time : ""),
+      time_form_(timestamps_of(table)) {
   for (const kernel::Column& column : read_table(table).columns) {
     columns_.push_back(column.name);
     if (std::find(table.key.begin(), table.key.end(), column.name) != table.key.end()) {

@@ -6,6 +6,7 @@
 #include <duckdb/parser/expression/cast_expression.hpp>
 #include <duckdb/parser/expression/comparison_expression.hpp>
 #include <duckdb/parser/expression/conjunction_expression.hpp>
+#include <duckdb/parser/expression/operator_expression.hpp>
 #include <duckdb/parser/expression/subquery_expression.hpp>
 #include <duckdb/parser/parsed_data/create_view_info.hpp>
 #include <duckdb/parser/query_node/select_node.hpp>
@@ -332,6 +333,21 @@ bool stays_inside(const duckdb::SQLStatement& statement) {
     case duckdb::StatementType::DELETE_STATEMENT:
     case duckdb::StatementType::EXPLAIN_STATEMENT: return true;
     default: return false;
+  }
+}
+
+// An ASOF join searches by its only inequality. This turns the others into opaque conditions.
+void hide_inequalities(duckdb::unique_ptr<duckdb::ParsedExpression>& condition) {
+  using enum duckdb::ExpressionType;
+  const duckdb::ExpressionType type = condition->GetExpressionType();
+  if (type == CONJUNCTION_AND) {
+    for (auto& part : condition->Cast<duckdb::ConjunctionExpression>().GetChildrenMutable()) {
+      hide_inequalities(part);
+    }
+  } else if (type != COMPARE_EQUAL && type != COMPARE_NOT_DISTINCT_FROM) {
+    auto copy = condition->Copy();
+    condition = duckdb::make_uniq<duckdb::OperatorExpression>(
+        OPERATOR_COALESCE, std::move(condition), std::move(copy));
   }
 }
 
@@ -707,6 +723,7 @@ void Engine::Body::rewrite_temporal_join(duckdb::JoinRef& join) {
       duckdb::make_uniq<duckdb::ColumnRefExpression>(
           duckdb::Identifier(table->event_time), right.alias.empty() ? right.Table() : right.alias));
   right.at_clause.reset();
+  hide_inequalities(join.condition);
   join.ref_type = duckdb::JoinRefType::ASOF;
   join.condition = duckdb::make_uniq<duckdb::ConjunctionExpression>(
       duckdb::ExpressionType::CONJUNCTION_AND, std::move(join.condition), std::move(is_valid));

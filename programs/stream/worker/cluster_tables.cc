@@ -517,7 +517,12 @@ class StreamWriter {
 
  private:
   [[nodiscard]] std::vector<std::string> call_of(const char* script, uint64_t place) const {
-    return {"EVAL", script, "2", key_, counters_, std::to_string(place / kPlacesPerWriter),
+    return {"EVAL",
+            script,
+            "2",
+            key_,
+            counters_,
+            std::to_string(place / kPlacesPerWriter),
             std::to_string(place % kPlacesPerWriter)};
   }
 
@@ -532,9 +537,10 @@ class StreamWriter {
     return Status(Code::kPreconditionFailed,
                   "the job cannot tell whether the stream " + key_ +
                       " has the rows of its last checkpoint, because their counter was deleted or "
-                      "evicted. Before you resume the job, run `" + set + " " +
-                      std::to_string(place % kPlacesPerWriter) + "` to write these rows, or `" +
-                      set + " " + std::to_string(kPlacesPerWriter) + "` to skip them");
+                      "evicted. Before you resume the job, run `" +
+                      set + " " + std::to_string(place % kPlacesPerWriter) +
+                      "` to write these rows, or `" + set + " " + std::to_string(kPlacesPerWriter) +
+                      "` to skip them");
   }
 
   Client& client_;
