@@ -276,3 +276,10 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has halted a group, because it cannot apply its log"
           action: "quorate cluster status has the reason. If a command crashes the node, see 'A group is halted' in docs/operations/failures.md. If its release is too old, upgrade it."
+  # The names under which dashboards of other stream platforms look for these series.
+  - name: quorate-stream-names
+    rules:
+      - record: records_processed_total
+        expr: quorate_stream_job_rows_total
+      - record: processing_latency_seconds
+        expr: quorate_stream_job_checkpoint_age_ms / 1000

@@ -345,6 +345,14 @@ def test_flink_gets_all_of_a_job_or_nothing(tmp_path, directory, keep):
         keep(cluster)
 
 
+def test_an_uploaded_script_gets_a_job_id(directory):
+    with Cluster(directory, count=1) as cluster:
+        url = f"127.0.0.1:{cluster.start().nodes[1].http}/jobs/submit"
+        done = subprocess.run(["curl", "-sF", "job_file=@-", url], input=FLINK, capture_output=True,
+                              text=True, check=True)
+        assert status(cluster, json.loads(done.stdout)["job_id"])["script"] == FLINK
+
+
 def test_jobs_are_measured(tmp_path, directory, keep):
     with Cluster(directory, count=1) as cluster, Workers(cluster.start(), tmp_path) as workers:
         workers.start()

@@ -23,6 +23,7 @@ struct SubmittedJob {
   bool created = false;
   static void fields(auto& self, auto& io) {
     io("id", self.id);
+    io("job_id", self.id);  // the name that clients of other stream platforms read
     io("created", self.created);
   }
 };
@@ -97,7 +98,8 @@ constexpr RouteRow<RouteContext> kRows[] = {
     {{Method::kPost, "/jobs/submit", "Streams",
       "Run the SQL of the body, or of the file in a form, as a job of the default pool, as older "
       "stream platforms have it. If the SQL is wrong, the job fails, and its status has the error.",
-      kSubmit, Body::kRaw, "CREATE TABLE ...", R"({"id":"clicks","created":true})"},
+      kSubmit, Body::kRaw, "CREATE TABLE ...",
+      R"({"id":"clicks","job_id":"clicks","created":true})"},
      submit},
     {{Method::kGet, "/jobs/{id}/status", "Streams", "How a job of the default pool goes.", kStatus,
       Body::kNone, "", R"({"name":"clicks","state":"running"})"},
