@@ -25,6 +25,7 @@ sys.path[:0] = [str(ROOT / folder)
 
 import flink  # noqa: E402
 import kafka_broker  # noqa: E402
+import pipeline  # noqa: E402
 import pytest  # noqa: E402
 import redis  # noqa: E402
 from cluster import SETTINGS, STEADY, Cluster  # noqa: E402
@@ -162,6 +163,8 @@ def kept(directory, interval):
 def measure_kafka(report, directory, events, runs):
     """Both engines read the same JSON topics, and discard their output."""
     with kafka_broker.Broker(directory / "kafka") as broker:
+        if report.wants("pipeline_p99", "pipeline_bare_p99", "pipeline_ratio"):
+            pipeline.measure(report, directory, broker, 60 if events > 500_000 else 2)
         jobs = {}  # Flink's jobs, each with the number of rows that it reads
         if report.wants("kafka_q0", "kafka_q5", "flink_q0", "flink_q5"):
             measure_nexmark(report, directory, broker, events, runs)
@@ -427,7 +430,8 @@ def measure_all(report, directory, options):
     if report.wants("fresh_p99", "fresh_fast_p99"):
         measure_freshness(report, directory, sized(2_000, 500, 4))
     if not options.smallest and report.wants("kafka_q0", "kafka_q5", "kafka_sum", "flink_q0",
-                                             "flink_q5", "flink_sum"):
+                                             "flink_q5", "flink_sum", "pipeline_p99",
+                                             "pipeline_bare_p99", "pipeline_ratio"):
         try:
             measure_kafka(report, directory, events, options.runs)
         except pytest.skip.Exception as lack:

@@ -1,0 +1,410 @@
+#!/usr/bin/env python3
+# SPDX-License-Identifier: Apache-2.0
+"""Runs queries that are drawn at random from the tests of RisingWave and ksqlDB.
+
+Each case is converted by the rules below, which change only connectors and dialect, and is compared
+with the rows that its own project expects. Nothing is adapted by hand, so a function that merely
+has another name counts as refused. Rows can differ because the dialects do: read those cases.
+Both projects have their own licences: clone them elsewhere.
+"""
+import argparse
+import collections
+import datetime
+import json
+import os
+import pathlib
+import random
+import re
+import subprocess
+import tempfile
+
+ROOT = pathlib.Path(__file__).resolve().parents[2]
+BINARY = os.environ.get("QUORATE_BINARY") or ROOT / "build/release/quorate"
+ENGINE = pathlib.Path(BINARY).with_name("quorate-stream")
+RISINGWAVE = "e2e_test/streaming"
+KSQL = "ksqldb-functional-tests/src/test/resources/query-validation-tests"
+EPOCH = datetime.datetime(1970, 1, 1)
+FLAGS = re.IGNORECASE | re.DOTALL
+NAME = r"([\w\"`.]+)"
+# `make` writes the input files into a directory, and returns the script. `is_right` gets its rows.
+Case = collections.namedtuple("Case", "name make is_right")
+
+
+class Refused(Exception):
+    """The engine has rejected a script."""
+
+
+def run(directory, script):
+    """Returns the current rows of the script's result."""
+    (directory / "job.sql").write_text("SET integer_division = true;\n" + script)
+    done = subprocess.run([ENGINE, "run", "job.sql"], cwd=directory, capture_output=True, text=True,
+                          timeout=120, check=False)
+    assert done.returncode in (0, 1), f"the engine has crashed: {script}"
+    if done.returncode:
+        raise Refused(done.stderr.strip().split("\n")[0])
+    rows = []
+    for row in map(json.loads, done.stdout.splitlines()):
+        (rows.remove if row.pop("_deleted", False) else rows.append)(row)
+    return rows
+
+
+def rewritten(text, rules):
+    for pattern, replacement in rules:
+        text = re.sub(pattern, replacement, text, flags=FLAGS)
+    return text
+
+
+def split(text):
+    """Splits a list at the commas that are outside of brackets."""
+    parts, depth = [""], 0
+    for letter in text:
+        depth += (letter in "(<[") - (letter in ")>]")
+        parts += [""] if letter == "," and depth == 0 else []
+        parts[-1] += "" if letter == "," and depth == 0 else letter
+    return [part.strip() for part in parts if part.strip()]
+
+
+def write_lines(path, rows):
+    path.write_text("".join(json.dumps(row) + "\n" for row in rows))
+
+
+def normal(value):
+    """Makes equal values equal, whichever system has printed them."""
+    if isinstance(value, dict):
+        return sorted((key.lower(), normal(one)) for key, one in value.items() if one is not None)
+    if isinstance(value, list):
+        return [normal(one) for one in value]
+    if isinstance(value, bool) or value is None:
+        return {True: "t", False: "f", None: "NULL"}[value]
+    try:
+        return f"{float(value) + 0:.9g}"
+    except ValueError:
+        return {"true": "t", "false": "f"}.get(value, value)
+
+
+# ---- RisingWave: a case is the last query of a test on each materialized view
+
+# The expected rows of these tests depend on settings of a session or of a stored table.
+RISINGWAVE_OTHERS = (r"on conflict|with version column|\balter\s|set (time ?zone|\w*strict)|"
+                     "create database")
+RISINGWAVE_RULES = [
+    (r"\)\s*with\s*\(\s*appendonly.*", ")"),
+    (r"\bjsonb\b", "JSON"), (r"\b(numeric|decimal)\b(?!\s*\()", "DECIMAL(28, 10)"),
+    (r"\bfloat\b(?!\s*\()", "DOUBLE"), *[(r"\bstruct\s*<([^<>]*)>", r"STRUCT(\1)")] * 3,
+    (r"\bemit on window close\b", "/* closed */"), (r"create materialized view", "CREATE VIEW"),
+    (r"(from\s+(\w+)\s.*?system_time as of) proctime\(\)", r"\1 \2._time"),
+    (r"(order by [\w.]+ desc)(?!\s+nulls)", r"\1 NULLS FIRST"),
+    (r"\b(first|last)_value(\([^()]*order by[^()]*\))(?!\s*over)", r"\1\2")]
+
+
+def risingwave_script(directory, statements, query):
+    """The statements run on ordinary tables. Their differences become the changes of a source."""
+    views = {
+        found[1].lower(): text
+        for text in statements if (found := re.match(
+            rf"create (?:materialized )?view (?:if not exists )?{NAME}", text, FLAGS))
+    }
+    used = query
+    for name in reversed(views):
+        used += " " + views[name] if re.search(rf"\b{re.escape(name)}\b", used, FLAGS) else ""
+    script = ""
+    for text in statements:
+        table = re.match(
+            rf"create table (?:if not exists )?{NAME}\s*\((.*)\)",
+            re.split(r"\)\s*(?:append only|with\b|on conflict)", text,
+                     flags=FLAGS)[0].rstrip("); \n") + ")", FLAGS)
+        if table and re.search(rf"\b{re.escape(table[1])}\b", used, FLAGS):
+            columns = table[2] + ")" * (table[2].count("(") - table[2].count(")"))
+            script += risingwave_table(directory, table[1], columns, statements, used)
+    return script + "".join(f"{text};\n" for text in views.values() if text in used) + query
+
+
+def risingwave_table(directory, name, columns, statements, used):
+    columns = [one for one in split(columns) if not re.match("watermark", one, FLAGS)]
+    has_key = re.search("primary key", str(columns), FLAGS)
+    writes = {step: text for step, text in enumerate(statements)
+              if re.match(rf"(insert into|update|delete from)\s+{re.escape(name)}\b", text, FLAGS)}
+    script = f"CREATE TABLE {name} ({', '.join(columns)});"
+    for step, text in writes.items():
+        script += re.sub("^insert", "INSERT OR REPLACE" if has_key else "INSERT", text, flags=FLAGS)
+        script += f"; CREATE TABLE step{step} AS SELECT {step} AS _step, rowid AS _id, * "
+        script += f"FROM {name}; FROM step{step};"
+    steps, changes, before = run(directory, script) if writes else [], [], {}
+    for step in writes:
+        after = {row["_id"]: {**row, "_step": 0} for row in steps if row["_step"] == step}
+        changes += [{
+            "_id": key,
+            **row, "_deleted": True,
+            "_time": step
+        } for key, row in before.items() if key not in after]
+        changes += [{**row, "_time": step} for key, row in after.items() if before.get(key) != row]
+        before = after
+    write_lines(directory / name, changes)
+    if "._time" in used:  # processing time becomes the number of the statement
+        return (
+            f"CREATE TABLE {name} ({', '.join(columns)}, _time TIMESTAMP) "
+            f"WITH (connector = 'file', path = '{name}', timestamps = 's', watermark = '_time'" +
+            ", changes = 'upsert'" * bool(has_key) + ");\n")
+    time = re.search(r"(?:tumble|hop)\s*\(\s*\w+\s*,\s*(?:\w+\.)?(\w+)", used, FLAGS)
+    columns = [rewritten(one, [(r"\b(primary key|not null|default)\b.*", "")]) for one in columns]
+    is_timed = time and any(one.split()[:1] == [time[1]] for one in columns)
+    options = f", watermark = '{time[1]} - INTERVAL 36500 DAY'" if is_timed else ""
+    is_changing = len(changes) > len(before)
+    return (
+        f"CREATE TABLE {name}_rows (_id BIGINT {'PRIMARY KEY' * is_changing}, "
+        f"{', '.join(filter(None, columns))}) WITH (connector = 'file', path = '{name}'{options}" +
+        ", changes = 'upsert'" * is_changing +
+        f");\nCREATE VIEW {name} AS SELECT * EXCLUDE (_id) FROM {name}_rows;\n")
+
+
+def words_of(value):
+    text = re.sub(r"\(empty\)|[][{}(),\"]|[+]00(:00)?\b", " ", value) if isinstance(value,
+                                                                                    str) else None
+    if isinstance(value, (list, dict)):
+        values = value.values() if isinstance(value, dict) else value
+        return [word for one in values for word in words_of(one)]
+    return [normal(value)] if text is None else [normal(word) for word in text.split()]
+
+
+def risingwave_is_right(found, wanted, statements):
+    """The end of our input closes all windows. A test of closed windows expects only some."""
+    found, wanted = (collections.Counter(tuple(words_of(row)) for row in rows)
+                     for rows in (found, wanted))
+    return found == wanted or ("/* closed */" in str(statements) and found >= wanted)
+
+
+def risingwave_cases(root):
+    for path in sorted((root / RISINGWAVE).rglob("*.slt")):
+        statements, cases, test = [], {}, re.sub(r"(?m)^#.*\n", "", path.read_text())
+        for block in [] if re.search(RISINGWAVE_OTHERS, test, FLAGS) else re.split(
+                r"\n\s*\n", test):
+            head, _, body = block.strip().partition("\n")
+            text, _, rows = body.partition("\n----")
+            text = rewritten(text.strip().rstrip(";"), RISINGWAVE_RULES)
+            if dropped := re.match(rf"drop (?:materialized )?\w+ (?:if exists )?{NAME}", text,
+                                   FLAGS):
+                own = rf"(create \w+|insert into|update|delete from)\s+{re.escape(dropped[1])}\b"
+                statements = [one for one in statements if not re.match(own, one, FLAGS)]
+            elif head.startswith("statement ok"):
+                statements = statements + [text]
+            elif head.startswith("query") and "error" not in head and rows.strip():
+                source = re.search(rf"\bfrom\s+{NAME}", text, FLAGS)
+                view = source and next((one for one in statements if re.match(
+                    rf"create view {re.escape(source[1])}\b", one, FLAGS)), None)
+                if view:
+                    query = re.sub(r"\border by [^()]*$(?<!limit)", lambda found: found[0] * (
+                        "limit" in found[0].lower()), text, flags=FLAGS)
+                    cases[view] = (source[1], statements, query, rows.strip().splitlines())
+        for name, known, query, rows in cases.values():
+            yield Case(
+                f"{path.relative_to(root / RISINGWAVE)}: {name}",
+                lambda directory, all=known, last=query: risingwave_script(directory, all, last),
+                lambda found, wanted=rows, all=known: risingwave_is_right(found, wanted, all))
+
+
+# ---- ksqlDB: a case is a test that has input and output messages, and declares its columns
+
+KSQL_RULES = [
+    ("`", '"'), (r"\bEMIT (CHANGES|FINAL)|,?\s*(GRACE PERIOD|RETENTION) \d+ \w+", ""),
+    (r"\bPARTITION BY\b.*", ""), (r"->(?=\S)", "."), (r"\bBYTES\b", "BLOB"),
+    (r"\bWINDOWSTART\b", "epoch_ms(window_start)"), (r"\bWINDOWEND\b", "epoch_ms(window_end)"),
+    (r"\b(\w+\.)?ROWTIME\b", r"epoch_ms(\1_time)"), (r"\bCAST\(", "TRY_CAST("),
+    (r"\bCOUNT_DISTINCT\(", "count(DISTINCT "), (r"\bCOLLECT_LIST\(", "list("),
+    (r"\bCOLLECT_SET\(", "list(DISTINCT "), (r"\bEXPLODE\(", "unnest("), (r"\bAS_VALUE\(", "("),
+    (r"\bLATEST_BY_OFFSET\((\w+)\)", r"arg_max(\1, _number)"),
+    (r"\bTOPK\((\w+, *\d+)\)", r"max(\1)"),
+    (r"\bEARLIEST_BY_OFFSET\((\w+)\)", r"arg_min(\1, _number)"),
+    (r"\bSTRUCT\((?=\w+ *:=)", "struct_pack("),
+    (r"FROM (\w+)( \w+)? WINDOW TUMBLING \( *SIZE (\d+ \w+) *\)(.*GROUP BY)",
+     r"FROM tumble(\1, _time, INTERVAL \3)\2\4 window_start, window_end,"),
+    (r"FROM (\w+)( \w+)? WINDOW HOPPING \( *SIZE (\d+ \w+), *ADVANCE BY (\d+ \w+) *\)(.*GROUP BY)",
+     r"FROM hop(\1, _time, INTERVAL \4, INTERVAL \3)\2\5 window_start, window_end,"),
+    (r"FROM (\w+)( \w+)? WINDOW SESSION \( *(\d+ \w+) *\)(.*GROUP BY) (\w+)",
+     r"FROM session(\1, _time, INTERVAL \3, \5)\2\4 window_start, window_end, \5")
+]
+# These files test the formats of messages, which are a matter of the connector.
+KSQL_OTHERS = r"avro|protobuf|json(_sr)?$|delimited|serdes|kafka$|format|schema|header|row-offset"
+KSQL_TIMES = {"DATE": ("days", "%F"), "TIME": ("milliseconds", "%T.%f")}
+KSQL_TYPES = [(r"\bARRAY\s*<([^<>]*)>", r"\1[]"), (r"\b(MAP|STRUCT)\s*<([^<>]*)>", r"\1(\2)")] * 4
+KSQL_SOURCE = rf"CREATE (?:SOURCE )?(STREAM|TABLE) {NAME}\s*\((.*)\)\s*WITH\s*\((.*)\)"
+KSQL_QUERY = rf"CREATE (STREAM|TABLE) {NAME}\s*(?:WITH\s*\(.*?\)\s*)?AS\s+(SELECT.*)"
+KSQL_SIDE = r"(\w+)(?: (?:AS )?(?!(?:ON|WITHIN|LEFT|INNER|FULL|RIGHT|OUTER|JOIN)\b)(\w+))?"
+
+
+def ksql_source(directory, test, declaration):
+    kind, name, columns, options = declaration.groups()
+    topic = re.search(r"kafka_topic\s*=\s*'(.*?)'", options, FLAGS)
+    columns = [
+        rewritten(one, KSQL_TYPES + [("`", '"'), (r"\bBYTES\b", "BLOB")]) for one in split(columns)
+    ]
+    keys, values = ([
+        one.split()[0].strip('"') for one in columns
+        if bool(re.search(r"\bKEY$", one, FLAGS)) == is_key
+    ] for is_key in (True, False))
+
+    times = {one.split()[0].upper(): KSQL_TIMES.get(one.split()[1].upper()) for one in columns}
+
+    def typed(name, value):
+        if not times.get(name.upper()) or not str(value).isdigit():
+            return value
+        unit, form = times[name.upper()]
+        return (EPOCH + datetime.timedelta(**{unit: int(value)})).strftime(form)
+
+    def fields(names, value, is_wrapped):
+        if isinstance(value, str) and re.search("DELIMITED", options, FLAGS) and is_wrapped:
+            value = {name: part or None for name, part in zip(names, value.split(","))}
+        value = value if isinstance(value, dict) and is_wrapped else dict(zip(names, [value]))
+        return {name: typed(name, one) for name, one in value.items()}
+
+    is_table, is_wrapped = kind.upper() == "TABLE", not re.search(r"WRAP_SINGLE_VALUE\W+false",
+                                                                  options, FLAGS)
+    write_lines(directory / name, [
+        {
+            **fields(keys, message.get("key"),
+                     len(keys) > 1),
+            **fields(values, message.get("value"), is_wrapped), "_number": number,
+            "_time": message.get("timestamp", 0) + number / 1000,
+            **({
+                "_deleted": True
+            } if is_table and message.get("value") is None else {})
+        } for number, message in enumerate(test["inputs"])
+        if topic and message["topic"] == topic[1] and (is_table or message.get("value") is not None)
+    ])
+    columns = [re.sub(r"\b(PRIMARY )?KEY$", "", one, flags=FLAGS) for one in columns]
+    columns += ["_number BIGINT", "_time TIMESTAMP"
+                ] + [f"PRIMARY KEY ({', '.join(keys)})"] * is_table
+    return (
+        f"CREATE TABLE {name} ({', '.join(columns)}) WITH (connector = 'file', path = '{name}', "
+        "timestamps = 'ms', watermark = '_time - INTERVAL 1 DAY'" +
+        ", changes = 'upsert'" * is_table + ");\n")
+
+
+def ksql_query(text, tables):
+    """A stream is joined with a table as of its time, and with a stream within an interval."""
+    first = re.search(rf"\bFROM {KSQL_SIDE}", text, FLAGS)
+    left = first[2] or first[1] if first else ""
+
+    def join(found):
+        name, right = found[1], found[2] or found[1]
+        if found[3]:
+            before, after = (split(found[3].strip("()")) * 2)[:2]
+            return (
+                f"JOIN {name} {right} ON {right}._time BETWEEN {left}._time - INTERVAL {before} "
+                f"- INTERVAL 999 MICROSECOND AND {left}._time + INTERVAL {after} "
+                "+ INTERVAL 999 MICROSECOND AND "
+            )
+        is_temporal = name.upper() in tables and first[1].upper() not in tables
+        return f"JOIN {name} {f'FOR SYSTEM_TIME AS OF {left}._time' * is_temporal} {right} ON "
+    text = rewritten(re.sub(r"\s+", " ", text), KSQL_TYPES + KSQL_RULES)
+    return re.sub(rf"\bJOIN {KSQL_SIDE}(?: WITHIN (\(.*?\)|\d+ \w+))? +ON ", join, text,
+                  flags=FLAGS)
+
+
+def ksql_script(directory, test):
+    script, tables = "", set()
+    for text in (one.strip().rstrip(";") for one in test["statements"]):
+        found = re.match(KSQL_QUERY, text, FLAGS)
+        source = None if found else re.match(KSQL_SOURCE, text, FLAGS)
+        script += (f"CREATE VIEW {found[2]} AS {ksql_query(found[3], tables)};\n" if found
+                   else ksql_source(directory, test, source))
+        tables |= {(found or source)[2].upper()} if (found
+                                                     or source)[1].upper() == "TABLE" else set()
+    return script + f"FROM {found[2]};"
+
+
+def as_numbers(value):
+    """Replaces dates and times by the numbers that ksqlDB writes for them."""
+    if isinstance(value, (dict, list)):
+        return ({key: as_numbers(one) for key, one in value.items()} if isinstance(value, dict)
+                else [as_numbers(one) for one in value])
+    if not isinstance(value, str) or not re.fullmatch(r"(\d{4}-\d\d-\d\d)? ?(\d\d:\d\d:[\d.]+)?",
+                                                      value) or not value.strip():
+        return value
+    length = datetime.datetime.fromisoformat(value if "-" in
+                                             value else f"1970-01-01 {value}") - EPOCH
+    return length // datetime.timedelta(milliseconds=1) if ":" in value else length.days
+
+
+def ksql_is_right(test, found):
+    """A message must have the values of a row. Its key is a matter of the sink."""
+    last = re.match(KSQL_QUERY, test["statements"][-1].strip(), FLAGS)
+    messages = [one for one in test["outputs"] if one["topic"] == test["outputs"][-1]["topic"]]
+    if last[1].upper() == "TABLE":
+        messages = {
+            json.dumps([one.get("key"), one.get("window")]): one
+            for one in messages
+        }.values()
+    wanted = [as_numbers(one["value"]) for one in messages if one.get("value") is not None]
+    left = [
+        collections.Counter(str(normal(one)) for one in as_numbers(row).values()) for row in found
+    ]
+    needs = [
+        collections.Counter(
+            str(normal(one)) for one in (value.values() if isinstance(value, dict) else value.
+                                         split(",") if isinstance(value, str) else [value])
+            if one not in (None, "")) for value in wanted
+    ]
+    for need in sorted(needs, key=lambda one: -one.total()):
+        row = next((row for row in left if not need - row), None)
+        if row is None:
+            return False
+        left.remove(row)
+    return not left
+
+
+def ksql_cases(root):
+    for path in sorted((root / KSQL).glob("*.json")):
+        try:
+            tests = json.loads(path.read_text())["tests"]
+        except json.JSONDecodeError:  # one file has comments
+            continue
+        for test in tests:
+            kinds = [
+                bool(re.match(KSQL_QUERY, text.strip(), FLAGS))
+                or (False if re.match(KSQL_SOURCE, text.strip(), FLAGS) else None)
+                for text in test["statements"]
+            ]
+            if (test.get("inputs") and test.get("outputs") and "expectedException" not in test
+                    and None not in kinds and kinds[-1] and not re.search(KSQL_OTHERS, path.stem)):
+                yield Case(f"{path.name}: {test['name']}",
+                           lambda directory, one=test: ksql_script(directory, one),
+                           lambda found, one=test: ksql_is_right(one, found))
+
+
+def verdict_of(case, keep):
+    with tempfile.TemporaryDirectory() as made:
+        directory = pathlib.Path(made)
+        try:
+            found = run(directory, case.make(directory))
+        except Refused as refusal:
+            return "refused", str(refusal)
+        script = (directory / "job.sql").read_text() * keep
+        return ("right", "") if case.is_right(found) else ("different",
+                                                           f"{found}\n{script}".strip())
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("risingwave", type=pathlib.Path,
+                        help="a clone of risingwavelabs/risingwave")
+    parser.add_argument("ksql", type=pathlib.Path, help="a clone of confluentinc/ksql")
+    parser.add_argument("--count", type=int, default=150, help="two thirds are from RisingWave")
+    parser.add_argument("--seed", type=int, default=1)
+    parser.add_argument("--scripts", action="store_true",
+                        help="print the script if the rows differ")
+    options = parser.parse_args()
+    chance, verdicts = random.Random(options.seed), collections.Counter()
+    for suite, cases, count in (("RisingWave", risingwave_cases(options.risingwave),
+                                 options.count * 2 // 3), ("ksqlDB", ksql_cases(options.ksql),
+                                                           options.count // 3)):
+        for case in chance.sample(list(cases), count):
+            verdict, detail = verdict_of(case, options.scripts)
+            verdicts[suite, verdict] += 1
+            if verdict != "right":
+                print(f"{verdict}: {suite}, {case.name}: {detail}", flush=True)
+    for (suite, verdict), count in sorted(verdicts.items()):
+        print(f"{suite:12} {verdict:10} {count}")
+
+
+if __name__ == "__main__":
+    main()
