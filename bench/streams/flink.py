@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Runs a local Apache Flink cluster with one task slot, for comparison in the benches."""
+"""Runs a local Apache Flink cluster, for comparison in the benches and for tests of its runner."""
 import json
 import os
 import pathlib
@@ -71,14 +71,18 @@ def fetch():
 
 
 class Flink:
-    def __init__(self, directory):
+    """Each task manager has one slot. `options` are for all Java processes."""
+
+    def __init__(self, directory, managers=1, settings="", options=()):
         self.home = fetch()
+        self.count, self.options = managers, options
+        self.managers = []
         self.directory = directory
         self.conf = directory / "conf"
         self.conf.mkdir(parents=True)
         self.rest = free_port()
         (self.conf / "config.yaml").write_text(
-            CONFIG.format(rpc=free_port(), rest=self.rest, directory=directory))
+            CONFIG.format(rpc=free_port(), rest=self.rest, directory=directory) + settings)
         self.log = open(directory / "log", "ab")
         self.processes = []
         self.opened = ["--add-exports=java.base/sun.net.util=ALL-UNNAMED",
@@ -86,7 +90,7 @@ class Flink:
         self.opened += [f"--add-opens=java.base/java.{name}=ALL-UNNAMED" for name in OPENED]
 
     def java(self, options, program, *arguments, path="lib/*"):
-        return ["java", *options, "-XX:+UseSerialGC", *self.opened, "-cp", path,
+        return ["java", *options, *self.options, "-XX:+UseSerialGC", *self.opened, "-cp", path,
                 f"{CLASSES}.{program}", *arguments]
 
     def start(self, command):
@@ -110,15 +114,23 @@ class Flink:
             raise Missing("Flink did not tell its memory settings: " + sizes.stderr[-300:])
         self.start(self.java(["-Xmx512m"], "runtime.entrypoint.StandaloneSessionClusterEntrypoint",
                              "--configDir", str(self.conf)))
-        self.worker = self.start(self.java(found[0], "runtime.taskexecutor.TaskManagerRunner",
-                                           "--configDir", str(self.conf), *found[1]))
+        self.manager_command = self.java(found[0], "runtime.taskexecutor.TaskManagerRunner",
+                                         "--configDir", str(self.conf), *found[1])
+        self.managers = [self.start(self.manager_command) for _ in range(self.count)]
         deadline = time.monotonic() + START_WITHIN
-        while self.free_slots() == 0:
+        while self.free_slots() < self.count:
             if time.monotonic() > deadline:
                 self.__exit__()
                 raise Missing(f"Flink had no slot within {START_WITHIN} s")
             time.sleep(0.2)
         return self
+
+    def replace_manager(self):
+        """Kills the oldest task manager, and starts another one."""
+        victim = self.managers.pop(0)
+        victim.kill()
+        victim.wait()
+        self.managers.append(self.start(self.manager_command))
 
     def gateway(self):
         """Starts the gateway to which jobs are submitted as SQL, and returns its address."""
@@ -136,18 +148,18 @@ class Flink:
                     raise Missing(f"no gateway within {START_WITHIN} s") from None
                 time.sleep(0.2)
 
-    def overview(self):
-        with urllib.request.urlopen(f"http://127.0.0.1:{self.rest}/overview", timeout=30) as answer:
+    def ask(self, path):
+        with urllib.request.urlopen(f"http://127.0.0.1:{self.rest}{path}", timeout=30) as answer:
             return json.load(answer)
 
     def free_slots(self):
         try:
-            return self.overview()["slots-available"]
+            return self.ask("/overview")["slots-available"]
         except OSError:
             return 0
 
     def finished_jobs(self):
-        return self.overview()["jobs-finished"]
+        return self.ask("/overview")["jobs-finished"]
 
     def __exit__(self, *_):
         for process in self.processes:
@@ -157,7 +169,8 @@ class Flink:
 
     def processor_time(self):
         """Returns the CPU seconds of the process that runs the jobs."""
-        fields = pathlib.Path(f"/proc/{self.worker.pid}/stat").read_text().rsplit(")", 1)[1].split()
+        stat = pathlib.Path(f"/proc/{self.managers[0].pid}/stat")
+        fields = stat.read_text().rsplit(")", 1)[1].split()
         return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
 
     def run(self, script):

@@ -292,16 +292,17 @@ int check_scripts(const std::vector<std::string>& words, bool is_for_flink) {
     std::cin.read(text.data(), static_cast<std::streamsize>(size));
     scripts.push_back({words[i], std::move(text)});
   }
+  if (std::cin && is_for_flink) {
+    const quorate::Status status = quorate::stream::flink::translate(scripts, "").status();
+    return status.ok() ? 0 : fail(status);
+  }
   auto engine = quorate::stream::kernel::Engine::open();
   if (!std::cin || !engine.ok()) {
     return kUsage;
   }
   (*engine)->only_check();
   const auto job = Job::make(scripts, Job::Output::kRefused, nullptr, std::move(*engine));
-  const quorate::Status status =
-      job.ok() && is_for_flink ? quorate::stream::flink::translate((*job)->statements()).status()
-                               : job.status();
-  return status.ok() ? 0 : fail(status);
+  return job.ok() ? 0 : fail(job.status());
 }
 
 }  // namespace

@@ -38,10 +38,10 @@ PROPERTIES = """
 process.roles=broker,controller
 node.id=1
 controller.quorum.voters=1@127.0.0.1:{controller}
-listeners=PLAINTEXT://127.0.0.1:{port},CONTROLLER://127.0.0.1:{controller}
-advertised.listeners=PLAINTEXT://127.0.0.1:{port}
+listeners=PLAINTEXT://127.0.0.1:{port},CONTROLLER://127.0.0.1:{controller}{more}
+advertised.listeners=PLAINTEXT://127.0.0.1:{port}{more}
 controller.listener.names=CONTROLLER
-listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT
+listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,SASL_SSL:SASL_SSL
 log.dirs={directory}/data
 offsets.topic.replication.factor=1
 offsets.topic.num.partitions=1
@@ -51,6 +51,13 @@ transaction.state.log.num.partitions=1
 group.initial.rebalance.delay.ms=0
 broker.session.timeout.ms=2000
 broker.heartbeat.interval.ms=200
+"""
+SECURE = """
+sasl.enabled.mechanisms=PLAIN
+listener.name.sasl_ssl.plain.sasl.jaas.config=\\
+  org.apache.kafka.common.security.plain.PlainLoginModule required user_job="secret";
+ssl.keystore.type=PEM
+ssl.keystore.location={}
 """
 # By default, the reconnect backoff grows to 30 s.
 PATIENCE = {"reconnect_backoff_max_ms": 500}
@@ -78,15 +85,21 @@ def jars():
 
 
 class Broker:
-    def __init__(self, directory):
+    """With `certificate`, a PEM file that also has the key, there is a second address. It needs
+    TLS, the user "job" and the password "secret"."""
+
+    def __init__(self, directory, certificate=None):
         self.java = ["java", "-Xms256m", "-Xmx256m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1",
                      "-cp", f"{jars()}/*"]
         self.port, controller = free_port(), free_port()
         self.address = f"127.0.0.1:{self.port}"
         directory.mkdir()
         self.properties = directory / "server.properties"
-        self.properties.write_text(PROPERTIES.format(port=self.port, controller=controller,
-                                                     directory=directory))
+        self.secure_address = certificate and f"127.0.0.1:{free_port()}"
+        self.properties.write_text(PROPERTIES.format(
+            port=self.port, controller=controller, directory=directory,
+            more=f",SASL_SSL://{self.secure_address}" if certificate else "")
+            + (SECURE.format(certificate) if certificate else ""))
         self.log = open(directory / "log", "ab")
         self.process = None
         subprocess.run([*self.java, "kafka.tools.StorageTool", "format", "-t",

@@ -42,12 +42,14 @@ class Events:
     """`tables` declares them for the stream engine, and `batch` has them in SQLite. With
     partitions, `queues` has the messages that the caller must send to each queue."""
 
+    BEGINS = [-9000, 1_700_000_000_000]
+
     def __init__(self, seed, rate, has_late, partitions=0):
         self.chance = random.Random(seed)
         self.seed, self.rate, self.partitions, self.queues = seed, rate, partitions, {}
         self.batch = sqlite3.connect(":memory:")
         self.steps = 0
-        begin = self.chance.choice([-9000, 1_700_000_000_000])
+        begin = self.chance.choice(self.BEGINS)
         self.tables = ""
         for name in ("events_a", "events_b", "tardy"):
             disorder = 4 * DISORDER_MS if name == "tardy" and has_late else DISORDER_MS
@@ -97,12 +99,18 @@ class Events:
         if self.partitions:
             queue = f"{name}_{self.seed}"
             self.queues[queue] = self.batches(events)
-            return (f"CREATE TABLE {queue} {columns}  connector = 'queue', timestamps = 'ms');\n"
+            return (f"CREATE TABLE {queue} {columns}  {self.source(queue)}, timestamps = 'ms');\n"
                     f"CREATE VIEW {name} AS FROM {queue} WHERE k IS DISTINCT FROM {LAST_KEY};\n")
         k, v, t = (str(list(column)).replace("None", "NULL") + "[n + 1]" for column in zip(*events))
         return (f"CREATE TABLE {name} {columns}"
                 f"  connector = 'generator', rows = {EVENTS}, rows_per_second = {self.rate},\n"
                 f"  values = '{k},\n  {v},\n  epoch_ms({t})');\n")
+
+    def source(self, _):
+        return "connector = 'queue'"
+
+    def sink(self, name):
+        return f"connector = 'file', path = '{name}'"
 
     def batches(self, events):
         """Batches are assigned round-robin, so large batches make a partition lag."""
@@ -131,8 +139,7 @@ class RandomQuery:
 
     def query(self, last):
         types = listed(f"{one} BIGINT" for one in [*"kv", *last.times])
-        table = (f"CREATE TABLE {self.name} ({types}) "
-                 f"WITH (connector = 'file', path = '{self.name}');\n")
+        table = f"CREATE TABLE {self.name} ({types}) WITH ({self.events.sink(self.name)});\n"
         insert = f"INSERT INTO {self.name} "
         if self.chance.random() < 0.3:
             head = "".join(f"CREATE VIEW {name} AS {text};\n" for name, text in self.steps) + insert

@@ -1,46 +1,280 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A real Apache Flink runs a job, and the cluster tracks it. The stream benchmark fetches Flink."""
+"""Jobs give the same rows in a real Apache Flink with two task managers.
+
+To run more random queries, with a first seed and a number of jobs:
+PYTHONPATH=test/support python test/streams/test_stream_flink.py SEED JOBS
+"""
+import collections
+import contextlib
+import itertools
 import json
 import pathlib
+import random
+import re
+import subprocess
 import sys
+import tempfile
+import time
 
 import pytest
+import redis
 
 import kafka_broker
-from cluster import Cluster
-from test_stream_cluster import Workers, pytestmark, quorate, status, wait_until
-from test_stream_jobs import FLINK, submit
+from cluster import STEADY, Cluster
+from random_queries import Events, RandomQuery
+from test_stream_cluster import ENGINE, Workers, pytestmark, quorate, status, wait_until
+from test_stream_jobs import submit
 
 sys.path.append(str(pathlib.Path(__file__).resolve().parents[2] / "bench/streams"))
 import flink  # noqa: E402  pylint: disable=wrong-import-position
 
 assert pytestmark  # imported to skip under the same condition
 
+QUERIES_PER_JOB = 50
+WITHIN = 600
+SETTINGS = """
+heartbeat.interval: 2 s
+restart-strategy.type: fixed-delay
+restart-strategy.fixed-delay.attempts: 10
+restart-strategy.fixed-delay.delay: 8 s
+taskmanager.memory.managed.size: 256m
+taskmanager.memory.network.min: 256m
+taskmanager.memory.network.max: 256m
+taskmanager.memory.segment-size: 4kb
+taskmanager.memory.jvm-metaspace.size: 384m
+"""
+
+
+class Site:
+    """Kafka, Flink, and a cluster with a worker that submits jobs to Flink."""
+
+    def __init__(self, directory, stack):
+        self.directory = directory
+        subprocess.run(["openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-subj",
+                        "/CN=k", "-addext", "subjectAltName=IP:127.0.0.1", "-keyout", "broker.pem",
+                        "-out", "broker.pem"], cwd=directory, check=True, capture_output=True)
+        pem = (directory / "broker.pem").read_text()
+        (directory / "ca.pem").write_text(pem[pem.index("-----BEGIN CERTIFICATE"):])
+        self.broker = stack.enter_context(
+            kafka_broker.Broker(directory / "kafka", directory / "broker.pem"))
+        self.flink = stack.enter_context(
+            flink.Flink(directory / "flink", 2, SETTINGS, ["-XX:TieredStopAtLevel=1"]))
+        self.gateway = self.flink.gateway()
+        self.cluster = stack.enter_context(Cluster(directory / "cluster", 1, settings=STEADY))
+        stack.enter_context(Workers(self.cluster.start(), directory)).start()
+        self.producer = self.broker.producer()
+        self.topic = f"connector = 'kafka', brokers = '{self.broker.address}'"
+
+    def submit(self, name, script):
+        """Returns the path of the job in Flink's API."""
+        submit(self.cluster, self.directory, name, script, "--runner", f"flink={self.gateway}",
+               "--parallel", "2", "--interval", "3s")
+        self.wait(name, lambda: status(self.cluster, name).get("checkpoint"))
+        return next(f"/jobs/{job['jid']}" for job in self.flink.ask("/jobs/overview")["jobs"]
+                    if f"/{name}@" in job["name"])
+
+    def wait(self, name, is_done, within=WITHIN):
+        deadline = time.monotonic() + within
+        while not (done := is_done()) and time.monotonic() < deadline:
+            seen = status(self.cluster, name)
+            assert seen["state"] != "failed", seen["error"]
+            time.sleep(1)
+        return done
+
+    def counts(self, job):
+        return self.flink.ask(job + "/checkpoints")["counts"]
+
+    def checkpoints(self, name, job, count):
+        """Waits until this many more checkpoints are complete."""
+        before = self.counts(job)["completed"]
+        assert self.wait(name, lambda: self.counts(job)["completed"] >= before + count)
+
+    def cancel(self, name):
+        assert quorate(self.cluster, "cancel", name).returncode == 0
+        wait_until(lambda: self.flink.free_slots() == 2, within=WITHIN)
+
+    def send(self, topic, rows):
+        for number, row in enumerate(rows):
+            self.producer.send(topic, json.dumps(row).encode(), partition=number % 2)
+        self.producer.flush()
+
+    def rows(self, topic):
+        """Returns the current rows of a changelog, or of a topic with keys."""
+        rows, newest = collections.Counter(), {}
+        for key, value in self.broker.read(topic):
+            if key is None:
+                row = json.loads(value)
+                count = -1 if row.pop("_deleted", False) else 1
+                rows[tuple(row.values())] += count
+            else:
+                newest[key.decode()] = value and tuple(json.loads(value).values())
+        return {key: row for key, row in [*rows.items(), *newest.items()] if row}
+
+
+@pytest.fixture(scope="module")
+def site(tmp_path_factory):
+    try:
+        flink.fetch()
+    except flink.Missing as lack:
+        pytest.skip(str(lack))
+    with contextlib.ExitStack() as stack:
+        yield Site(tmp_path_factory.mktemp("flink"), stack)
+
+
+class FlinkEvents(Events):
+    """The events are in topics with two partitions. For every fourth seed, b is a file."""
+    BEGINS = [1_700_000_000_000]
+
+    def __init__(self, seed, directory, topic):
+        self.directory, self.topic = directory, topic
+        self.files = [] if seed % 4 else [f"events_b_{seed}", f"kept_b_{seed}"]
+        super().__init__(seed, 0, has_late=False, partitions=2)
+        self.tables = self.tables.replace("changes.json", f"{directory}/changes_{seed}")
+        (directory / f"changes_{seed}").write_text(self.changes)
+        for name in self.files:
+            (directory / name).write_text("\n".join(itertools.chain(*self.queues.pop(name))))
+
+    def source(self, name):
+        return (f"connector = 'file', path = '{self.directory}/{name}'" if name in self.files
+                else f"{self.topic}, idle = 3600")
+
+    def sink(self, _):
+        return self.topic
+
+
+def refusal_of(script):
+    """Returns the first line of what `submit` says about a script for Flink, or nothing."""
+    done = subprocess.run([ENGINE, "check-flink", "job.sql", str(len(script))], input=script,
+                          capture_output=True, text=True, check=False)
+    assert done.returncode in (0, 1), script + done.stderr
+    return re.sub(r".*?job\.sql:\d+:\d+: ", "", done.stderr.split("\n")[0]) * done.returncode
+
+
+def check_random_job(site, seed, refusals):
+    """Returns how many queries were accepted. With an odd seed, a task manager is killed."""
+    events = FlinkEvents(seed, site.directory, site.topic)
+    queries = []
+    for number in range(QUERIES_PER_JOB):
+        query = RandomQuery(events, f"result_{seed}_{number}")
+        refusal = refusal_of(events.tables + query.script)
+        refusals += [refusal] if refusal else []
+        queries += [] if refusal else [query]
+    for topic in [*events.queues, *(query.name for query in queries)]:
+        site.broker.create(topic, 2 if topic in events.queues else 1)
+    name = f"random{seed}"
+    job = site.submit(name, events.tables + "".join(query.script for query in queries))
+    for half in (0, 1):
+        for topic, batches in events.queues.items():
+            rows = [json.loads(line) for batch in batches for line in batch]
+            site.send(topic, rows[16:] if half else rows[:16])
+        if half and seed % 2:
+            site.flink.replace_manager()
+            assert site.wait(name, lambda: site.counts(job)["restored"])
+        site.checkpoints(name, job, 3 if half else 2)
+
+    def wrong():
+        return [f"{query.script}has {found}\nnot {expected}" for query in queries
+                for expected in [dict(collections.Counter(query.rows))]
+                if (found := site.rows(query.name)) != expected]
+    differences = site.wait(name, lambda: not wrong(), within=30) or wrong()
+    site.cancel(name)
+    assert differences is True, f"seed {seed}:\n" + "\n\n".join(differences)
+    return len(queries)
+
 
 @pytest.mark.soak
-@pytest.mark.skipif(not (flink.FETCHED / "made").exists(),
-                    reason="./dev bench streams fetches Flink")
-def test_flink_counts_what_is_in_a_topic(tmp_path, directory, keep):
-    with kafka_broker.Broker(tmp_path / "kafka") as broker, \
-            flink.Flink(tmp_path / "flink") as cluster_of_flink, \
-            Cluster(directory, count=1) as cluster, Workers(cluster.start(), tmp_path) as workers:
-        for topic in ("visits", "pages"):
-            broker.create(topic)
-        producer = broker.producer()
-        for second in range(40):
-            producer.send("visits", json.dumps({
-                "page": "/home" if second % 4 else "/buy", "price": 1.5,
-                "seen": f"2026-01-01 10:00:{second:02}"}).encode())
-        producer.flush()
-        workers.start()
-        submit(cluster, tmp_path, "pages", FLINK.replace("kafka:9092", broker.address),
-               "--runner", f"flink={cluster_of_flink.gateway()}")
-        rows = wait_until(lambda: len(seen := broker.read("pages")) >= 12 and seen, within=120)
-        counts = {(key.decode(), row["seen"][:19]): row["n"]
-                  for key, value in rows for row in [json.loads(value)]}
-        assert counts[("/buy", "2026-01-01 10:00:20")] == 2, counts
-        assert counts[("/home", "2026-01-01 10:00:20")] == 8, counts
-        assert status(cluster, "pages")["state"] == "running"
-        assert quorate(cluster, "cancel", "pages").returncode == 0
-        wait_until(lambda: cluster_of_flink.free_slots() == 1, within=60)
-        keep(cluster)
+def test_random_queries_are_right_or_refused(site):
+    first = random.randrange(1 << 28)
+    accepted = sum(check_random_job(site, seed, []) for seed in range(first, first + 4))
+    assert accepted > QUERIES_PER_JOB
+
+
+COLUMNS = "id BIGINT, k VARCHAR, n INT, x DOUBLE, m DECIMAL(10, 2), t TIMESTAMP"
+VALUES = """n + 1, n * id, -n, n / 2, n // 2, n % 3, abs(n), x / n, x * 2 - 1, round(x), floor(x),
+  ceil(x), x::BIGINT, m * 3, m * m, m + n, round(m), floor(m), m::INT, m::DOUBLE, n::VARCHAR,
+  k || 'it''s é', length(k), lower(k), k LIKE 'a%', k LIKE '%b', k LIKE '%''%', k < 'b', k = 'a',
+  n IN (1, 2, NULL), n NOT IN (1, 2), n BETWEEN 1 AND 3, n IS DISTINCT FROM 2, coalesce(n, 7),
+  nullif(n, 2), CASE WHEN n > 0 THEN 'a' ELSE 'long' END, NOT (n > 1 OR x < 0), t,
+  year(t), month(t), day(t), hour(t), minute(t), second(t), t::DATE, date_trunc('hour', t),
+  epoch_ms(t), epoch_ms(id), t + INTERVAL 36 HOUR, t - INTERVAL 1500 MILLISECOND,
+  t > TIMESTAMP '2026-01-01 10:00:09.0005'"""
+# Each query has the options of its sink.
+QUERIES = {
+    "values": ("", f"SELECT {VALUES} FROM e WHERE id < 50"),
+    "totals": (", key = 'k'", "SELECT k, sum(n) AS total, avg(n), sum(m), max(t), "
+                              "bool_or(n > 2) FROM e WHERE k > '' GROUP BY ALL "
+                              "HAVING count(*) < 4 OR k > 'a'"),
+    "top": (", key = 'id'", "SELECT id, x FROM e ORDER BY x DESC, id LIMIT 3"),
+    "winner": ("", "SELECT DISTINCT ON (k) k, id FROM e ORDER BY n, id"),
+    "nothing": ("", "SELECT count(*), sum(n) FROM e WHERE id < 0"),
+    "sliding": ("", "SELECT k, window_start, count(DISTINCT n) FROM hop(e, t, INTERVAL 5 SECOND, "
+                    "INTERVAL 10 SECOND) GROUP BY ALL"),
+    "sessions": ("", "SELECT k, date_trunc('second', window_end), count(*) "
+                     "FROM session(e, t, INTERVAL 7 SECOND, k) GROUP BY k, window_end"),
+    "best": ("", "WITH c AS (SELECT k, window_end, sum(id) AS s "
+                 "FROM tumble(e, t, INTERVAL 10 SECOND) GROUP BY ALL) FROM c "
+                 "QUALIFY row_number() OVER (PARTITION BY window_end ORDER BY s DESC, k) = 1"),
+    "ranks": ("", "SELECT id, rank() OVER (PARTITION BY window_end ORDER BY n % 2) AS place "
+                  "FROM tumble(e, t, INTERVAL 10 SECOND) QUALIFY place < 5"),
+    "nested": ("", "WITH c AS (SELECT window_end AS u, count(*) AS s "
+                   "FROM tumble(e, t, INTERVAL 5 SECOND) GROUP BY ALL) SELECT window_end, max(s), "
+                   "count(*) FROM tumble(c, u, INTERVAL 10 SECOND) GROUP BY ALL"),
+    "running": ("", "SELECT id, sum(n) OVER (PARTITION BY k ORDER BY t "
+                    "RANGE INTERVAL 12 SECOND PRECEDING) FROM e"),
+    "first": ("", "SELECT id FROM e QUALIFY row_number() OVER (PARTITION BY k ORDER BY t) = 1"),
+    "kept": ("", "SELECT a.id, b.id, a.t, b.t FROM e a JOIN e b ON a.id = b.id + 1"),
+    "unpaid": ("", "SELECT id FROM e a WHERE NOT EXISTS (FROM e b WHERE b.n = a.n AND b.id > a.id "
+                   "AND b.t BETWEEN a.t AND a.t + INTERVAL 7 SECOND)")}
+
+
+@pytest.mark.soak
+def test_functions_and_options_mean_the_same_over_tls(site):
+    """The reference is the engine itself, which reads the same topic."""
+    site.broker.create("e", 2)
+    site.send("e", [{"id": i, "k": ["a", "a ", "ΟΔΟΣ İb", "😀'", "", None][i % 11 % 6],
+                     "n": [1, 2, -7, None, 3, 0][i % 6], "x": i * 0.25 - 3, "m": i * 0.25 - 2.5,
+                     "t": f"2026-01-01T10:00:{i:02}" + [".000750Z", "", ".5"][i % 3]}
+                    for i in range(44)])
+    secure = f"""connector = 'kafka', brokers = '{site.broker.secure_address}', settings =
+      'security.protocol=SASL_SSL; sasl.mechanism=PLAIN; sasl.username=job; sasl.password=secret;
+       ssl.ca.location={site.directory}/ca.pem'"""
+
+    def script(prefix):
+        text = f"""CREATE TABLE e ({COLUMNS}) WITH ({secure}, stop = 'latest', idle = 3600,
+                     keep = '1 minute', watermark = 't - INTERVAL 1 SECOND');"""
+        for name, (options, query) in QUERIES.items():
+            site.broker.create(prefix + name)
+            text += f"CREATE MATERIALIZED VIEW {prefix}{name} WITH ({secure}{options}) "
+            text += f"AS {query};\n"
+        return text
+    (site.directory / "local.sql").write_text(script("local_"))
+    subprocess.run([ENGINE, "run", site.directory / "local.sql"], check=True, timeout=WITHIN)
+    site.submit("same", script("flink_"))
+    assert site.wait("same", lambda: status(site.cluster, "same")["state"] == "finished")
+    for name in QUERIES:
+        assert site.rows("flink_" + name) == site.rows("local_" + name) != {}, name
+
+    (site.directory / "copy.sql").write_text(f"""
+      CREATE TABLE totals (k VARCHAR PRIMARY KEY, total BIGINT)
+        WITH ({site.topic}, topic = 'flink_totals', changes = 'upsert', stop = 'latest');
+      CREATE MATERIALIZED VIEW total WITH (connector = 'keys', value = 'total') AS FROM totals;""")
+    port = site.cluster.nodes[1].resp
+    subprocess.run([ENGINE, "run", "--cluster", f"127.0.0.1:{port}", site.directory / "copy.sql"],
+                   check=True, timeout=WITHIN)
+    with redis.Redis(port=port, decode_responses=True) as client:
+        assert {key: int(client.get(key)) for key in client.keys("total:*")} == {
+            f"total:{key}": row[1] for key, row in site.rows("local_totals").items()}
+
+
+def main(first, jobs):
+    refusals = []
+    with tempfile.TemporaryDirectory() as directory, contextlib.ExitStack() as stack:
+        made = Site(pathlib.Path(directory), stack)
+        right = sum(check_random_job(made, seed, refusals) for seed in range(first, first + jobs))
+    print(f"{right} of {jobs * QUERIES_PER_JOB} queries were accepted, and all of them were right")
+    for reason, count in collections.Counter(one[:80] for one in refusals).most_common():
+        print(f"{count:5} {reason}")
+
+
+if __name__ == "__main__":
+    main(*map(int, sys.argv[1:]))

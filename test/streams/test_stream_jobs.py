@@ -230,15 +230,6 @@ def test_flink_runs_a_job_and_the_cluster_follows_it(tmp_path, directory, keep):
         workers.start()
         submit(cluster, tmp_path, "pages", FLINK, "--runner", f"flink={flink.url}")
         wait_until(lambda: flink.jobs and status(cluster, "pages").get("checkpoint"))
-        source, sink, query = flink.statements
-        assert "WATERMARK FOR `seen` AS seen - INTERVAL '2' SECOND" in source
-        assert "'properties.bootstrap.servers' = 'kafka:9092'" in source
-        assert "'key.fields' = 'page'" in sink and "'key.format' = 'raw'" in sink
-        assert ("SELECT page, CAST(sum((price) * CAST(1 AS BIGINT)) AS DOUBLE), count(*), "
-                "window_end "
-                "FROM TABLE(hop(TABLE visits, DESCRIPTOR(seen), INTERVAL '5' SECOND, "
-                "INTERVAL '10' second)) "
-                "GROUP BY page, window_end, window_start") in " ".join(query.split())
         # Another worker takes over tracking the same Flink job.
         kill_one(workers)
         wait_until(lambda: status(cluster, "pages")["attempt"] >= 2)
@@ -279,12 +270,12 @@ def test_flink_runs_a_job_and_the_cluster_follows_it(tmp_path, directory, keep):
         assert [job[2] for job in flink.jobs[4:]] == ["CANCELED", "RUNNING", "CANCELED"]
         assert quorate(cluster, "cancel", "pages").returncode == 0
 
-        submit(cluster, tmp_path, "pages", FLINK.replace(", window_end;", ";").replace(
-            "window_end", "max(seen)"), "--runner", f"flink={flink.url}", "--no-check")
+        submit(cluster, tmp_path, "pages", FLINK.replace("sum(", "median("),
+               "--runner", f"flink={flink.url}", "--no-check")
         wait_until(lambda: status(cluster, "pages")["state"] == "failed")
-        assert "the rows of this query change" in status(cluster, "pages")["error"]
+        assert "does not support the aggregate function" in status(cluster, "pages")["error"]
 
-        flink.refuses = "sum"
+        flink.refuses = "SUM"
         submit(cluster, tmp_path, "pages", FLINK, "--runner", f"flink={flink.url}")
         wait_until(lambda: status(cluster, "pages")["state"] == "failed")
         assert "no such function" in status(cluster, "pages")["error"]
@@ -315,13 +306,18 @@ def test_jobs_in_flink_outlive_an_outage_of_the_gateway(tmp_path, directory, kee
 
 
 def test_flink_gets_all_of_a_job_or_nothing(tmp_path, directory, keep):
-    refused = [("watermark =", "keep = '1 hour', watermark =", "the option keep"),
-               ("watermark =", "settings = 'a=b', watermark =", "the option settings"),
+    """test_stream_flink.py checks the results in a real Flink."""
+    refused = [("watermark =", "settings = 'a=b', watermark =", "the Kafka setting a"),
                ("watermark =", "on_error = 'skip', watermark =", "the option on_error"),
-               ("::DOUBLE", "::BIGINT", "a cast to BIGINT"), ("count(*)", "count(*) // 2", "//"),
-               ("sum(price)", "max(epoch_ms(seen))", "epoch_ms()"),
-               ("GROUP BY page, window_end", "GROUP BY ALL", "GROUP BY ALL"),
-               ("-- The", "CREATE MACRO m(a) AS a; --", "the statement CREATE MACRO m")]
+               ("seen - INTERVAL 2 SECOND", "date_trunc(''hour'', seen)", "the watermark"),
+               ("::DOUBLE", "::VARCHAR::DOUBLE", "a cast from VARCHAR to DOUBLE"),
+               ("sum(price)", "median(price)", "the aggregate function"),
+               ("sum(price)", "max(length(md5(page)))", "the function md5(VARCHAR)"),
+               ("page, window_end;", "ALL ORDER BY page;", "ORDER BY without LIMIT"),
+               ("count(*)", "rank() OVER (PARTITION BY window_end ORDER BY page)",
+                "the window function"),
+               ("key = 'page'", "key = 'upper(page)'", "the key of table pages"),
+               ("-- The", "CREATE TABLE t AS FROM 'x.csv'; --", "statements that use the files")]
     with Gateway() as flink, Cluster(directory, count=1) as cluster, \
             Workers(cluster.start(), tmp_path) as workers:
         runner = ("--runner", f"flink={flink.url}")
@@ -330,14 +326,15 @@ def test_flink_gets_all_of_a_job_or_nothing(tmp_path, directory, keep):
             done = quorate(cluster, "submit", str(tmp_path / "job.sql"), *runner)
             assert done.returncode == 1 and f"does not support {said}" in done.stderr, done.stderr
         workers.start()
-        submit(cluster, tmp_path, "pages", FLINK.replace("watermark =", "idle = 9, watermark =")
-               .replace("sum(price)::DOUBLE", "avg(price) + count(*) / 2"),
+        submit(cluster, tmp_path, "pages", FLINK.replace(
+            "watermark =", "idle = 9, state_ttl = '1 hour', watermark ="),
                *runner, "--parallel", "8")
         wait_until(lambda: flink.jobs)
-        source, _, query = flink.statements
+        statements = "\n".join(flink.statements)
         assert flink.settings["parallelism.default"] == "8"
-        assert "'scan.watermark.idle-timeout' = '9 s'" in source
-        assert "avg((price) * 1E0) + count(*) * 1E0 / 2" in query
+        assert "'scan.watermark.idle-timeout' = '9 s'" in statements
+        assert "SET 'table.exec.state.ttl' = '3615000 ms'" in statements
+        assert "TABLE(HOP(" in statements and "'quorate-default/pages/pages'" in statements
         assert "cannot be rescaled" in quorate(cluster, "rescale", "pages", "2").stderr
         done = quorate(cluster, "submit", str(tmp_path / "pages.sql"), "--name", "other", "--from",
                        "pages")

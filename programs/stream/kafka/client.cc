@@ -39,12 +39,8 @@ Result<Settings> read_settings(std::string_view text) {
 }
 
 Result<Settings> all_settings(const kernel::Table& table, rd_kafka_type_t type, Settings ours) {
-  const char* const environment = std::getenv("QUORATE_KAFKA_SETTINGS");
-  auto all = read_settings(environment == nullptr ? "" : environment);
+  auto all = user_settings(table);
   RETURN_IF_ERROR(all);
-  const auto own = read_settings(option(table, "settings"));
-  RETURN_IF_ERROR(own);
-  all->insert(all->end(), own->begin(), own->end());
   ours.emplace_back("bootstrap.servers", option(table, "brokers"));
   for (const auto& [name, value] : ours) {
     const auto given = std::ranges::find(*all, name, &Settings::value_type::first);
@@ -64,6 +60,16 @@ Result<Settings> all_settings(const kernel::Table& table, rd_kafka_type_t type, 
 }
 
 }  // namespace
+
+Result<Settings> user_settings(const kernel::Table& table) {
+  const char* const environment = std::getenv("QUORATE_KAFKA_SETTINGS");
+  auto all = read_settings(environment == nullptr ? "" : environment);
+  RETURN_IF_ERROR(all);
+  const auto own = read_settings(option(table, "settings"));
+  RETURN_IF_ERROR(own);
+  all->insert(all->end(), own->begin(), own->end());
+  return all;
+}
 
 Result<Client> connect(const kernel::Table& table, rd_kafka_type_t type, const Settings& settings,
                        OnDelivery on_delivery) {

@@ -42,6 +42,9 @@ using OnDelivery = void (*)(rd_kafka_t*, const rd_kafka_message_t*, void*);
 [[nodiscard]] Result<Client> connect(const kernel::Table& table, rd_kafka_type_t type,
                                      const Settings& settings, OnDelivery on_delivery = nullptr);
 
+// Returns the settings of QUORATE_KAFKA_SETTINGS, followed by those of the option `settings`.
+[[nodiscard]] Result<Settings> user_settings(const kernel::Table& table);
+
 [[nodiscard]] std::string topic_of(const kernel::Table& table);
 
 // Converts an error of librdkafka. The code is kInvalidArgument if the error is permanent, kTimeout

@@ -21,6 +21,8 @@
 #include <cctype>
 
 #include "programs/stream/kernel/duckdb.h"
+#include "programs/stream/kernel/flink_expression.h"
+#include "programs/stream/kernel/flink_plan.h"
 #include "programs/stream/kernel/function_text.h"
 #include "programs/stream/kernel/guarded.h"
 #include "programs/stream/kernel/planner.h"
@@ -362,11 +364,11 @@ duckdb::QueryNode* query_in(duckdb::SQLStatement& statement) {
       return query_in(*statement.Cast<duckdb::ExplainStatement>().stmt);
     case duckdb::StatementType::CREATE_STATEMENT: {
       auto& info = *statement.Cast<duckdb::CreateStatement>().info;
-      duckdb::SelectStatement* const select =
-          info.type == duckdb::CatalogType::VIEW_ENTRY ? info.Cast<duckdb::CreateViewInfo>().query.get()
-          : info.type == duckdb::CatalogType::TABLE_ENTRY
-              ? info.Cast<duckdb::CreateTableInfo>().query.get()
-              : nullptr;
+      duckdb::SelectStatement* const select = info.type == duckdb::CatalogType::VIEW_ENTRY
+                                                  ? info.Cast<duckdb::CreateViewInfo>().query.get()
+                                              : info.type == duckdb::CatalogType::TABLE_ENTRY
+                                                  ? info.Cast<duckdb::CreateTableInfo>().query.get()
+                                                  : nullptr;
       return select == nullptr ? nullptr : select->node.get();
     }
     default: return nullptr;
@@ -447,6 +449,8 @@ struct Engine::Body {
   void read_query(duckdb::unique_ptr<duckdb::SQLStatement> parsed, Statement& statement);
   void plan_query(duckdb::unique_ptr<duckdb::SQLStatement> parsed, Statement& statement,
                   const std::set<std::string>& live);
+  FlinkQuery plan_for_flink(duckdb::unique_ptr<duckdb::SQLStatement> parsed);
+  std::optional<Time> watermark_delay(const Table& table);
   void create(duckdb::unique_ptr<duckdb::SQLStatement> parsed, Statement& statement);
   void create_stream(duckdb::unique_ptr<duckdb::SQLStatement> parsed, Statement& statement);
   std::vector<Statement> create_view(duckdb::unique_ptr<duckdb::SQLStatement> parsed);
@@ -480,6 +484,7 @@ struct Engine::Body {
   size_t macro_copies = 0;
   Outside* outside = nullptr;
   bool only_checks = false;
+  bool is_for_flink = false;
   // Set in validation mode once a statement depended on the machine that will run the job. Later
   // statements are then checked for syntax only (see only_check()).
   bool is_blind = false;
@@ -597,11 +602,37 @@ void Engine::Body::read_query(duckdb::unique_ptr<duckdb::SQLStatement> parsed,
     // runs once when they end.
     statement.plan = {};
     statement.plan.obstacle = obstacle.text;
-    plan_query(std::move(parsed), statement, {});
+    plan_query(parsed->Copy(), statement, {});
   }
   if (statement.plan.nodes.back().is_updating) {
     statement.plan.columns.push_back({kDeleted, "BOOLEAN", true});
   }
+  if (is_for_flink) {
+    if (!statement.plan.obstacle.empty()) {
+      refuse_for_flink("a query that waits for the end of its input: " + statement.plan.obstacle);
+    }
+    statement.plan.flink = plan_for_flink(std::move(parsed));
+  }
+}
+
+FlinkQuery Engine::Body::plan_for_flink(duckdb::unique_ptr<duckdb::SQLStatement> parsed) {
+  auto plan = this->plan(std::move(parsed), nullptr);
+  if (plan->type == duckdb::LogicalOperatorType::LOGICAL_INSERT) {
+    plan = std::move(plan->children[0]);
+  }
+  FlinkQuery query;
+  connection.context->RunFunctionInTransaction(
+      [&] { query = flink_query(std::move(plan), tables); });
+  return query;
+}
+
+std::optional<Time> Engine::Body::watermark_delay(const Table& table) {
+  auto parsed = connection.ExtractStatements("SELECT " + table.options.at("watermark") + " FROM " +
+                                             duckdb::SQLIdentifier::ToString(table.name));
+  const auto plan = this->plan(std::move(parsed[0]), nullptr);
+  const bool is_direct = plan->expressions.size() == 1 && stream_of(*plan->children[0], tables);
+  const auto shift = is_direct ? shift_of(*plan->expressions[0]) : std::nullopt;
+  return shift ? std::optional(-shift->length) : std::nullopt;
 }
 
 void Engine::Body::plan_query(duckdb::unique_ptr<duckdb::SQLStatement> parsed, Statement& statement,
@@ -715,13 +746,15 @@ void Engine::Body::rewrite_temporal_join(duckdb::JoinRef& join) {
   if (!table->is_changing || table->event_time.empty() || !join.condition) {
     throw duckdb::BinderException(
         "FOR SYSTEM_TIME AS OF needs a changing table with the option watermark, which names the "
-        "time of each change. %s is not such a table", table->name);
+        "time of each change. %s is not such a table",
+        table->name);
   }
   auto is_valid = duckdb::make_uniq<duckdb::ComparisonExpression>(
       duckdb::ExpressionType::COMPARE_GREATERTHANOREQUALTO,
       std::move(right.at_clause->ExpressionMutable()),
       duckdb::make_uniq<duckdb::ColumnRefExpression>(
-          duckdb::Identifier(table->event_time), right.alias.empty() ? right.Table() : right.alias));
+          duckdb::Identifier(table->event_time),
+          right.alias.empty() ? right.Table() : right.alias));
   right.at_clause.reset();
   hide_inequalities(join.condition);
   join.ref_type = duckdb::JoinRefType::ASOF;
@@ -865,6 +898,7 @@ void Engine::Body::create_stream(duckdb::unique_ptr<duckdb::SQLStatement> parsed
     throw duckdb::BinderException("table %s: a stream must be in the default schema", table.name);
   }
   if (!table.event_time.empty() && !table.is_changing) {
+    table.delay = is_for_flink ? watermark_delay(table) : std::nullopt;
     add_companion(late_table(table.name),
                   " AS FROM " + duckdb::SQLIdentifier::ToString(table.name));
   }
@@ -945,6 +979,8 @@ Statement Engine::Body::read(duckdb::unique_ptr<duckdb::SQLStatement> parsed) {
 }
 
 void Engine::only_check() { body_->only_checks = true; }
+
+void Engine::translate_for_flink() { body_->is_for_flink = true; }
 
 bool Engine::has_stopped_checking() const { return body_->is_blind; }
 

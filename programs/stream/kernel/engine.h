@@ -42,6 +42,9 @@ struct Table {
   Time rotate = 0;            // option `rotate`: how long a sink writes to one file; 0: no rotation
   Time state_ttl = 0;         // option `state_ttl`: how long an idle key is retained; 0: forever
 
+  // How far the watermark is behind the event time, if that is constant. It is only set for Flink.
+  std::optional<Time> delay;
+
   // A materialized view without options has no connector. It gets the rows of its query. If that
   // query updates, is_changing is true, and a row with kDeleted retracts an equal row.
   bool is_view = false;
@@ -114,6 +117,9 @@ class Engine {
   // has no side effects outside this process. It stops checking at the first statement that depends
   // on that machine, for example on its files. After that, it only reports syntax errors.
   void only_check();
+  // Makes read() translate each query to the SQL of Apache Flink too, and fail if that is
+  // impossible.
+  void translate_for_flink();
   // Returns true if validation mode has stopped checking, so that read() has left statements out.
   [[nodiscard]] bool has_stopped_checking() const;
   // Enables Python functions and get_key(). Call it before read(). `outside` must outlive all

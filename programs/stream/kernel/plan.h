@@ -8,6 +8,7 @@
 #include <string>
 #include <vector>
 
+#include "programs/stream/kernel/flink_text.h"
 #include "programs/stream/kernel/program.h"
 #include "programs/stream/kernel/row_format.h"
 
@@ -140,6 +141,7 @@ struct Plan {
   std::vector<Column> columns;
   bool is_view = false;  // it computes a materialized view, which other queries of the job read
   std::string obstacle;  // why the query cannot run incrementally, and how to rewrite it
+  FlinkQuery flink;      // only set after Engine::translate_for_flink()
 
   [[nodiscard]] bool is_updating() const {
     return !columns.empty() && columns.back().marks_deletion;

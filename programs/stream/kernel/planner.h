@@ -47,6 +47,15 @@ namespace quorate::stream::kernel {
 void refuse_row_ids(const duckdb::LogicalOperator& clause,
                     const std::map<std::string, Table>& streams);
 
+[[nodiscard]] duckdb::JoinType type_of_join(const duckdb::LogicalOperator& join);
+[[nodiscard]] bool is_equality(const duckdb::JoinCondition& condition);
+// Returns the value of a BIGINT constant that is not negative.
+[[nodiscard]] std::optional<int64_t> count_in(const duckdb::Expression& expression);
+// If the clause computes only a rank, returns the highest rank that an enclosing WHERE accepts.
+// `path` has the ancestors of the clause.
+[[nodiscard]] std::optional<int64_t> rank_limit(duckdb::LogicalOperator& clause,
+                                                const std::vector<duckdb::LogicalOperator*>& path);
+
 // Returns a text that identifies the window. It becomes part of a node's signature, the string by
 // which the planner recognizes equal nodes and creates them only once.
 [[nodiscard]] inline std::string signature_of(const Window& window) {
@@ -224,7 +233,6 @@ class Planner {
   // becomes idle. Throws if the user set a TTL and `grows` says that the state would grow without
   // bound.
   static void never_expire(Node& node, bool grows);
-  [[nodiscard]] std::optional<int64_t> rank_limit(duckdb::LogicalOperator& clause) const;
   [[nodiscard]] std::optional<duckdb::ColumnBinding> time_order(
       const duckdb::vector<duckdb::BoundOrderByNode>& orders) const;
 

@@ -22,21 +22,9 @@ namespace {
 
 using duckdb::JoinType;
 
-JoinType type_of_join(const duckdb::LogicalOperator& join) {
-  return join.type == duckdb::LogicalOperatorType::LOGICAL_CROSS_PRODUCT
-             ? JoinType::INNER
-             : static_cast<const duckdb::LogicalJoin&>(join).join_type;
-}
-
 bool is_column(const duckdb::Expression& expression, const duckdb::ColumnBinding& column) {
   return expression.GetExpressionClass() == duckdb::ExpressionClass::BOUND_COLUMN_REF &&
          expression.Cast<duckdb::BoundColumnRefExpression>().Binding() == column;
-}
-
-bool is_equality(const duckdb::JoinCondition& condition) {
-  return condition.IsComparison() &&
-         (condition.GetComparisonType() == duckdb::ExpressionType::COMPARE_EQUAL ||
-          condition.GetComparisonType() == duckdb::ExpressionType::COMPARE_NOT_DISTINCT_FROM);
 }
 
 // Returns the index of the scan's column if the condition equates a column of the table's PRIMARY
@@ -63,6 +51,28 @@ std::optional<size_t> key_column(const duckdb::JoinCondition& condition, duckdb:
 }
 
 }  // namespace
+
+JoinType type_of_join(const duckdb::LogicalOperator& join) {
+  return join.type == duckdb::LogicalOperatorType::LOGICAL_CROSS_PRODUCT
+             ? JoinType::INNER
+             : static_cast<const duckdb::LogicalJoin&>(join).join_type;
+}
+
+bool is_equality(const duckdb::JoinCondition& condition) {
+  return condition.IsComparison() &&
+         (condition.GetComparisonType() == duckdb::ExpressionType::COMPARE_EQUAL ||
+          condition.GetComparisonType() == duckdb::ExpressionType::COMPARE_NOT_DISTINCT_FROM);
+}
+
+std::optional<int64_t> count_in(const duckdb::Expression& expression) {
+  if (expression.GetExpressionClass() != duckdb::ExpressionClass::BOUND_CONSTANT ||
+      expression.GetReturnType() != duckdb::LogicalType::BIGINT) {
+    return std::nullopt;
+  }
+  const duckdb::Value& value = expression.Cast<duckdb::BoundConstantExpression>().GetValue();
+  return value.IsNull() || value.GetValue<int64_t>() < 0 ? std::nullopt
+                                                         : std::optional(value.GetValue<int64_t>());
+}
 
 std::optional<Planner::Flow> Planner::join(duckdb::LogicalOperator& clause) {
   const std::vector<Flow*> inputs = flows_below(clause);
@@ -193,15 +203,17 @@ void Planner::cut_versioned(duckdb::LogicalComparisonJoin& join) {
 // by the key and the time alone. It is a match unless it is a deletion or fails another condition.
 Node Planner::join_versions(duckdb::LogicalComparisonJoin& join, const Table& table) {
   const std::string text = text_of_join(join) + " with the versions of " + table.name;
-  const bool is_usable = !is_volatile(join) &&
-                         (join.join_type == JoinType::INNER || join.join_type == JoinType::LEFT);
+  const bool is_usable =
+      !is_volatile(join) && (join.join_type == JoinType::INNER || join.join_type == JoinType::LEFT);
   const Flow& changes = flows_.at(join.children[1].get());
   Expressions names = names_of(changes);
-  auto matches = duckdb::BoundComparisonExpression::Create(
-      duckdb::ExpressionType::COMPARE_EQUAL, std::move(names.back()), constant(duckdb::Value(false)));
+  auto matches = duckdb::BoundComparisonExpression::Create(duckdb::ExpressionType::COMPARE_EQUAL,
+                                                           std::move(names.back()),
+                                                           constant(duckdb::Value(false)));
   std::set<size_t> keys;
   for (duckdb::JoinCondition& condition : std::exchange(join.conditions, {})) {
-    if (const auto key = key_column(condition, join.children[1]->Cast<duckdb::LogicalGet>(), table)) {
+    if (const auto key =
+            key_column(condition, join.children[1]->Cast<duckdb::LogicalGet>(), table)) {
       keys.insert(*key);
     } else if (matches_only_past(condition)) {
       condition.RightReference() = names[names.size() - 2]->Copy();
@@ -215,8 +227,10 @@ Node Planner::join_versions(duckdb::LogicalComparisonJoin& join, const Table& ta
   }
   if (!is_usable || keys.size() < table.key.size()) {
     throw duckdb::BinderException(
-        "a join with %s as of a time must be an inner or left join whose condition is deterministic "
-        "and has an equality for each column of the PRIMARY KEY", table.name);
+        "a join with %s as of a time must be an inner or left join whose condition is "
+        "deterministic "
+        "and has an equality for each column of the PRIMARY KEY",
+        table.name);
   }
   Draft draft = draft_of(join);
   Expressions columns = names_of(join);
@@ -257,18 +271,21 @@ std::shared_ptr<Query> Planner::versions_query(const Table& table, const Flow& c
   }
   const bool is_plain = table.options.contains("changes") && table.arrival != table.event_time &&
                         std::ranges::count(table.computed, table.event_time, &Computed::name) == 0;
-  const std::string error = duckdb::Value(
-      "a change of " + table.name + " has no time of its own in the column " + table.event_time +
-      ", which a join as of a time needs. For a topic, declare that column AS (_timestamp)").ToSQLString();
+  const std::string error =
+      duckdb::Value(
+          "a change of " + table.name + " has no time of its own in the column " +
+          table.event_time +
+          ", which a join as of a time needs. For a topic, declare that column AS (_timestamp)")
+          .ToSQLString();
   auto types = changes.types;
   types.push_back(duckdb::LogicalType::BIGINT);
   return make_query_(
       types, "SELECT " + columns + "since, " + deletes + " FROM (SELECT *, max(" + time +
-                 ") OVER w AS since, lag(" + time + ") OVER w AS earlier, " + deletes + " AND lag(" +
-                 deletes + ", 1, true) OVER w AS is_void FROM (SELECT * FROM edge) WINDOW w AS (" +
-                 key + " ORDER BY " + name(count) + ")) WHERE CASE WHEN is_void THEN false WHEN " +
-                 time + " IS NULL" +
-                 (is_plain ? " OR " + deletes + " AND " + time + " <= earlier" : "") +
+                 ") OVER w AS since, lag(" + time + ") OVER w AS earlier, " + deletes +
+                 " AND lag(" + deletes +
+                 ", 1, true) OVER w AS is_void FROM (SELECT * FROM edge) WINDOW w AS (" + key +
+                 " ORDER BY " + name(count) + ")) WHERE CASE WHEN is_void THEN false WHEN " + time +
+                 " IS NULL" + (is_plain ? " OR " + deletes + " AND " + time + " <= earlier" : "") +
                  " THEN error(" + error + ") ELSE true END QUALIFY row_number() OVER (" + key +
                  ", since ORDER BY " + name(count) + " DESC) = 1 ORDER BY " + name(count));
 }
@@ -563,16 +580,6 @@ ExpressionList common_groups(const duckdb::LogicalAggregate& clause) {
     }
   }
   return keys;
-}
-
-std::optional<int64_t> count_in(const duckdb::Expression& expression) {
-  if (expression.GetExpressionClass() != duckdb::ExpressionClass::BOUND_CONSTANT ||
-      expression.GetReturnType() != duckdb::LogicalType::BIGINT) {
-    return std::nullopt;
-  }
-  const duckdb::Value& value = expression.Cast<duckdb::BoundConstantExpression>().GetValue();
-  return value.IsNull() || value.GetValue<int64_t>() < 0 ? std::nullopt
-                                                         : std::optional(value.GetValue<int64_t>());
 }
 
 // Returns the upper bound that the condition imposes on the column, if any.
@@ -879,7 +886,7 @@ Planner::Flow Planner::partitions(duckdb::LogicalOperator& clause, const Express
   }
   const std::vector<duckdb::LogicalOperator*> inputs = inputs_of(clause);
   const bool only_grows = !flows_.at(inputs[0]).is_updating();
-  const auto rank_max = rank_limit(clause);
+  const auto rank_max = rank_limit(clause, path_);
   const bool is_distinct = clause.type == ClauseType::LOGICAL_DISTINCT;
   const bool is_top =
       clause.type == ClauseType::LOGICAL_LIMIT &&
@@ -937,15 +944,15 @@ Planner::Flow Planner::add_rounds(Node node, Flow result, duckdb::LogicalOperato
   return flow;
 }
 
-// If the clause computes only a rank, returns the highest rank that an enclosing WHERE accepts.
-std::optional<int64_t> Planner::rank_limit(duckdb::LogicalOperator& clause) const {
+std::optional<int64_t> rank_limit(duckdb::LogicalOperator& clause,
+                                  const std::vector<duckdb::LogicalOperator*>& path) {
   if (clause.type != ClauseType::LOGICAL_WINDOW || clause.expressions.size() != 1 ||
       !is_rank(*clause.expressions[0])) {
     return std::nullopt;
   }
   duckdb::ColumnBinding rank = clause.GetColumnBindings().back();
-  for (auto above = path_.rbegin(); above != path_.rend(); ++above) {
-    const Expressions& expressions = (*above)->expressions;
+  for (auto above = path.rbegin(); above != path.rend(); ++above) {
+    const ExpressionList& expressions = (*above)->expressions;
     if ((*above)->type == ClauseType::LOGICAL_FILTER) {
       for (const auto& condition : expressions) {
         if (const auto bound = bound_in(*condition, rank)) {
@@ -994,7 +1001,7 @@ std::optional<Planner::Flow> Planner::over(duckdb::LogicalOperator& clause) {
   if (!column || !are_repeatable(keys)) {
     return std::nullopt;
   }
-  if (const auto rank_max = rank_limit(clause);
+  if (const auto rank_max = rank_limit(clause, path_);
       rank_max &&
       clause.expressions[0]->GetExpressionType() != duckdb::ExpressionType::WINDOW_RANK_DENSE) {
     node.memory = {.first = static_cast<size_t>(*rank_max)};

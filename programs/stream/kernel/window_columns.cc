@@ -161,15 +161,6 @@ void not_in_a_stream(DataChunk&, ExpressionState&, Vector&) {
   throw duckdb::InvalidInputException(kNeedsStream);
 }
 
-const duckdb::BoundFunctionExpression* call_of(const duckdb::Expression& expression,
-                                               const char* name) {
-  if (expression.GetExpressionClass() != duckdb::ExpressionClass::BOUND_FUNCTION) {
-    return nullptr;
-  }
-  const auto& call = expression.Cast<duckdb::BoundFunctionExpression>();
-  return call.Function().GetName() == name ? &call : nullptr;
-}
-
 Time constant_length(const duckdb::Expression& expression) {
   if (expression.GetExpressionClass() != duckdb::ExpressionClass::BOUND_CONSTANT) {
     throw duckdb::BinderException("the size of a window must be a constant");
@@ -214,6 +205,15 @@ void create_macro(duckdb::Connection& connection, const WindowMacro& macro,
 }
 
 }  // namespace
+
+const duckdb::BoundFunctionExpression* call_of(const duckdb::Expression& expression,
+                                               const char* name) {
+  if (expression.GetExpressionClass() != duckdb::ExpressionClass::BOUND_FUNCTION) {
+    return nullptr;
+  }
+  const auto& call = expression.Cast<duckdb::BoundFunctionExpression>();
+  return call.Function().GetName() == name ? &call : nullptr;
+}
 
 void WindowColumns::keep_only(const std::string& window,
                               const duckdb::vector<duckdb::ColumnBinding>& columns) {

@@ -73,6 +73,10 @@ class WindowColumns {
   duckdb::column_binding_map_t<TimeColumn> times_;
 };
 
+// Returns the expression if it is a call of the function with this name, or null.
+[[nodiscard]] const duckdb::BoundFunctionExpression* call_of(const duckdb::Expression& expression,
+                                                             const char* name);
+
 // A timestamp column plus a constant offset.
 struct Shift {
   duckdb::ColumnBinding column;

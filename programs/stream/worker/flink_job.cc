@@ -10,7 +10,6 @@
 #include <atomic>
 #include <chrono>
 #include <csignal>
-#include <cstdlib>
 #include <map>
 #include <memory>
 #include <string>
@@ -20,7 +19,7 @@
 #include "base/status.h"
 #include "base/text.h"
 #include "cli/client/http_client.h"
-#include "programs/stream/job.h"
+#include "programs/stream/kernel/flink_text.h"
 #include "programs/stream/worker/cluster_checkpoints.h"
 #include "programs/stream/worker/flink_translate.h"
 
@@ -159,9 +158,7 @@ Result<std::string> Gateway::submit(const std::vector<std::string>& statements) 
   std::string job;
   for (const std::string& statement : statements) {
     const auto result = run(statement, Code::kInvalidArgument);
-    if (!result.ok()) {
-      return result.status().saying(result.status().message() + "\nin: " + statement);
-    }
+    RETURN_IF_ERROR(result);  // the error must not quote the statement, which may have a password
     job = text_at(*result, "jobID");
   }
   return job.empty()
@@ -197,8 +194,8 @@ Result<std::vector<FlinkJob>> Gateway::jobs() {
 }
 
 Status Gateway::stop(const std::string& id) {
-  const Status saved = run("STOP JOB " + literal(id) + " WITH SAVEPOINT").status();
-  return saved.ok() ? saved : run("STOP JOB " + literal(id)).status();
+  const Status saved = run("STOP JOB " + kernel::flink_string(id) + " WITH SAVEPOINT").status();
+  return saved.ok() ? saved : run("STOP JOB " + kernel::flink_string(id)).status();
 }
 
 }  // namespace quorate::stream::flink
@@ -258,14 +255,8 @@ Result<std::string> start(flink::Gateway& gateway, const Assignment& assignment)
       RETURN_IF_ERROR(gateway.stop(job.id));
     }
   }
-  if (std::getenv("QUORATE_KAFKA_SETTINGS") != nullptr) {
-    return Status(
-        Code::kInvalidArgument,
-        "the runner for Flink does not support QUORATE_KAFKA_SETTINGS, which this worker has");
-  }
-  const auto job = Job::make({{assignment.job, assignment.script}}, Job::Output::kRefused);
-  RETURN_IF_ERROR(job);
-  const auto translated = flink::translate((*job)->statements());
+  const auto translated = flink::translate({{assignment.job, assignment.script}},
+                                           assignment.worker.pool + "/" + assignment.job);
   RETURN_IF_ERROR(translated);
   return gateway.submit(*translated);
 }

@@ -2,570 +2,434 @@
 #include "programs/stream/worker/flink_translate.h"
 
 #include <algorithm>
-#include <cctype>
+#include <fstream>
 #include <map>
 #include <set>
-#include <span>
-#include <utility>
+#include <sstream>
 
-#include "programs/stream/connectors/csv.h"
+#include "base/text.h"
 #include "programs/stream/connectors/options.h"
+#include "programs/stream/connectors/table_query.h"
+#include "programs/stream/kafka/client.h"
+#include "programs/stream/kernel/flink_text.h"
 
 namespace quorate::stream::flink {
 namespace {
 
-bool is_letter(char c) { return std::isalpha(static_cast<unsigned char>(c)) != 0 || c == '_'; }
-bool is_digit(char c) { return std::isdigit(static_cast<unsigned char>(c)) != 0; }
+using kernel::flink_interval;
+using kernel::flink_name;
+using kernel::flink_string;
+using Properties = std::map<std::string, std::string>;
 
-// Returns the quoted text that starts at `at`, and moves `at` past it. A doubled quote stands for
-// one.
-Result<std::string> unquoted(std::string_view sql, size_t& at) {
-  const char quote = sql[at];
-  std::string text;
-  for (++at; at < sql.size(); ++at) {
-    if (sql[at] == quote) {
-      if (at + 1 >= sql.size() || sql[at + 1] != quote) {
-        ++at;
-        return text;
+constexpr kernel::Time kDefaultAhead = kernel::Time{86'400} * 1'000'000;
+
+Status unsupported(const std::string& feature) {
+  return Status(Code::kInvalidArgument, kernel::flink_lacks(feature));
+}
+
+std::string setting(const std::string& name, const std::string& value) {
+  return "SET " + flink_string(name) + " = " + flink_string(value);
+}
+
+// Returns the login for Kafka's Java client. Flink's connector has that client in a package of its
+// own.
+Result<std::string> login_of(Properties& given) {
+  const std::string mechanism = given["sasl.mechanism"];
+  if (mechanism != "PLAIN" && !mechanism.starts_with("SCRAM-")) {
+    return unsupported("the SASL mechanism " + (mechanism.empty() ? "GSSAPI" : mechanism));
+  }
+  std::string login = "org.apache.flink.kafka.shaded.org.apache.kafka.common.security.";
+  login += mechanism == "PLAIN" ? "plain.PlainLoginModule" : "scram.ScramLoginModule";
+  login += " required";
+  for (const std::string name : {"username", "password"}) {
+    login += " " + name + "=\"";
+    for (const char byte : given["sasl." + name]) {
+      login += byte == '"' || byte == '\\' ? std::string{'\\', byte} : std::string(1, byte);
+    }
+    login += '"';
+  }
+  return login + ";";
+}
+
+// Converts the settings of librdkafka to those of the Java client. Certificates and keys are sent
+// as text, because the machines of Flink do not have the worker's files.
+Result<Properties> client_settings(const kernel::Table& table, bool reads_files) {
+  static const Properties kNames = {{"security.protocol", "security.protocol"},
+                                    {"sasl.mechanism", "sasl.mechanism"},
+                                    {"sasl.username", ""},
+                                    {"sasl.password", ""},
+                                    {"compression.type", "compression.type"},
+                                    {"linger.ms", "linger.ms"},
+                                    {"ssl.ca.pem", "ssl.truststore.certificates"},
+                                    {"ssl.certificate.pem", "ssl.keystore.certificate.chain"},
+                                    {"ssl.key.pem", "ssl.keystore.key"},
+                                    {"ssl.key.password", "ssl.key.password"}};
+  const auto settings = kafka::user_settings(table);
+  RETURN_IF_ERROR(settings);
+  Properties given;
+  Properties result;
+  for (auto [name, value] : *settings) {
+    const std::string pem = name.substr(0, name.rfind('.')) + ".pem";
+    if (name.ends_with(".location") && kNames.contains(pem)) {
+      std::ostringstream text;
+      if (reads_files && !(text << std::ifstream(value).rdbuf())) {
+        return Status(Code::kUnavailable, "cannot read " + value + ", which " + name + " names");
       }
-      ++at;
+      name = pem;
+      value = text.str();
     }
-    text += sql[at];
+    name = name == "sasl.mechanisms" ? "sasl.mechanism" : name;
+    if (!kNames.contains(name)) {
+      return unsupported("the Kafka setting " + name);
+    }
+    given[name] = result[kNames.at(name)] = value;
   }
-  return Status(Code::kInvalidArgument, "a quote is not closed");
+  result.erase("");
+  for (const auto& [text, type] : {std::pair("ssl.ca.pem", "ssl.truststore.type"),
+                                   std::pair("ssl.key.pem", "ssl.keystore.type")}) {
+    if (given.contains(text)) {
+      result[type] = "PEM";
+    }
+  }
+  // The client that checks a script may lack the part of the settings that only the workers have.
+  if ((reads_files || given.contains("sasl.mechanism")) &&
+      lower_case(given["security.protocol"]).starts_with("sasl")) {
+    const auto login = login_of(given);
+    RETURN_IF_ERROR(login);
+    result["sasl.jaas.config"] = *login;
+  }
+  return result;
 }
 
-// Moves `at` past whitespace and comments.
-void skip(std::string_view sql, size_t& at) {
-  while (at < sql.size()) {
-    if (std::isspace(static_cast<unsigned char>(sql[at])) != 0) {
-      ++at;
-    } else if (sql.substr(at, 2) == "--") {
-      at = std::min(sql.find('\n', at), sql.size());
-    } else if (sql.substr(at, 2) == "/*") {
-      at = std::min(sql.find("*/", at), sql.size() - 2) + 2;
-    } else {
-      return;
+Status check_table(const kernel::Table& table) {
+  static const std::set<std::string> kCarried = {
+      "ahead", "brokers",  "connector", "delivery",  "format", "idle",       "keep",  "key",
+      "path",  "settings", "start",     "state_ttl", "stop",   "timestamps", "topic", "watermark"};
+  static const std::map<std::string, std::set<std::string>> kValues = {
+      {"connector", {"kafka", "file"}},
+      {"format", {"json", "debezium"}},
+      {"timestamps", {"zoned", "ms", "s"}}};
+  const std::string of_table = " of table " + table.name;
+  if (table.is_view) {
+    return unsupported("a materialized view without a connector. Use an ordinary view");
+  }
+  for (const auto& [name, values] : kValues) {
+    if (table.options.contains(name) && !values.contains(option(table, name))) {
+      return unsupported(name + " = '" + option(table, name) + "'" + of_table);
     }
   }
-}
-
-std::string doubled(std::string_view text, char quote) {
-  std::string result(1, quote);
-  for (const char c : text) {
-    result += c == quote ? std::string(2, c) : std::string(1, c);
-  }
-  return result + quote;
-}
-
-}  // namespace
-
-bool Word::is(std::string_view word) const {
-  return (kind == Kind::kName || kind == Kind::kSign) &&
-         std::equal(text.begin(), text.end(), word.begin(), word.end(), [](char a, char b) {
-           return std::toupper(static_cast<unsigned char>(a)) ==
-                  std::toupper(static_cast<unsigned char>(b));
-         });
-}
-
-Result<Words> words_of(std::string_view sql) {
-  constexpr std::string_view kLongSigns[] = {"::", "<=", ">=", "<>", "!=", "||",
-                                             "//", "**", "->", "<<", ">>"};
-  Words words;
-  size_t at = 0;
-  while (true) {
-    const size_t before = at;
-    skip(sql, at);
-    if (at >= sql.size()) {
-      return words;
-    }
-    Word word{.is_behind_space = at > before};
-    const size_t begin = at;
-    if (sql[at] == '\'' || sql[at] == '"' || sql[at] == '`') {
-      word.kind = sql[at] == '\'' ? Word::Kind::kText : Word::Kind::kQuoted;
-      auto text = unquoted(sql, at);
-      RETURN_IF_ERROR(text);
-      word.text = std::move(*text);
-    } else if (is_letter(sql[at]) || is_digit(sql[at])) {
-      word.kind = is_digit(sql[at]) ? Word::Kind::kNumber : Word::Kind::kName;
-      while (at < sql.size() && (is_letter(sql[at]) || is_digit(sql[at]) ||
-                                 (word.kind == Word::Kind::kNumber && sql[at] == '.'))) {
-        ++at;
-      }
-      word.text = sql.substr(begin, at - begin);
-    } else {
-      const bool is_long = std::find(std::begin(kLongSigns), std::end(kLongSigns),
-                                     sql.substr(at, 2)) != std::end(kLongSigns);
-      at += is_long ? 2 : 1;
-      word.text = sql.substr(begin, at - begin);
-    }
-    words.push_back(std::move(word));
-  }
-}
-
-std::string quoted(std::string_view name) { return doubled(name, '`'); }
-std::string literal(std::string_view text) { return doubled(text, '\''); }
-
-std::string text_of(const Words& words) {
-  std::string text;
-  for (const Word& word : words) {
-    text += word.is_behind_space && !text.empty() ? " " : "";
-    switch (word.kind) {
-      case Word::Kind::kQuoted: text += flink::quoted(word.text); break;
-      case Word::Kind::kText: text += literal(word.text); break;
-      default: text += word.text;
-    }
-  }
-  return text;
-}
-
-namespace {
-
-using Span = std::span<const Word>;
-using Options = std::map<std::string, std::string>;
-
-Status no_counterpart(const std::string& what) {
-  return Status(Code::kInvalidArgument, "the runner for Flink does not support " + what);
-}
-
-bool is_among(const Word& word, std::initializer_list<std::string_view> words) {
-  return std::ranges::any_of(words, [&word](std::string_view one) { return word.is(one); });
-}
-
-// Fails unless the word means the same in Flink. `is_call` is true if a parenthesis follows.
-Status check_word(const Word& word, bool is_call) {
-  const bool is_function = is_among(word, {"abs", "ceil", "coalesce", "count", "floor", "lower",
-                                           "max", "min", "nullif", "upper"});
-  const bool is_keyword =
-      is_among(word, {"all",    "and",  "as",     "between", "by",   "case", "distinct", "else",
-                      "filter", "from", "having", "in",      "join", "not",  "on",       "or",
-                      "select", "then", "union",  "using",   "when", "where"});
-  if (is_call && word.kind != Word::Kind::kSign && !is_function && !is_keyword) {
-    return no_counterpart(word.text + "()");
-  }
-  const bool is_sign = is_among(
-      word, {"(", ")", ",", ".", "*", "+", "-", "%", "=", "<", ">", "<=", ">=", "<>", "||"});
-  if (word.kind == Word::Kind::kSign ? !is_sign
-                                     : is_among(word, {"asof", "collate", "glob", "ilike", "limit",
-                                                       "order", "qualify", "similar"})) {
-    return no_counterpart(word.text);
-  }
-  return Status::success();
-}
-
-Word sign(std::string text, bool is_behind_space = false) {
-  return {Word::Kind::kSign, std::move(text), is_behind_space};
-}
-
-// Returns the index after the parenthesis that closes the one at `begin`.
-size_t end_of_bracket(Span words, size_t begin) {
-  size_t depth = 0;
-  for (size_t at = begin; at < words.size(); ++at) {
-    depth += words[at].is("(") ? 1 : 0;
-    depth -= words[at].is(")") ? 1 : 0;
-    if (depth == 0) {
-      return at + 1;
-    }
-  }
-  return words.size();
-}
-
-std::vector<Span> arguments_of(Span words) {
-  std::vector<Span> arguments;
-  size_t begin = 0;
-  for (size_t at = 0; at < words.size(); ++at) {
-    if (words[at].is("(")) {
-      at = end_of_bracket(words, at) - 1;
-    } else if (words[at].is(",")) {
-      arguments.push_back(words.subspan(begin, at - begin));
-      begin = at + 1;
-    }
-  }
-  arguments.push_back(words.subspan(begin));
-  return arguments;
-}
-
-class Query {
- public:
-  [[nodiscard]] Result<Words> translate(Span words) {
-    Words result;
-    for (size_t at = 0; at < words.size();) {
-      const auto taken = step(words, at, result);
-      RETURN_IF_ERROR(taken);
-      at += *taken;
-    }
-    return result;
-  }
-
- private:
-  // Translates the construct that starts at `at`, and returns the number of words consumed.
-  Result<size_t> step(Span words, size_t at, Words& result) {
-    const Word& word = words[at];
-    const bool is_call = at + 1 < words.size() && words[at + 1].is("(");
-    if (word.is("INTERVAL") && at + 1 < words.size()) {
-      return interval(words, at, result);
-    }
-    if (is_call && (word.is("tumble") || word.is("hop") || word.is("session"))) {
-      return window(words, at, result);
-    }
-    if (word.is("GROUP") && at + 1 < words.size() && words[at + 1].is("BY")) {
-      return group_by(words, at, result);
-    }
-    if (word.is("::") && at + 1 < words.size()) {
-      return cast(words, at, result);
-    }
-    if (word.is("DISTINCT") && at + 1 < words.size() && words[at + 1].is("ON")) {
-      return no_counterpart("DISTINCT ON");
-    }
-    if (is_call && (word.is("avg") || word.is("sum"))) {
-      return aggregate(words, at, result);
-    }
-    if (word.is("/") || word.is("!=")) {  // Flink would divide two integers without a fraction
-      result.push_back(sign(word.is("/") ? "* 1E0 /" : "<>", true));
-      return size_t{1};
-    }
-    const bool is_target = at > 0 && words[at - 1].is("INTO");
-    RETURN_IF_ERROR(check_word(word, is_call && !is_target));
-    result.push_back(word);
-    return size_t{1};
-  }
-
-  // In Flink, the sum and the average of integers have the type of their argument. A product with a
-  // wider 1 avoids the overflow of the sum, and keeps the fraction of the average.
-  Result<size_t> aggregate(Span words, size_t at, Words& result) {
-    const size_t end = end_of_bracket(words, at + 1);
-    const size_t begin = at + (words[at + 2].is("DISTINCT") ? 3 : 2);
-    const auto argument = translate(words.subspan(begin, end - begin - 1));
-    RETURN_IF_ERROR(argument);
-    const Span head = words.subspan(at, begin - at);
-    result.insert(result.end(), head.begin(), head.end());
-    result.push_back(sign("("));
-    result.insert(result.end(), argument->begin(), argument->end());
-    result.push_back(sign(")"));
-    result.push_back(sign(words[at].is("avg") ? "* 1E0" : "* CAST(1 AS BIGINT)", true));
-    result.push_back(sign(")"));
-    return end - at;
-  }
-
-  // Rewrites INTERVAL 10 SECOND and INTERVAL '10 seconds' as INTERVAL '10' SECOND.
-  static Result<size_t> interval(Span words, size_t at, Words& result) {
-    const Word& length = words[at + 1];
-    result.push_back(words[at]);
-    const size_t space = length.text.find(' ');
-    if (length.kind == Word::Kind::kText && space != std::string::npos) {
-      std::string unit = length.text.substr(space + 1);
-      unit.resize(unit.ends_with('s') ? unit.size() - 1 : unit.size());
-      result.push_back({Word::Kind::kText, length.text.substr(0, space), true});
-      result.push_back({Word::Kind::kName, unit, true});
-    } else if (length.kind == Word::Kind::kNumber || length.kind == Word::Kind::kText) {
-      result.push_back({Word::Kind::kText, length.text, true});
-    } else {
-      return no_counterpart("an interval that is computed");
-    }
-    return size_t{2};
-  }
-
-  Result<size_t> window(Span words, size_t at, Words& result) {
-    const size_t end = end_of_bracket(words, at + 1);
-    const auto arguments = arguments_of(words.subspan(at + 2, end - at - 3));
-    const bool is_session = words[at].is("session");
-    if (arguments.size() < 3) {
-      return Status(Code::kInvalidArgument, words[at].text + " needs a table, a time and a length");
-    }
-    has_window_ = true;
-    const auto add = [&result](const Words& more) {
-      result.insert(result.end(), more.begin(), more.end());
-    };
-    const auto add_text = [&](std::string text, bool is_behind_space = false) {
-      result.push_back(sign(std::move(text), is_behind_space));
-    };
-    add_text("TABLE(" + words[at].text + "(TABLE", true);
-    result.push_back(spaced(arguments[0].front()));
-    if (is_session && arguments.size() > 3) {
-      add_text("PARTITION BY", true);
-      add(Words(arguments[3].begin(), arguments[3].end()));
-    }
-    add_text(", DESCRIPTOR(");
-    result.push_back(arguments[1].front());
-    result.back().is_behind_space = false;
-    add_text(")");
-    for (size_t i = 2; i < (is_session ? 3 : arguments.size()); ++i) {
-      add_text(",");
-      const auto length = translate(arguments[i]);
-      RETURN_IF_ERROR(length);
-      add(*length);
-    }
-    add_text("))");
-    return end - at;
-  }
-
-  // Flink only treats a GROUP BY as a window aggregation if it lists both window_start and
-  // window_end.
-  Result<size_t> group_by(Span words, size_t at, Words& result) {
-    size_t end = at + 2;
-    if (end < words.size() && words[end].is("ALL")) {
-      return no_counterpart("GROUP BY ALL: name the columns");
-    }
-    bool has_begin = false;
-    bool has_end = false;
-    for (; end < words.size() && !ends_list(words[end]); ++end) {
-      has_begin |= words[end].is("window_start");
-      has_end |= words[end].is("window_end");
-      end = words[end].is("(") ? end_of_bracket(words, end) - 1 : end;
-    }
-    const auto list = translate_plain(words.subspan(at, end - at));
-    RETURN_IF_ERROR(list);
-    result.insert(result.end(), list->begin(), list->end());
-    if (has_window_ && has_begin != has_end) {
-      result.push_back(sign(","));
-      result.push_back({Word::Kind::kName, has_begin ? "window_end" : "window_start", true});
-    }
-    return end - at;
-  }
-  static bool ends_list(const Word& word) {
-    constexpr std::string_view kNext[] = {"HAVING", "ORDER", "LIMIT", "UNION", ")", ";"};
-    return std::any_of(std::begin(kNext), std::end(kNext),
-                       [&word](std::string_view next) { return word.is(next); });
-  }
-  Result<Words> translate_plain(Span words) {
-    Words result = {words[0], words[1]};
-    const auto rest = translate(words.subspan(2));
-    RETURN_IF_ERROR(rest);
-    result.insert(result.end(), rest->begin(), rest->end());
-    return result;
-  }
-
-  // Rewrites `value::TYPE` as a CAST. The value is already at the end of `result`, so its start is
-  // searched backwards.
-  static Result<size_t> cast(Span words, size_t at, Words& result) {
-    size_t begin = result.size() - 1;
-    for (size_t depth = 0; begin > 0; --begin) {
-      depth += result[begin].is(")") ? 1 : 0;
-      depth -= result[begin].is("(") ? 1 : 0;
-      const bool goes_on = depth > 0 || result[begin].is(".") || result[begin - 1].is(".") ||
-                           (result[begin].is("(") && !result[begin].is_behind_space &&
-                            result[begin - 1].kind == Word::Kind::kName);
-      if (!goes_on) {
-        break;
-      }
-    }
-    const bool is_behind_space = std::exchange(result[begin].is_behind_space, false);
-    result.insert(result.begin() + static_cast<ptrdiff_t>(begin), sign("CAST(", is_behind_space));
-    // Flink truncates a fraction where DuckDB rounds it, and formats numbers and times differently.
-    if (!words[at + 1].is("DOUBLE")) {
-      return no_counterpart("a cast to " + words[at + 1].text);
-    }
-    result.push_back(sign("AS DOUBLE)", true));
-    return size_t{2};
-  }
-
- public:
-  // Maps a type name of DuckDB to that of Flink.
-  static Result<std::string> type_of(const std::string& type) {
-    constexpr std::pair<std::string_view, std::string_view> kTypes[] = {
-        {"BOOLEAN", "BOOLEAN"},
-        {"TINYINT", "TINYINT"},
-        {"SMALLINT", "SMALLINT"},
-        {"INTEGER", "INT"},
-        {"INT", "INT"},
-        {"BIGINT", "BIGINT"},
-        {"DOUBLE", "DOUBLE"},
-        {"VARCHAR", "STRING"},
-        {"TEXT", "STRING"},
-        {"DATE", "DATE"},
-        {"TIMESTAMP", "TIMESTAMP(3)"}};
-    if (type.starts_with("DECIMAL")) {
-      return type;
-    }
-    for (const auto& [ours, theirs] : kTypes) {
-      if (Word{Word::Kind::kName, type}.is(ours)) {
-        return std::string(theirs);
-      }
-    }
-    return no_counterpart("the type " + type);
-  }
-
- private:
-  static Word spaced(Word word) {
-    word.is_behind_space = true;
-    return word;
-  }
-
-  bool has_window_ = false;
-};
-
-Result<Options> kafka_options(const kernel::Table& table) {
-  const std::string topic = option(table, "topic");
-  Options options = {
-      {"connector", "kafka"},
-      {"topic", topic.empty() ? table.name : topic},
-      {"properties.bootstrap.servers", option(table, "brokers")},
-      {"scan.startup.mode",
-       option(table, "start") == "latest" ? "latest-offset" : "earliest-offset"},
-      {"sink.delivery-guarantee",
-       option(table, "delivery") == "at_least_once" ? "at-least-once" : "exactly-once"},
-      {"sink.transactional-id-prefix", "quorate-" + table.name},
-      // The timeout of Flink's Kafka transactions must be longer than a checkpoint takes, but must
-      // not exceed the maximum that the brokers allow.
-      {"properties.transaction.timeout.ms", "600000"},
-      {"properties.isolation.level", "read_committed"}};
-  if (!table.event_time.empty()) {
-    const std::string idle = option(table, "idle");
-    options["scan.watermark.idle-timeout"] = (idle.empty() ? "5" : idle) + " s";
-  }
-  if (option(table, "stop") == "latest") {
-    options["scan.bounded.mode"] = "latest-offset";
-  }
-  if (const std::string key = option(table, "key"); !key.empty()) {
-    const auto column = std::find_if(table.columns.begin(), table.columns.end(),
-                                     [&](const auto& one) { return one.name == key; });
-    if (column == table.columns.end()) {
-      return no_counterpart("a key that is not a column");
-    }
-    // Write the key as text, like our own sink. The format `raw` does that for a string but would
-    // write a number in binary, so other types use `csv`.
-    options["key.format"] = column->type == "VARCHAR" ? "raw" : "csv";
-    options["key.fields"] = key;
-  }
-  return options;
-}
-
-Result<Options> options_of(const kernel::Table& table) {
-  const std::string connector = option(table, "connector");
-  const std::string format = option(table, "format") == "csv" ? "csv" : "json";
-  static const std::set<std::string> kCarried = {"brokers", "connector", "delivery", "format",
-                                                 "header",  "idle",      "key",      "path",
-                                                 "start",   "stop",      "topic",    "watermark"};
   for (const auto& [name, value] : table.options) {
     if (!kCarried.contains(name)) {
-      return no_counterpart("the option " + name + " of table " + table.name);
+      return unsupported("the option " + name + of_table);
     }
-  }
-  if (has_header(table)) {
-    return no_counterpart("the header of a CSV file: set header = 'false' for table " + table.name);
-  }
-  if (!table.key.empty() && !table.is_changing) {
-    return no_counterpart("the PRIMARY KEY of table " + table.name + ": use the option key");
   }
   if (!table.computed.empty() || !table.arrival.empty()) {
-    return no_counterpart("a computed column of table " + table.name);
-  }
-  if (table.is_changing) {
-    return no_counterpart("table " + table.name + ", whose rows change");
-  }
-  Result<Options> options = Options();
-  if (connector == "kafka") {
-    options = kafka_options(table);
-  } else if (connector == "file") {
-    options = Options{{"connector", "filesystem"}, {"path", option(table, "path")}};
-  } else {
-    return no_counterpart("the connector " + connector + " of table " + table.name +
-                          "; it can read and write kafka and file");
-  }
-  RETURN_IF_ERROR(options);
-  (*options)["format"] = format;
-  return options;
-}
-
-// Fails if the statement needs anything besides streams, windows and joins with final rows.
-Status check_statement(const kernel::Statement& statement, const std::set<std::string>& tables) {
-  using enum kernel::Node::Kind;
-  if (statement.kind == kernel::Statement::Kind::kFunction) {
-    return no_counterpart("a function in Python");
-  }
-  const auto words = words_of(statement.text);
-  RETURN_IF_ERROR(words);
-  const bool is_view = words->size() > 1 && (*words)[0].is("CREATE") && (*words)[1].is("VIEW");
-  if (words->empty()) {  // only the table of a materialized view has no text of its own
-    return no_counterpart("a materialized view");
-  }
-  if (statement.kind == kernel::Statement::Kind::kOther && !is_view) {
-    const auto end = words->begin() + std::min<ptrdiff_t>(std::ssize(*words), 3);
-    return no_counterpart("the statement " + text_of({words->begin(), end}));
-  }
-  if (statement.plan.is_updating()) {
-    return Status(Code::kInvalidArgument,
-                  "the rows of this query change, and the runner for Flink writes only final ones. "
-                  "Group by a window, or use a worker");
-  }
-  if (!statement.plan.obstacle.empty()) {
-    return no_counterpart("a query that waits for the end of its input");
-  }
-  for (const kernel::Node& node : statement.plan.nodes) {
-    if (node.kind == kSource && !tables.contains(node.table)) {
-      // A source that the script has not declared is a T_late or T_skipped table.
-      return no_counterpart("the table " + node.table);
-    }
-    constexpr kernel::Node::Kind kKnown[] = {kSource, kMap,     kAggregate, kExpand, kUnion,
-                                             kTimed,  kSession, kJoin,      kQuery};
-    if (std::ranges::count(kKnown, node.kind) == 0) {
-      return no_counterpart("the step '" + node.text.substr(0, node.text.find('\n')) + "'");
-    }
+    return unsupported("a computed column" + of_table);
   }
   return Status::success();
 }
 
-}  // namespace
+// Returns the options that a table has both as a source and as a sink.
+Result<Properties> connector_of(const kernel::Table& table, const std::string& job) {
+  if (!is_in_kafka(table)) {
+    return Properties{{"connector", "filesystem"}, {"path", option(table, "path")}};
+  }
+  const auto settings = client_settings(table, !job.empty());
+  RETURN_IF_ERROR(settings);
+  Properties options = {{"connector", "kafka"},
+                        {"topic", kafka::topic_of(table)},
+                        {"properties.bootstrap.servers", option(table, "brokers")}};
+  for (const auto& [name, value] : *settings) {
+    options["properties." + name] = value;
+  }
+  return options;
+}
 
-Result<std::string> translate(const kernel::Table& table) {
-  const auto options = options_of(table);
-  RETURN_IF_ERROR(options);
-  std::string text = "CREATE TEMPORARY TABLE " + flink::quoted(table.name) + " (";
-  for (const kernel::Column& column : table.columns) {
-    const auto type = Query::type_of(column.type);
-    RETURN_IF_ERROR(type);
-    text += (text.ends_with('(') ? "" : ", ") + flink::quoted(column.name) + " " + *type;
-  }
-  if (!table.event_time.empty()) {
-    const auto watermark = translate(option(table, "watermark"));
-    RETURN_IF_ERROR(watermark);
-    text += ", WATERMARK FOR " + flink::quoted(table.event_time) + " AS " + *watermark;
-  }
-  text += ") WITH (";
-  for (const auto& [name, value] : *options) {
-    text += (text.ends_with('(') ? "" : ", ") + literal(name) + " = " + literal(value);
+std::string create_table(const std::string& name, const std::string& columns,
+                         const Properties& options) {
+  std::string text =
+      "CREATE TEMPORARY TABLE " + flink_name(name) + " (" + columns.substr(2) + ") WITH (";
+  for (const auto& [key, value] : options) {
+    text += (text.ends_with('(') ? "" : ", ") + flink_string(key) + " = " + flink_string(value);
   }
   return text + ")";
 }
 
-Result<std::string> translate(std::string_view sql) {
-  const auto words = words_of(sql);
-  RETURN_IF_ERROR(words);
-  Words trimmed = *words;
-  while (!trimmed.empty() && trimmed.back().is(";")) {
-    trimmed.pop_back();
+std::string primary_key(const std::vector<std::string>& key) {
+  std::string list;
+  for (const std::string& column : key) {
+    list += (list.empty() ? "" : ", ") + flink_name(column);
   }
-  const auto translated = Query().translate(trimmed);
-  RETURN_IF_ERROR(translated);
-  return text_of(*translated);
+  return ", PRIMARY KEY (" + list + ") NOT ENFORCED";
 }
 
-Result<std::vector<std::string>> translate(const std::vector<kernel::Statement>& statements) {
-  std::vector<std::string> result;
-  std::string queries;
-  std::set<std::string> tables;
-  for (const kernel::Statement& statement : statements) {
-    if (const Status known = check_statement(statement, tables); !known.ok()) {
-      return statement.place.empty() ? known : kernel::error_at(statement.place, known);
+// Returns the definitions for a TIMESTAMP column of a source: its field, and the parsed time.
+std::string time_columns(const kernel::Table& table, const std::string& column) {
+  const std::string name = flink_name(column);
+  const bool is_text = timestamps_of(table) == "zoned";
+  const std::string factor = timestamps_of(table) == "s" ? "1000" : "1";
+  const std::string time =
+      is_text ? "REGEXP_REPLACE(REPLACE(" + name + ", 'T', ' '), '(Z|[+]00(:00)?)$', '')"
+              : "TO_TIMESTAMP_LTZ(CAST(ROUND(" + name + " * " + factor + ", 0) AS BIGINT), 3)";
+  std::string text = ", " + name + (is_text ? " STRING, " : " DOUBLE, ") +
+                     flink_name(column + kernel::kFlinkTimeSuffix) + " AS CAST(" + time +
+                     " AS TIMESTAMP(6))";
+  if (column == table.event_time && !table.is_changing) {
+    text += ", " + flink_name(kernel::kFlinkRowtime) + " AS CAST(" + time + " AS TIMESTAMP(3))";
+  }
+  return text;
+}
+
+// In Flink, a row that is exactly at the watermark is late, and a window closes a millisecond
+// before its end. A session must also wait for a row that comes exactly at its end.
+Result<std::string> watermark_of(const kernel::Table& table, bool has_session) {
+  if (!table.delay || *table.delay % kernel::kFlinkTimeUnit != 0) {
+    return unsupported("the watermark of table " + table.name +
+                       ", which must be a column minus a constant number of milliseconds");
+  }
+  const std::string time = flink_name(kernel::kFlinkRowtime);
+  return ", WATERMARK FOR " + time + " AS CASE WHEN " + time + " <= LOCALTIMESTAMP + " +
+         flink_interval(*table.delay + (table.ahead > 0 ? table.ahead : kDefaultAhead)) + " THEN " +
+         time + " - " +
+         flink_interval(*table.delay + (has_session ? 2 : 1) * kernel::kFlinkTimeUnit) + " END";
+}
+
+// A column whose type Flink lacks is left out. A query that uses it has been refused.
+Result<std::string> source_of(const kernel::Table& table, const std::string& job,
+                              bool has_session) {
+  auto options = connector_of(table, job);
+  RETURN_IF_ERROR(options);
+  (*options)["format"] = table.is_changing ? "debezium-json" : "json";
+  std::string columns;
+  for (const kernel::Column& column : table.columns) {
+    const std::string type = kernel::flink_type(column.type);
+    if (std::ranges::count(table.key, column.name) > 0 &&
+        (type.empty() || column.type == "TIMESTAMP")) {
+      return unsupported("the type " + column.type + " in the PRIMARY KEY of table " + table.name);
     }
-    tables.insert(statement.table.name);
-    const auto text = statement.kind == kernel::Statement::Kind::kTable ? translate(statement.table)
-                                                                        : translate(statement.text);
-    RETURN_IF_ERROR(kernel::error_at(statement.place, text.status()));
-    if (statement.kind != kernel::Statement::Kind::kQuery) {
-      result.push_back(*text);
-    } else if (statement.target.empty()) {
-      return Status(Code::kInvalidArgument,
-                    "a job in Flink has no standard output: use INSERT INTO a table");
-    } else {
-      queries += *text + ";\n";
+    columns += column.type == "TIMESTAMP" ? time_columns(table, column.name)
+               : type.empty()             ? ""
+                                          : ", " + flink_name(column.name) + " " + type;
+  }
+  if (columns.empty()) {
+    return unsupported("the types of table " + table.name);
+  }
+  const bool has_time = !table.event_time.empty() && !table.is_changing;
+  const auto watermark =
+      has_time ? watermark_of(table, has_session) : Result<std::string>(std::string());
+  RETURN_IF_ERROR(watermark);
+  if (is_in_kafka(table)) {
+    const std::string idle = option(table, "idle");
+    options->insert(
+        {{"scan.startup.mode",
+          option(table, "start") == "latest" ? "latest-offset" : "earliest-offset"},
+         {"scan.bounded.mode", option(table, "stop") == "latest" ? "latest-offset" : "unbounded"},
+         {"properties.auto.offset.reset", "none"},
+         {"properties.isolation.level", "read_committed"}});
+    if (has_time) {
+      (*options)["scan.watermark.idle-timeout"] =
+          idle == "0" ? "1 ms" : (idle.empty() ? "5" : idle) + " s";
     }
   }
-  if (queries.empty()) {
-    return Status(Code::kInvalidArgument, "the script has no INSERT INTO, so there is no job");
+  return create_table(table.name,
+                      columns + *watermark + (table.is_changing ? primary_key(table.key) : ""),
+                      *options);
+}
+
+// Adds the key of the messages, in the form that our own sink writes. Returns its columns.
+Result<std::vector<std::string>> add_key(const kernel::Table& table, Properties& options) {
+  const std::string expression = option(table, "key");
+  const std::vector<std::string> key = expression.empty() ? table.key : std::vector{expression};
+  for (const std::string& name : key) {
+    const auto column = std::ranges::find(table.columns, name, &kernel::Column::name);
+    if (column == table.columns.end() || !is_in_kafka(table)) {
+      return unsupported("the key of table " + table.name + ", which must be columns of a topic");
+    }
+    if (key.size() == 1 && column->type != "VARCHAR" && !column->type.ends_with("INT") &&
+        column->type != "INTEGER") {
+      return unsupported("a key of type " + column->type);
+    }
+    // The format raw would write a number in binary.
+    options["key.format"] = key.size() > 1 ? "json" : column->type == "VARCHAR" ? "raw" : "csv";
+    options["key.fields"] += (name == key.front() ? "" : ";") + name;
   }
-  result.push_back("EXECUTE STATEMENT SET BEGIN\n" + queries + "END");
-  return result;
+  if (key.size() > 1) {
+    options["key.json.encode.decimal-as-plain-number"] = "true";
+  } else if (!key.empty() && options["key.format"] == "csv") {
+    options["key.csv.write-bigdecimal-in-scientific-notation"] = "false";
+  }
+  return key;
+}
+
+struct FlinkSink {
+  std::string definition;
+  bool is_changelog = false;  // it has the column _deleted
+};
+
+Result<FlinkSink> sink_of(const kernel::Table& table, bool is_updating, const std::string& job) {
+  auto options = connector_of(table, job);
+  RETURN_IF_ERROR(options);
+  const auto key = add_key(table, *options);
+  RETURN_IF_ERROR(key);
+  std::string columns;
+  for (const kernel::Column& column : table.columns) {
+    columns += ", " + flink_name(column.name) + " " + kernel::flink_type(column.type);
+  }
+  if (!is_in_kafka(table)) {
+    if (is_updating) {
+      return unsupported("rows that change in a file. Write them to a topic");
+    }
+    options->insert({{"format", "json"}, {"json.encode.decimal-as-plain-number", "true"}});
+    return FlinkSink{create_table(table.name + "$sink", columns, *options)};
+  }
+  options->insert(
+      {{"value.format", "json"},
+       {"value.json.encode.decimal-as-plain-number", "true"},
+       {"sink.delivery-guarantee",
+        option(table, "delivery") == "at_least_once" ? "at-least-once" : "exactly-once"},
+       {"sink.transactional-id-prefix", "quorate-" + job + "/" + table.name},
+       // A transaction must outlast a restart of the job, within the brokers' default limit.
+       {"properties.transaction.timeout.ms", "900000"}});
+  if (is_updating && !key->empty()) {
+    (*options)["connector"] = "upsert-kafka";
+    options->erase("key.fields");
+  }
+  columns += !is_updating ? "" : key->empty() ? ", `_deleted` BOOLEAN" : primary_key(*key);
+  return FlinkSink{create_table(table.name + "$sink", columns, *options),
+                   is_updating && key->empty()};
+}
+
+std::string insert_of(const kernel::Statement& query, size_t columns, bool is_changelog) {
+  const std::string insert = "INSERT INTO " + flink_name(query.target + "$sink") + " ";
+  const kernel::FlinkQuery& flink = query.plan.flink;
+  if (!is_changelog) {
+    return insert + flink.select;
+  }
+  std::string list = "SELECT ";
+  for (size_t i = 0; i < columns; ++i) {
+    list += "r" + std::to_string(i) + ", ";
+  }
+  return insert + list +
+         (flink.is_updating ? "op IN ('UPDATE_BEFORE', 'DELETE') FROM TO_CHANGELOG(input => ("
+                            : "FALSE FROM ((") +
+         flink.select + "))";
+}
+
+// Translation: the statements for one job.
+class Translation {
+ public:
+  explicit Translation(std::string job) : job_(std::move(job)) {}
+
+  Status add(const kernel::Statement& statement) {
+    using enum kernel::Statement::Kind;
+    switch (statement.kind) {
+      case kFunction: return unsupported("a function in Python");
+      case kExplain: return unsupported("EXPLAIN");
+      case kQuery: return add_query(statement);
+      case kTable:
+        tables_[statement.table.name] = &statement.table;
+        return check_table(statement.table);
+      default: return Status::success();  // views and macros are expanded in the plans
+    }
+  }
+
+  Result<std::vector<std::string>> finish() {
+    if (inserts_.empty()) {
+      return Status(Code::kInvalidArgument, "the script has no INSERT INTO, so there is no job");
+    }
+    for (const std::string& name : sources_) {
+      const auto source = source_of(*tables_.at(name), job_, all_.has_session);
+      RETURN_IF_ERROR(source);
+      statements_.push_back(*source);
+    }
+    RETURN_IF_ERROR(add_state_ttl());
+    // Debezium may repeat an event, which must replace its row instead of counting twice.
+    statements_.push_back(setting("table.exec.source.cdc-events-duplicate", "true"));
+    statements_.push_back(setting("table.exec.sink.require-on-conflict", "false"));
+    statements_.push_back("EXECUTE STATEMENT SET BEGIN\n" + inserts_ + "END");
+    return statements_;
+  }
+
+ private:
+  Status add_query(const kernel::Statement& query) {
+    const kernel::FlinkQuery& flink = query.plan.flink;
+    const bool is_updating = query.plan.is_updating();
+    if (flink.is_updating && !is_updating) {
+      return unsupported(
+          "final rows for this query, because Flink would write rows and retract them later");
+    }
+    const kernel::Table& table = *tables_.at(query.target);
+    const auto sink = sink_of(table, is_updating, job_);
+    RETURN_IF_ERROR(sink);
+    if (sinks_.insert(table.name).second) {
+      statements_.push_back(sink->definition);
+    } else if (is_in_kafka(table) && option(table, "delivery") != "at_least_once") {
+      return unsupported("two queries into one topic with transactions. Use UNION ALL");
+    }
+    inserts_ += insert_of(query, table.columns.size(), sink->is_changelog) + ";\n";
+    for (const kernel::Node& node : query.plan.nodes) {
+      if (node.kind == kernel::Node::Kind::kSource) {
+        sources_.insert(node.table);
+      }
+    }
+    all_.has_session |= flink.has_session;
+    all_.has_lasting_state |= flink.has_lasting_state;
+    all_.window_delay = std::max(all_.window_delay, flink.window_delay);
+    return Status::success();
+  }
+
+  // Flink has one TTL for all state of a job.
+  Status add_state_ttl() {
+    std::set<kernel::Time> ttls;
+    for (const std::string& name : sources_) {
+      ttls.insert(tables_.at(name)->state_ttl);
+    }
+    if (*ttls.rbegin() == 0) {
+      return Status::success();
+    }
+    if (ttls.contains(0)) {
+      return unsupported("the option state_ttl unless all sources of the job have it");
+    }
+    if (all_.has_lasting_state) {
+      return unsupported(
+          "the option state_ttl in a job with a step that must not expire, such as a total without "
+          "a key, or an inner join without keep");
+    }
+    statements_.push_back(
+        setting("table.exec.state.ttl",
+                std::to_string((*ttls.rbegin() + all_.window_delay + 999) / 1'000) + " ms"));
+    return Status::success();
+  }
+
+  const std::string job_;
+  std::map<std::string, const kernel::Table*> tables_;
+  std::set<std::string> sources_;
+  std::set<std::string> sinks_;
+  kernel::FlinkQuery all_;  // the properties of all queries together
+  std::string inserts_;
+  std::vector<std::string> statements_;
+};
+
+}  // namespace
+
+Result<std::vector<std::string>> translate(const std::vector<Script>& scripts,
+                                           const std::string& job) {
+  auto engine = kernel::Engine::open();
+  RETURN_IF_ERROR(engine);
+  kernel::Engine& checker = **engine;
+  checker.only_check();
+  checker.translate_for_flink();
+  const auto made = Job::make(scripts, Job::Output::kRefused, nullptr, std::move(*engine));
+  RETURN_IF_ERROR(made);
+  if (checker.has_stopped_checking()) {
+    return unsupported("statements that use the files or the extensions of a worker");
+  }
+  Translation translation(job);
+  for (const kernel::Statement& statement : (*made)->statements()) {
+    const Status status = translation.add(statement);
+    RETURN_IF_ERROR(statement.place.empty() ? status : kernel::error_at(statement.place, status));
+  }
+  return translation.finish();
 }
 
 }  // namespace quorate::stream::flink

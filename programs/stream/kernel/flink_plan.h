@@ -1,0 +1,19 @@
+// SPDX-License-Identifier: Apache-2.0
+// Translates a logical plan of DuckDB to a query in the SQL of Apache Flink. Each kind of clause
+// has a list of the cases that it accepts. Anything else is refused by name.
+#pragma once
+
+#include <map>
+#include <string>
+
+#include "programs/stream/kernel/duckdb.h"
+#include "programs/stream/kernel/engine.h"
+
+namespace quorate::stream::kernel {
+
+// Throws a BinderException for a plan that it cannot translate. `tables` are the streams.
+// REQUIRES: a transaction is active.
+[[nodiscard]] FlinkQuery flink_query(duckdb::unique_ptr<duckdb::LogicalOperator> plan,
+                                     const std::map<std::string, Table>& tables);
+
+}  // namespace quorate::stream::kernel

@@ -1,0 +1,443 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/stream/kernel/flink_relation.h"
+
+#include <algorithm>
+#include <map>
+
+#include "programs/stream/kernel/flink_expression.h"
+
+namespace quorate::stream::kernel {
+namespace {
+
+using FlinkRole = FlinkField::Role;
+
+// The retention of a table without the option `keep`, if the other side of its join has one.
+constexpr Time kFlinkForever = Time{36'500} * 86'400 * 1'000'000;
+
+void add_item(std::string& list, const std::string& item) {
+  list += (list.empty() || item.empty() ? "" : ", ") + item;
+}
+
+// Lists each name once. With `is_by_window`, it leaves out the bounds of the window.
+std::string flink_list(const FlinkFields& fields, bool is_by_window = false) {
+  std::string list;
+  for (auto field = fields.begin(); field != fields.end(); ++field) {
+    if (!(is_by_window && field->is_bound()) &&
+        std::ranges::find(fields, field->name, &FlinkField::name) == field) {
+      add_item(list, field->name);
+    }
+  }
+  return list;
+}
+
+std::string partition_by(const std::string& list) {
+  return list.empty() ? "" : "PARTITION BY " + list;
+}
+
+Time floor_millis(Time time) {
+  return time - (time % kFlinkTimeUnit + kFlinkTimeUnit) % kFlinkTimeUnit;
+}
+
+}  // namespace
+
+FlinkField FlinkRelation::add(const std::string& expression, std::string type) {
+  fields.push_back({new_name(), std::move(type)});
+  added_ += ", " + expression + " AS " + fields.back().name;
+  return fields.back();
+}
+
+void FlinkRelation::flush() {
+  if (!added_.empty()) {
+    select_ = "SELECT *" + std::exchange(added_, {}) + " FROM (" + select_ + ")";
+  }
+}
+
+std::string FlinkRelation::from() {
+  flush();
+  return " FROM (" + select_ + ")";
+}
+
+void FlinkRelation::rename() {
+  std::map<std::string, std::string> names;
+  std::string list;
+  const auto select = [&](std::string& name) {
+    if (!name.empty()) {
+      const auto [known, is_new] = names.emplace(name, new_name());
+      add_item(list, is_new ? name + " AS " + known->second : "");
+      name = known->second;
+    }
+  };
+  for (FlinkField& field : fields) {
+    select(field.name);
+    select(field.rowtime);
+  }
+  if (window_) {
+    select(window_->begin);
+    select(window_->end);
+    select(window_->time);
+  }
+  select_ = "SELECT " + (list.empty() ? "0 AS " + new_name() : list) + from();
+}
+
+void FlinkRelation::forget_window() {
+  window_.reset();
+  for (FlinkField& field : fields) {
+    field.role = FlinkRole::kPlain;
+  }
+}
+
+void FlinkRelation::forget_session() {
+  if (window_ && window_->slide == 0) {
+    forget_window();
+  }
+}
+
+void FlinkRelation::forget_rowtimes() {
+  for (FlinkField& field : fields) {
+    field.rowtime.clear();
+    field.keep = 0;
+  }
+  if (window_) {
+    window_->time.clear();
+  }
+}
+
+// Flink would apply a filter on the rows of sessions before it finds these sessions.
+void FlinkRelation::filter(const std::string& condition) {
+  forget_session();
+  select_ = "SELECT *" + from() + " WHERE " + condition;
+}
+
+// Flink's window_time is a millisecond before the end of the window.
+FlinkField FlinkRelation::add_bound(FlinkRole role) {
+  const bool is_end = role == FlinkRole::kEnd;
+  const std::string shift = window_->shift == 0 ? "" : " + " + flink_interval(window_->shift);
+  (void)add("CAST(" + (is_end ? window_->end : window_->begin) + shift + " AS TIMESTAMP(6))",
+            "TIMESTAMP(6)");
+  FlinkField& field = fields.back();
+  field.role = role;
+  field.rowtime = window_->slide > 0 ? window_->time : "";
+  field.offset = window_->shift + kFlinkTimeUnit - (is_end ? 0 : window_->size);
+  return field;
+}
+
+// If the time is ahead of its rowtime, the windows of Flink must begin that much earlier.
+void FlinkRelation::add_window(const FlinkField& time, Time size, Time slide,
+                               const FlinkField* key) {
+  forget_window();
+  std::string call = "((SELECT *" + from() + ")" + (key ? " PARTITION BY " + key->name : "") +
+                     ", DESCRIPTOR(" + time.rowtime + "), ";
+  call += (slide > 0 && slide < size ? flink_interval(slide) + ", " : "") + flink_interval(size);
+  if (slide > 0 && time.offset % slide != 0) {
+    call += ", " + flink_interval((slide - time.offset % slide) % slide);
+  }
+  call = (slide == 0 ? "SESSION" : slide < size ? "HOP" : "TUMBLE") + call + ")";
+  select_ = "SELECT * FROM TABLE(" + call + ")";
+  window_ = {size, slide, time.offset, "window_start", "window_end", "window_time"};
+  for (FlinkField& field : fields) {
+    field.role = key && field.name == key->name ? FlinkRole::kSessionKey : FlinkRole::kPlain;
+    field.rowtime = slide == 0 ? "" : field.rowtime;  // a session holds its rows back
+  }
+  rename();
+  (void)add_bound(FlinkRole::kBegin);
+  (void)add_bound(FlinkRole::kEnd);
+  flush();
+  scope_->query.has_session |= slide == 0;
+  scope_->query.window_delay += size + std::max(slide, slide == 0 ? size : 0);
+}
+
+bool FlinkRelation::is_by_window(const FlinkFields& keys) const {
+  const auto count = [&keys](FlinkRole role) {
+    return std::ranges::count(keys, role, &FlinkField::role);
+  };
+  return window_ && std::ranges::any_of(keys, &FlinkField::is_bound) &&
+         (window_->slide > 0 ||
+          (count(FlinkRole::kSessionKey) > 0 && count(FlinkRole::kPlain) == 0));
+}
+
+// An aggregate without keys has a row even without input. In Flink it needs an input row for that.
+void FlinkRelation::add_neutral_row(const std::vector<Call>& calls) {
+  std::string names;
+  std::string nulls;
+  for (const Call& call : calls) {
+    add_item(names, call.argument.name);
+    add_item(nulls, "CAST(NULL AS " + call.argument.type + ")");
+  }
+  select_ = "SELECT " + names + from() + " UNION ALL SELECT " + nulls;
+  scope_->query.has_lasting_state = true;
+}
+
+void FlinkRelation::group(const FlinkFields& keys, const std::vector<Call>& calls) {
+  const bool is_final = is_by_window(keys);
+  std::string groups = flink_list(keys, is_final);
+  if (is_final) {
+    add_item(groups, window_->begin + ", " + window_->end);
+    add_item(groups, window_->time);
+  } else if (keys.empty()) {
+    add_neutral_row(calls);
+  }
+  std::string list = groups;
+  fields = keys;
+  for (const Call& call : calls) {
+    if (is_final && call.function == "SUM(DISTINCT ") {  // Flink cannot merge its state
+      refuse_for_flink("sum(DISTINCT ...) in a window");
+    }
+    fields.push_back({new_name(), call.type});
+    add_item(list, "CAST(" + call.function + call.argument.name + ") AS " + call.type + ") AS " +
+                       fields.back().name);
+  }
+  select_ = "SELECT " + list + from() + (groups.empty() ? "" : " GROUP BY " + groups);
+  const std::optional<Window> window = window_;
+  forget_rowtimes();
+  window_ = window;
+  for (size_t i = 0; is_final && i < keys.size(); ++i) {
+    if (keys[i].is_bound()) {
+      const FlinkField bound = add_bound(keys[i].role);
+      fields.pop_back();
+      fields[i] = bound;
+      fields[i].binding = keys[i].binding;
+    }
+  }
+  flush();
+  if (!is_final || window_->slide == 0) {
+    forget_window();
+  }
+  is_updating_ = !is_final;
+}
+
+void FlinkRelation::distinct(bool may_wait) {
+  const auto time =
+      std::ranges::find_if(fields, [](const auto& one) { return !one.rowtime.empty(); });
+  if (is_updating_ || is_by_window(fields)) {
+    group(FlinkFields(fields), {});
+  } else if (may_wait && time != fields.end()) {
+    // Windows of a millisecond free their state, and their window_time is the rowtime itself.
+    const auto index = static_cast<size_t>(time - fields.begin());
+    const FlinkField before = *time;
+    add_window({.name = "", .rowtime = before.rowtime}, kFlinkTimeUnit, kFlinkTimeUnit);
+    group(FlinkFields(fields), {});
+    fields[index].rowtime = window_->time;
+    fields[index].offset = before.offset;
+    fields.resize(fields.size() - 2);
+    forget_window();
+  } else {
+    keep_any(FlinkFields(fields));
+  }
+}
+
+void FlinkRelation::keep_any(const FlinkFields& keys) {
+  forget_window();
+  keep_first(flink_list(keys), "PROCTIME()", 1);
+  fields.pop_back();
+}
+
+void FlinkRelation::keep_first(const std::string& partitions, const std::string& order,
+                               int64_t count) {
+  flush();
+  const FlinkField number =
+      add("ROW_NUMBER() OVER (" + partition_by(partitions) + " ORDER BY " + order + ")", "BIGINT");
+  select_ = "SELECT *" + from() + " WHERE " + number.name + " <= " + std::to_string(count);
+  scope_->query.has_lasting_state |= partitions.empty();
+}
+
+void FlinkRelation::top(const FlinkFields& partitions, const std::vector<Order>& orders,
+                        int64_t count) {
+  forget_session();
+  const bool is_final = is_by_window(partitions);
+  const Order& first = orders.front();
+  if (!is_final && count == 1 && orders.size() == 1 && !first.is_descending &&
+      !first.field.rowtime.empty()) {
+    keep_first(flink_list(partitions), first.field.rowtime, 1);
+    forget_window();
+    forget_rowtimes();
+    return;
+  }
+  std::string keys = flink_list(partitions, is_final);
+  add_item(keys, is_final ? window_->begin + ", " + window_->end : "");
+  std::string order;
+  for (const Order& one : orders) {
+    add_item(order, one.field.name + (one.is_descending ? " DESC" : "") +
+                        (one.has_nulls_first ? " NULLS FIRST" : " NULLS LAST"));
+  }
+  // Flink 2.3 takes a top-1 for a deduplication, and never retracts its rows. So it gets a top-2.
+  keep_first(keys, order, is_final ? count : std::max<int64_t>(count, 2));
+  forget_rowtimes();
+  if (is_final) {
+    return;
+  }
+  // Flink would merge later conditions on the row number into the top-n, which it then treats as a
+  // top-1 or rejects. It cannot move them below an aggregation, whose count is always 1 here.
+  forget_window();
+  group(FlinkFields(fields), {{"COUNT(", {"1"}, "BIGINT"}});
+  const std::string number = fields.end()[-2].name + " * " + fields.back().name;
+  fields.resize(fields.size() - 2);
+  filter(add(number, "BIGINT").name + " <= " + std::to_string(count));
+}
+
+void FlinkRelation::over(const std::vector<Call>& calls, const FlinkFields& partitions,
+                         const FlinkField& time, const std::string& frame) {
+  const std::string window = " OVER (" + partition_by(flink_list(partitions)) + " ORDER BY " +
+                             time.rowtime + " " + frame + ")";
+  flush();
+  forget_window();
+  for (FlinkField& field : fields) {  // rows wait for this rowtime, and so are late for any other
+    field.rowtime = field.rowtime == time.rowtime ? field.rowtime : "";
+  }
+  for (const Call& call : calls) {
+    (void)add(
+        "CAST(" + call.function + call.argument.name + ")" + window + " AS " + call.type + ")",
+        call.type);
+  }
+  flush();
+  scope_->query.has_lasting_state |= partitions.empty();
+}
+
+void FlinkRelation::limit(uint64_t count, uint64_t offset) {
+  forget_window();
+  forget_rowtimes();
+  select_ =
+      "SELECT *" + from() + " LIMIT " + std::to_string(count) + " OFFSET " + std::to_string(offset);
+  scope_->query.has_lasting_state = true;
+}
+
+// With the option `keep`, a row only matches the rows that are at most that much later.
+std::optional<FlinkRelation::Interval> FlinkRelation::retention(const FlinkRelation& right) const {
+  const auto time_in = [](const FlinkFields& all) {
+    const auto best = std::ranges::max_element(
+        all, {}, [](const FlinkField& one) { return one.rowtime.empty() ? -1 : one.keep; });
+    return static_cast<size_t>(best - all.begin());
+  };
+  if (fields.empty() || right.fields.empty()) {
+    return std::nullopt;
+  }
+  const Interval times{time_in(fields), time_in(right.fields)};
+  const FlinkField& first = fields[times.left];
+  const FlinkField& second = right.fields[times.right];
+  if (first.keep == 0 && second.keep == 0) {
+    return std::nullopt;
+  }
+  if (first.rowtime.empty() || second.rowtime.empty()) {
+    refuse_for_flink("the option keep in a join whose other side has no event time");
+  }
+  return Interval{times.left, times.right, second.keep > 0 ? -second.keep : -kFlinkForever,
+                  first.keep > 0 ? first.keep : kFlinkForever};
+}
+
+void FlinkRelation::join(FlinkRelation right, Join join) {
+  const bool are_final = !is_updating_ && !right.is_updating_;
+  bool by_window = false;
+  for (const Equality& key : join.keys) {
+    const FlinkField& first = fields[key.left];
+    const FlinkField& second = right.fields[key.right];
+    by_window |= first.is_bound() && first.role == second.role && window_->is_like(*right.window_);
+    if (!join.interval && !first.rowtime.empty() && !second.rowtime.empty()) {
+      join.interval = {key.left, key.right, first.offset - second.offset,
+                       first.offset - second.offset};
+    }
+  }
+  const bool is_inner = join.type == "INNER";
+  const bool keeps_rowtimes = is_inner && !by_window && join.interval;
+  if (by_window) {
+    join.interval.reset();
+  } else if (are_final && is_inner && !join.interval && !join.ignores_keep) {
+    join.interval = retention(right);
+    scope_->query.has_lasting_state |= !join.interval;
+  }
+  join_rows(right, join, by_window);
+  // The rows that an outer interval join pads may be a millisecond behind its watermark.
+  if (!keeps_rowtimes) {
+    forget_rowtimes();
+  }
+  if (join.type == "FULL") {
+    forget_window();
+  }
+  is_updating_ = !are_final || (!is_inner && !by_window && !join.interval);
+  scope_->query.has_lasting_state |= is_updating_ && join.keys.empty();
+}
+
+void FlinkRelation::join_rows(FlinkRelation& right, const Join& join, bool is_by_window) {
+  for (FlinkRelation* const side : {this, &right}) {
+    const size_t time = !join.interval ? 0
+                        : side == this ? join.interval->left
+                                       : join.interval->right;
+    const FlinkFields before = side->fields;
+    side->forget_rowtimes();
+    for (size_t i = 0; join.interval && i < before.size(); ++i) {
+      side->fields[i] = before[i].rowtime == before[time].rowtime ? before[i] : side->fields[i];
+    }
+    if (!is_by_window) {
+      side->forget_window();
+    }
+    side->rename();
+  }
+  std::string on = !is_by_window ? "TRUE"
+                                 : window_->begin + " = " + right.window_->begin + " AND " +
+                                       window_->end + " = " + right.window_->end;
+  for (const Equality& key : join.keys) {
+    on += " AND " + fields[key.left].name + (key.matches_null ? " IS NOT DISTINCT FROM " : " = ") +
+          right.fields[key.right].name;
+  }
+  if (const auto& interval = join.interval) {
+    // A rowtime lacks the fraction of a millisecond. The other conditions compare the exact times.
+    const std::string& left = fields[interval->left].rowtime;
+    on += " AND " + right.fields[interval->right].rowtime + " BETWEEN " + left + " + " +
+          flink_interval(floor_millis(interval->lower) - kFlinkTimeUnit) + " AND " + left + " + " +
+          flink_interval(floor_millis(interval->upper) + kFlinkTimeUnit);
+  }
+  const std::optional<Window> window = join.type == "RIGHT" ? right.window_ : window_;
+  if (join.type != "INNER") {  // the bounds of a padded row are NULL
+    (join.type == "RIGHT" ? *this : right).forget_window();
+  }
+  window_ = window;
+  fields.insert(fields.end(), right.fields.begin(), right.fields.end());
+  on += join.condition ? join.condition(fields) : "";
+  select_ = "SELECT *" + from() + " " + join.type + " JOIN (" + right.select_ + ") ON " + on;
+}
+
+FlinkRelation FlinkRelation::unite(std::vector<FlinkRelation> inputs) {
+  FlinkRelation all = inputs.front();
+  for (const FlinkRelation& input : inputs) {
+    all.is_updating_ |= input.is_updating_;
+    if (!all.window_ || !input.window_ || !all.window_->is_like(*input.window_)) {
+      all.forget_window();
+    }
+    for (size_t i = 0; i < all.fields.size(); ++i) {
+      FlinkField& field = all.fields[i];
+      const FlinkField& other = input.fields[i];
+      field.role = field.role == other.role ? field.role : FlinkRole::kPlain;
+      const bool is_same = !other.rowtime.empty() && field.offset == other.offset;
+      field.rowtime = is_same ? field.rowtime : "";
+      field.keep = is_same && field.keep == other.keep ? field.keep : 0;
+    }
+  }
+  for (FlinkField& field : all.fields) {
+    field.name = all.new_name();
+    field.rowtime = field.rowtime.empty() ? "" : all.new_name();
+  }
+  all.select_.clear();
+  all.added_.clear();
+  for (FlinkRelation& input : inputs) {
+    std::string list;
+    for (size_t i = 0; i < all.fields.size(); ++i) {
+      const FlinkField& field = all.fields[i];
+      add_item(list, input.fields[i].name + " AS " + field.name);
+      add_item(list, field.rowtime.empty() ? "" : input.fields[i].rowtime + " AS " + field.rowtime);
+    }
+    add_item(list, all.window_ ? input.window_->begin + ", " + input.window_->end : "");
+    all.select_ += (all.select_.empty() ? "SELECT " : " UNION ALL SELECT ") + list + input.from();
+  }
+  if (all.window_) {
+    all.window_->time.clear();
+  }
+  return all;
+}
+
+std::string FlinkRelation::result() {
+  std::string list;
+  for (size_t i = 0; i < fields.size(); ++i) {
+    add_item(list, fields[i].name + " AS r" + std::to_string(i));
+  }
+  return "SELECT " + list + from();
+}
+
+}  // namespace quorate::stream::kernel

@@ -1,0 +1,51 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/stream/kernel/flink_text.h"
+
+#include <cstdio>
+#include <cstdlib>
+#include <map>
+
+namespace quorate::stream::kernel {
+namespace {
+
+std::string enclosed_in(char quote, std::string_view text) {
+  std::string result(1, quote);
+  for (const char byte : text) {
+    result.append(byte == quote ? 2 : 1, byte);
+  }
+  return result + quote;
+}
+
+}  // namespace
+
+std::string flink_name(std::string_view name) { return enclosed_in('`', name); }
+
+std::string flink_string(std::string_view text) { return enclosed_in('\'', text); }
+
+// A literal of Flink has at most 999 days.
+std::string flink_interval(Time length) {
+  const long long millis = std::abs(length) / kFlinkTimeUnit;
+  const long long days = millis / 86'400'000;
+  const char* const sign = length < 0 ? "-" : "";
+  char text[96];
+  (void)std::snprintf(text, sizeof(text),
+                      "INTERVAL '%s%lld %02lld:%02lld:%02lld.%03lld' DAY(3) TO SECOND(3)", sign,
+                      days % 1'000, millis / 3'600'000 % 24, millis / 60'000 % 60,
+                      millis / 1'000 % 60, millis % 1'000);
+  return days < 1'000 ? text
+                      : "(INTERVAL '500' DAY(3) * " + (sign + std::to_string(days / 1'000 * 2)) +
+                            " + " + text + ")";
+}
+
+std::string flink_type(const std::string& type) {
+  static const std::map<std::string, std::string> kTypes = {
+      {"BOOLEAN", "BOOLEAN"},       {"TINYINT", "TINYINT"}, {"SMALLINT", "SMALLINT"},
+      {"INTEGER", "INT"},           {"BIGINT", "BIGINT"},   {"HUGEINT", "DECIMAL(38, 0)"},
+      {"DOUBLE", "DOUBLE"},         {"VARCHAR", "STRING"},  {"DATE", "DATE"},
+      {"TIMESTAMP", "TIMESTAMP(6)"}};
+  const auto found = kTypes.find(type);
+  const bool is_decimal = type.starts_with("DECIMAL(") && type.ends_with(')');
+  return found != kTypes.end() ? found->second : is_decimal ? type : "";
+}
+
+}  // namespace quorate::stream::kernel

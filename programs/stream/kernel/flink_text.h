@@ -1,0 +1,40 @@
+// SPDX-License-Identifier: Apache-2.0
+// Names, constants and types in the SQL of Apache Flink, and the result of translating a query.
+#pragma once
+
+#include <string>
+#include <string_view>
+
+#include "programs/stream/kernel/batch.h"
+
+namespace quorate::stream::kernel {
+
+// A query reads a source as a table of Flink with the same name and columns, and some more. For
+// each TIMESTAMP column, a column with this suffix has the parsed time.
+inline constexpr const char* kFlinkTimeSuffix = "$time";
+// This column of a source has the event time in milliseconds. It is Flink's rowtime attribute.
+inline constexpr const char* kFlinkRowtime = "$rowtime";
+inline constexpr Time kFlinkTimeUnit = 1'000;
+
+struct FlinkQuery {
+  std::string select;        // its columns are named r0, r1 and so on
+  bool is_updating = false;  // Flink may retract its rows
+  // True if it has state that the option state_ttl must not expire, such as a total without a key.
+  bool has_lasting_state = false;
+  bool has_session = false;
+  Time window_delay = 0;  // how long its windows hold back a row, in total
+};
+
+[[nodiscard]] std::string flink_name(std::string_view name);
+[[nodiscard]] std::string flink_string(std::string_view text);
+// REQUIRES: the length is a whole number of milliseconds.
+[[nodiscard]] std::string flink_interval(Time length);
+// Returns the type of Flink for a type of DuckDB, or "" if it has none with the same values.
+[[nodiscard]] std::string flink_type(const std::string& type);
+
+// Returns the message for a feature that cannot be translated.
+[[nodiscard]] inline std::string flink_lacks(const std::string& feature) {
+  return "the runner for Flink does not support " + feature;
+}
+
+}  // namespace quorate::stream::kernel
