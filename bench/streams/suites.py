@@ -36,9 +36,11 @@ class Refused(Exception):
 
 def run(directory, script):
     """Returns the current rows of the script's result."""
-    (directory / "job.sql").write_text("SET integer_division = true;\n" + script)
-    done = subprocess.run([ENGINE, "run", "job.sql"], cwd=directory, capture_output=True, text=True,
-                          timeout=120, check=False)
+    # The parser reads this setting, so it only applies to the scripts after its own.
+    (directory / "dialect.sql").write_text("SET integer_division = true;")
+    (directory / "job.sql").write_text(script)
+    done = subprocess.run([ENGINE, "run", "dialect.sql", "job.sql"], cwd=directory,
+                          capture_output=True, text=True, timeout=120, check=False)
     assert done.returncode in (0, 1), f"the engine has crashed: {script}"
     if done.returncode:
         raise Refused(done.stderr.strip().split("\n")[0])
