@@ -34,6 +34,7 @@ QUERIES_PER_JOB = 50
 WITHIN = 600
 SETTINGS = """
 heartbeat.interval: 2 s
+pekko.ask.timeout: 120 s
 restart-strategy.type: fixed-delay
 restart-strategy.fixed-delay.attempts: 10
 restart-strategy.fixed-delay.delay: 8 s
