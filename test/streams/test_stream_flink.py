@@ -215,8 +215,8 @@ QUERIES = {
     "best": ("", "WITH c AS (SELECT k, window_end, sum(id) AS s "
                  "FROM tumble(e, t, INTERVAL 10 SECOND) GROUP BY ALL) FROM c "
                  "QUALIFY row_number() OVER (PARTITION BY window_end ORDER BY s DESC, k) = 1"),
-    "ranks": ("", "SELECT id, rank() OVER (PARTITION BY window_end ORDER BY n % 2) AS place "
-                  "FROM tumble(e, t, INTERVAL 10 SECOND) QUALIFY place < 5"),
+    "ranks": ("", "FROM (SELECT id, rank() OVER (PARTITION BY window_end ORDER BY n % 2) AS place "
+                  "FROM tumble(e, t, INTERVAL 10 SECOND)) WHERE place < 5"),
     "nested": ("", "WITH c AS (SELECT window_end AS u, count(*) AS s "
                    "FROM tumble(e, t, INTERVAL 5 SECOND) GROUP BY ALL) SELECT window_end, max(s), "
                    "count(*) FROM tumble(c, u, INTERVAL 10 SECOND) GROUP BY ALL"),
