@@ -4,10 +4,16 @@
 #include <duckdb/optimizer/cte_inlining.hpp>
 #include <duckdb/parser/constraints/unique_constraint.hpp>
 #include <duckdb/parser/expression/cast_expression.hpp>
+#include <duckdb/parser/expression/comparison_expression.hpp>
+#include <duckdb/parser/expression/conjunction_expression.hpp>
+#include <duckdb/parser/expression/operator_expression.hpp>
+#include <duckdb/parser/expression/subquery_expression.hpp>
 #include <duckdb/parser/parsed_data/create_view_info.hpp>
 #include <duckdb/parser/query_node/select_node.hpp>
 #include <duckdb/parser/statement/drop_statement.hpp>
 #include <duckdb/parser/statement/multi_statement.hpp>
+#include <duckdb/parser/tableref/basetableref.hpp>
+#include <duckdb/parser/tableref/joinref.hpp>
 #include <duckdb/parser/tableref/subqueryref.hpp>
 #include <duckdb/storage/buffer_manager.hpp>
 
@@ -15,6 +21,8 @@
 #include <cctype>
 
 #include "programs/stream/kernel/duckdb.h"
+#include "programs/stream/kernel/flink_expression.h"
+#include "programs/stream/kernel/flink_plan.h"
 #include "programs/stream/kernel/function_text.h"
 #include "programs/stream/kernel/guarded.h"
 #include "programs/stream/kernel/planner.h"
@@ -330,6 +338,43 @@ bool stays_inside(const duckdb::SQLStatement& statement) {
   }
 }
 
+// An ASOF join searches by its only inequality. This turns the others into opaque conditions.
+void hide_inequalities(duckdb::unique_ptr<duckdb::ParsedExpression>& condition) {
+  using enum duckdb::ExpressionType;
+  const duckdb::ExpressionType type = condition->GetExpressionType();
+  if (type == CONJUNCTION_AND) {
+    for (auto& part : condition->Cast<duckdb::ConjunctionExpression>().GetChildrenMutable()) {
+      hide_inequalities(part);
+    }
+  } else if (type != COMPARE_EQUAL && type != COMPARE_NOT_DISTINCT_FROM) {
+    auto copy = condition->Copy();
+    condition = duckdb::make_uniq<duckdb::OperatorExpression>(
+        OPERATOR_COALESCE, std::move(condition), std::move(copy));
+  }
+}
+
+// Returns the query of a SELECT, an INSERT or a view, or null.
+duckdb::QueryNode* query_in(duckdb::SQLStatement& statement) {
+  switch (statement.type) {
+    case duckdb::StatementType::SELECT_STATEMENT:
+      return statement.Cast<duckdb::SelectStatement>().node.get();
+    case duckdb::StatementType::INSERT_STATEMENT:
+      return statement.Cast<duckdb::InsertStatement>().node.get();
+    case duckdb::StatementType::EXPLAIN_STATEMENT:
+      return query_in(*statement.Cast<duckdb::ExplainStatement>().stmt);
+    case duckdb::StatementType::CREATE_STATEMENT: {
+      auto& info = *statement.Cast<duckdb::CreateStatement>().info;
+      duckdb::SelectStatement* const select = info.type == duckdb::CatalogType::VIEW_ENTRY
+                                                  ? info.Cast<duckdb::CreateViewInfo>().query.get()
+                                              : info.type == duckdb::CatalogType::TABLE_ENTRY
+                                                  ? info.Cast<duckdb::CreateTableInfo>().query.get()
+                                                  : nullptr;
+      return select == nullptr ? nullptr : select->node.get();
+    }
+    default: return nullptr;
+  }
+}
+
 void check_target(const Table& target) {
   if (target.is_companion) {
     throw duckdb::BinderException(
@@ -404,12 +449,16 @@ struct Engine::Body {
   void read_query(duckdb::unique_ptr<duckdb::SQLStatement> parsed, Statement& statement);
   void plan_query(duckdb::unique_ptr<duckdb::SQLStatement> parsed, Statement& statement,
                   const std::set<std::string>& live);
+  FlinkQuery plan_for_flink(duckdb::unique_ptr<duckdb::SQLStatement> parsed);
+  std::optional<Time> watermark_delay(const Table& table);
   void create(duckdb::unique_ptr<duckdb::SQLStatement> parsed, Statement& statement);
   void create_stream(duckdb::unique_ptr<duckdb::SQLStatement> parsed, Statement& statement);
   std::vector<Statement> create_view(duckdb::unique_ptr<duckdb::SQLStatement> parsed);
   void describe_view(Table& view, const Plan& plan);
   duckdb::ColumnList columns_of(duckdb::unique_ptr<duckdb::SQLStatement> query);
   void forbid_rounding(duckdb::InsertQueryNode& insert, const Table& target);
+  void rewrite_temporal_joins(duckdb::QueryNode& query);
+  void rewrite_temporal_join(duckdb::JoinRef& join);
   void keep(const duckdb::CatalogEntry& table);
   void keep_tables_of(const duckdb::LogicalOperator& plan);
   void check_kept();
@@ -435,6 +484,7 @@ struct Engine::Body {
   size_t macro_copies = 0;
   Outside* outside = nullptr;
   bool only_checks = false;
+  bool is_for_flink = false;
   // Set in validation mode once a statement depended on the machine that will run the job. Later
   // statements are then checked for syntax only (see only_check()).
   bool is_blind = false;
@@ -552,11 +602,37 @@ void Engine::Body::read_query(duckdb::unique_ptr<duckdb::SQLStatement> parsed,
     // runs once when they end.
     statement.plan = {};
     statement.plan.obstacle = obstacle.text;
-    plan_query(std::move(parsed), statement, {});
+    plan_query(parsed->Copy(), statement, {});
   }
   if (statement.plan.nodes.back().is_updating) {
     statement.plan.columns.push_back({kDeleted, "BOOLEAN", true});
   }
+  if (is_for_flink) {
+    if (!statement.plan.obstacle.empty()) {
+      refuse_for_flink("a query that waits for the end of its input: " + statement.plan.obstacle);
+    }
+    statement.plan.flink = plan_for_flink(std::move(parsed));
+  }
+}
+
+FlinkQuery Engine::Body::plan_for_flink(duckdb::unique_ptr<duckdb::SQLStatement> parsed) {
+  auto plan = this->plan(std::move(parsed), nullptr);
+  if (plan->type == duckdb::LogicalOperatorType::LOGICAL_INSERT) {
+    plan = std::move(plan->children[0]);
+  }
+  FlinkQuery query;
+  connection.context->RunFunctionInTransaction(
+      [&] { query = flink_query(std::move(plan), tables); });
+  return query;
+}
+
+std::optional<Time> Engine::Body::watermark_delay(const Table& table) {
+  auto parsed = connection.ExtractStatements("SELECT " + table.options.at("watermark") + " FROM " +
+                                             duckdb::SQLIdentifier::ToString(table.name));
+  const auto plan = this->plan(std::move(parsed[0]), nullptr);
+  const bool is_direct = plan->expressions.size() == 1 && stream_of(*plan->children[0], tables);
+  const auto shift = is_direct ? shift_of(*plan->expressions[0]) : std::nullopt;
+  return shift ? std::optional(-shift->length) : std::nullopt;
 }
 
 void Engine::Body::plan_query(duckdb::unique_ptr<duckdb::SQLStatement> parsed, Statement& statement,
@@ -639,6 +715,51 @@ void Engine::Body::forbid_rounding(duckdb::InsertQueryNode& insert, const Table&
   if (is_needed) {
     insert.select_statement = wrap(list);
   }
+}
+
+void Engine::Body::rewrite_temporal_joins(duckdb::QueryNode& query) {
+  duckdb::ParsedExpressionIterator::EnumerateQueryNodeChildren(
+      query,
+      [this](duckdb::unique_ptr<duckdb::ParsedExpression>& expression) {
+        duckdb::ParsedExpressionIterator::VisitExpressionMutable<duckdb::SubqueryExpression>(
+            *expression, [this](duckdb::SubqueryExpression& subquery) {
+              rewrite_temporal_joins(*subquery.SubqueryMutable()->node);
+            });
+      },
+      [this](duckdb::TableRef& table) {
+        if (table.type == duckdb::TableReferenceType::JOIN) {
+          rewrite_temporal_join(table.Cast<duckdb::JoinRef>());
+        }
+      });
+}
+
+// Turns a join with a stream that mark_temporal_joins() has marked into an ASOF join.
+void Engine::Body::rewrite_temporal_join(duckdb::JoinRef& join) {
+  if (join.right->type != duckdb::TableReferenceType::BASE_TABLE) {
+    return;
+  }
+  auto& right = join.right->Cast<duckdb::BaseTableRef>();
+  const Table* const table = right.at_clause ? stream_named(right.GetQualifiedName()) : nullptr;
+  if (table == nullptr) {
+    return;
+  }
+  if (!table->is_changing || table->event_time.empty() || !join.condition) {
+    throw duckdb::BinderException(
+        "FOR SYSTEM_TIME AS OF needs a changing table with the option watermark, which names the "
+        "time of each change. %s is not such a table",
+        table->name);
+  }
+  auto is_valid = duckdb::make_uniq<duckdb::ComparisonExpression>(
+      duckdb::ExpressionType::COMPARE_GREATERTHANOREQUALTO,
+      std::move(right.at_clause->ExpressionMutable()),
+      duckdb::make_uniq<duckdb::ColumnRefExpression>(
+          duckdb::Identifier(table->event_time),
+          right.alias.empty() ? right.Table() : right.alias));
+  right.at_clause.reset();
+  hide_inequalities(join.condition);
+  join.ref_type = duckdb::JoinRefType::ASOF;
+  join.condition = duckdb::make_uniq<duckdb::ConjunctionExpression>(
+      duckdb::ExpressionType::CONJUNCTION_AND, std::move(join.condition), std::move(is_valid));
 }
 
 // Returns the stream with this name, or null.
@@ -777,6 +898,7 @@ void Engine::Body::create_stream(duckdb::unique_ptr<duckdb::SQLStatement> parsed
     throw duckdb::BinderException("table %s: a stream must be in the default schema", table.name);
   }
   if (!table.event_time.empty() && !table.is_changing) {
+    table.delay = is_for_flink ? watermark_delay(table) : std::nullopt;
     add_companion(late_table(table.name),
                   " AS FROM " + duckdb::SQLIdentifier::ToString(table.name));
   }
@@ -858,6 +980,8 @@ Statement Engine::Body::read(duckdb::unique_ptr<duckdb::SQLStatement> parsed) {
 
 void Engine::only_check() { body_->only_checks = true; }
 
+void Engine::translate_for_flink() { body_->is_for_flink = true; }
+
 bool Engine::has_stopped_checking() const { return body_->is_blind; }
 
 void Engine::know_ends(std::function<bool(const Table&)> will_end) {
@@ -885,6 +1009,7 @@ Result<std::vector<Statement>> Engine::read(std::string_view name, std::string_v
   try {
     auto functions = body_->outside ? take_functions(name, text) : std::deque<FunctionText>();
     mark_materialized_views(text);
+    mark_temporal_joins(text);
     duckdb::Parser parser(*body_->connection.context);
     parser.ParseQuery(text);
     for (auto& statement : parser.statements) {
@@ -897,6 +1022,9 @@ Result<std::vector<Statement>> Engine::read(std::string_view name, std::string_v
       // and drop the position.
       const bool is_view = is_materialized_view(*statement);
       const std::string own = std::exchange(statement->query, {});
+      if (duckdb::QueryNode* const query = query_in(*statement)) {
+        body_->rewrite_temporal_joins(*query);
+      }
       if (is_function) {
         create_function(body_->connection, std::move(functions.front()), *body_->outside);
         functions.pop_front();

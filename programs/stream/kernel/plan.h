@@ -8,6 +8,7 @@
 #include <string>
 #include <vector>
 
+#include "programs/stream/kernel/flink_text.h"
 #include "programs/stream/kernel/program.h"
 #include "programs/stream/kernel/row_format.h"
 
@@ -99,6 +100,9 @@ struct Node {
   // which must be kept. Its input is the output of `map`, which appends the join keys to right
   // rows.
   std::shared_ptr<Query> newest;
+  // For an ASOF join with a changing table: a query that turns the stored changes into versions,
+  // at most one for each key and time. It expects the row number as an extra last column.
+  std::shared_ptr<Query> versions;
   std::vector<size_t> times;  // kExpand: the columns that identify the window
 
   // ---- For the kinds from kLimit on
@@ -137,6 +141,7 @@ struct Plan {
   std::vector<Column> columns;
   bool is_view = false;  // it computes a materialized view, which other queries of the job read
   std::string obstacle;  // why the query cannot run incrementally, and how to rewrite it
+  FlinkQuery flink;      // only set after Engine::translate_for_flink()
 
   [[nodiscard]] bool is_updating() const {
     return !columns.empty() && columns.back().marks_deletion;
