@@ -138,6 +138,8 @@ def assert_has_the_data(cluster, files, is_copied=False):
 def test_a_node_opens_the_data_directory(directory, files):
     with Cluster(directory, count=1, settings=SETTINGS, data={1: files / "data"}) as cluster:
         assert_has_the_data(cluster.start(), files)
+        exported = run(cluster, "kv", "export", "--format", "resp")  # without the newer commands
+        assert exported.returncode == 0 and b"earlyhash" in exported.stdout, exported.stderr
         assert run(cluster, "cluster", "upgrade", "finalize").returncode == 0
         cluster.nodes[1].kill()
         assert_has_the_data(cluster.start(), files)

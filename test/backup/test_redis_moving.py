@@ -510,6 +510,32 @@ def test_a_transaction_does_not_delete_what_it_cannot_return(ours):
     assert replies[-2].startswith(b"-TOOLARGE") and replies[-1] == b":16\r\n", replies
 
 
+def test_a_restore_into_a_live_cluster_never_shows_a_part_of_a_key(ours, tmp_path):
+    port, backup, key = ours.nodes[1].resp, str(tmp_path / "all.qb"), "whole}:list"
+    send(port, "FLUSHALL", *[("RPUSH", key, *["x" * 500] * 1_000)] * 20, ("PEXPIREAT", key, FAR))
+    assert run(ours, "backup", backup).returncode == 0
+
+    def interrupted_restore(meanwhile, *flags):
+        """Calls `meanwhile` with the process, while the list is being built."""
+        before = send(port, "DBSIZE")
+        with subprocess.Popen([BINARY, "restore", backup, "--prefix", "whole", *flags, "--node",
+                               f"127.0.0.1:{ours.nodes[1].http}"]) as process:
+            while send(port, "DBSIZE") == before and process.poll() is None:
+                pass
+            meanwhile(process)
+
+    interrupted_restore(lambda process: process.kill(), "--force")
+    assert send(port, ("LLEN", key), ("PEXPIRETIME", key)) == [20_000, FAR]
+    send(port, "FLUSHALL")
+    interrupted_restore(lambda process: send(port, ("DEL", key), ("RPUSH", key, "new")))
+    assert send(port, ("LLEN", key), "DBSIZE") == [1, 1]
+    send(port, "FLUSHALL")
+    interrupted_restore(lambda process: process.kill())
+    assert run(ours, "restore", backup, "--prefix", "whole").returncode == 0
+    assert send(port, ("LLEN", key), ("PEXPIRETIME", key)) == [20_000, FAR]
+    send(port, "FLUSHALL")
+
+
 def test_a_restore_goes_on_behind_a_key_that_is_refused(ours, directory, tmp_path):
     send(ours.nodes[1].resp, ("RPUSH", "large", "x" * 10_000), "SELECT 1", "RPUSH small x")
     assert run(ours, "backup", str(tmp_path / "all.qb")).returncode == 0

@@ -73,7 +73,12 @@ Exit create(Session& asked) {
   (void)std::signal(SIGPIPE, SIG_IGN);  // so that the nodes are told to release their snapshots
   const Result<Written> written = write_backup(session, path);
   if (!written.ok()) {
-    return session.fail(written.status());
+    const Status& status = written.status();
+    const bool may_lack_majority = !is_survivor && row_of(status.code()).retry != Retry::kNo;
+    return session.fail(
+        may_lack_majority
+            ? status.saying(status.message() + "; if a majority is lost for good, use --survivor")
+            : status);
   }
   // Tell the cluster, which reports the time of the last backup as a metric. A failure is ignored,
   // because the backup itself is complete.
@@ -126,6 +131,12 @@ Exit forget(Session& session) {
   const std::string& name = session.arguments().words[0];
   const Result<client::Answer> answer = session.call(
       {.method = "DELETE", .target = "/cluster/backup/archives/" + percent_encode(name)});
+  if (answer.status().code() == Code::kNotFound) {
+    return session.fail(answer.status().saying(
+        "the cluster knows no archive '" + name +
+        "'. The name is in the file 'archived' of the archive, and in the label of the metric "
+        "quorate_archive_lag_seconds"));
+  }
   return show(session, answer, [](const json::object&) { return "ok\n"; });
 }
 
@@ -133,10 +144,10 @@ Exit forget(Session& session) {
 
 void print_range(Session& session, uint64_t from_ms, uint64_t to_ms) {
   const json::object said = {{"from_ms", from_ms}, {"to_ms", to_ms}};
-  session.print(session.json()     ? json::serialize(said) + "\n"
-                : from_ms == to_ms ? "intact, as of " + time_text(from_ms) + "\n"
-                                   : "intact from " + time_text(from_ms) + " to " +
-                                         time_text(to_ms) + "\n");
+  session.print(session.json() ? json::serialize(said) + "\n"
+                : from_ms == to_ms
+                    ? "intact, as of " + time_text(from_ms) + "\n"
+                    : "intact from " + time_text(from_ms) + " to " + time_text(to_ms) + "\n");
 }
 
 // Checks each base, and the logs from it to the next base. Prints the ranges that can be restored.
@@ -161,7 +172,8 @@ Status verify_archive(Session& session, const std::string& path, Progress& progr
     const bool is_last = std::next(at) == plans.end();
     const std::optional<uint64_t> until_ms =
         is_last ? std::nullopt : std::optional(std::next(at)->second.as_of_ms());
-    const Status status = plan.extend(*archive, at->first, until_ms, Plan::Depth::kVerify, progress);
+    const Status status =
+        plan.extend(*archive, at->first, until_ms, Plan::Depth::kVerify, progress);
     // The log may not have reached a new base yet.
     const bool is_joined = status.ok() || status.code() == Code::kPreconditionFailed;
     problem = is_joined || !problem.ok() ? problem : status;
@@ -209,7 +221,8 @@ constexpr Flag kRestoreFlags[] = {
 
 const Command kCommands[] = {
     {"create", "FILE|-", "Write the whole state of a running cluster to one file.",
-     "The backup has every write that was acknowledged before the time that it prints. The file is\n"
+     "The backup has every write that was acknowledged before the time that it prints. The file "
+     "is\n"
      "compressed, and appears when it is complete. With -, it goes to standard output.\n"
      "If FILE has a dot or a slash, you can leave out 'create'. Examples:\n"
      "  quorate backup monday.qb\n"

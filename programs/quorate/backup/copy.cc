@@ -5,6 +5,7 @@
 #include <boost/json/serialize.hpp>
 #include <map>
 
+#include "base/hash.h"
 #include "base/text.h"
 #include "cli/requests.h"
 #include "cli/table.h"
@@ -71,28 +72,136 @@ class RebuiltPeer final : public Peer {
   const Stamp now_;
 };
 
-// Passes on the commands that rebuild keys, with their expiry times moved by `shift_millis`.
-class ShiftingSink final : public KeySink {
+// Returns a hash tag whose keys are in the same slot as `key`.
+const std::string& tag_in_slot_of(std::string_view key) {
+  static const Strings kTags = [] {
+    Strings tags(kSlots);
+    for (uint32_t number = 0, missing = kSlots; missing > 0; ++number) {
+      std::string tag = "{" + std::to_string(number) + "}";
+      if (std::string& place = tags[slot_of(tag)]; place.empty()) {
+        place = std::move(tag);
+        --missing;
+      }
+    }
+    return tags;
+  }();
+  return kTags[slot_of(key)];
+}
+
+// AtomicWriter: writes keys into a cluster that may be in use, so that each appears as a whole or
+// not at all. A collection is built under a temporary name, and then renamed.
+//
+// The temporary key gets a TTL once, when it is created. That removes it after an interruption. And
+// if it lacks the TTL at the end, it was evicted meanwhile and is incomplete.
+class AtomicWriter final : public KeySink {
  public:
-  ShiftingSink(KeySink& target, int64_t shift_millis, Progress& progress)
-      : target_(target), shift_millis_(shift_millis), progress_(progress) {}
+  // All expiry times are moved by `shift_millis`.
+  AtomicWriter(Peer& target, bool keeps_existing, int64_t shift_millis, Progress& progress)
+      : target_(target),
+        writer_(target),
+        keeps_existing_(keeps_existing),
+        shift_millis_(shift_millis),
+        progress_(progress) {}
 
   Status add_command(const std::string& key, Strings command) override {
-    const std::string& name = command.front();
+    const std::string name = command.front();
     const size_t time_at = name == "SET" ? 4 : name.ends_with("PEXPIREAT") ? 2 : command.size();
-    if (int64_t millis = 0; time_at < command.size() && read_whole(command[time_at], millis)) {
-      command[time_at] = std::to_string(std::min(millis + shift_millis_, redis::kExpiryMillisMax));
+    int64_t millis = 0;
+    if (time_at < command.size() && read_whole(command[time_at], millis)) {
+      millis = std::min(millis + shift_millis_, redis::kExpiryMillisMax);
+      command[time_at] = std::to_string(millis);
     }
     for (const std::string& word : command) {
       progress_.add(word.size());
     }
-    return target_.add_command(key, std::move(command));
+    if (name == "SET") {
+      command.insert(command.end(), keeps_existing_ ? 1 : 0, "NX");
+      return writer_.add_command(key, std::move(command));
+    }
+    if (name == "DEL") {  // the first command of every collection
+      staged_.push_back(
+          {key, tag_in_slot_of(key) + ":quorate-restore:" + std::to_string(next_name_++)});
+    }
+    Staged& staged = staged_.back();
+    if (name == "PEXPIREAT") {
+      staged.expires_millis = millis;
+      return Status::success();
+    }
+    command[name == "XGROUP" ? 2 : 1] = staged.name;
+    RETURN_IF_ERROR(writer_.add_command(staged.name, std::move(command)));
+    if (name == "DEL" || std::exchange(staged.is_created, true)) {
+      return Status::success();
+    }
+    return writer_.add_command(staged.name, {"PEXPIRE", staged.name, kTemporaryTtlMillis});
+  }
+
+  Status finish() {
+    RETURN_IF_ERROR(writer_.finish());
+    for (const Staged& staged : staged_) {
+      if (auto failure = writer_.failures.extract(staged.name)) {
+        failures.emplace(staged.key, failure.mapped());
+      }
+    }
+    failures.merge(writer_.failures);
+    for (size_t at = 0; at < staged_.size(); at += kKeysAtOnce) {
+      RETURN_IF_ERROR(
+          rename(std::span(staged_).subspan(at).first(std::min(kKeysAtOnce, staged_.size() - at))));
+    }
+    return Status::success();
   }
 
  private:
-  KeySink& target_;
+  static constexpr const char* kTemporaryTtlMillis = "86400000";
+
+  struct Staged {
+    std::string key;
+    std::string name;  // the temporary one
+    int64_t expires_millis = 0;
+    bool is_created = false;  // a hash is not, if all of its fields have expired
+  };
+
+  Status rename(std::span<const Staged> all) {
+    std::vector<Strings> commands;
+    for (const Staged& staged : all) {
+      commands.push_back({"PTTL", staged.name});
+    }
+    const Result<std::vector<ReplyTree>> ttls = target_.run(std::exchange(commands, {}));
+    RETURN_IF_ERROR(ttls);
+    std::map<size_t, const Staged*> renames;  // by the position of their command
+    for (size_t at = 0; at < all.size(); ++at) {
+      const Staged& staged = all[at];
+      if (staged.is_created && (*ttls)[at].number <= 0) {
+        failures.emplace(staged.key, "it was evicted or has expired while it was being copied");
+      }
+      if (staged.is_created && !failures.contains(staged.key)) {
+        commands.push_back(
+            staged.expires_millis == 0
+                ? Strings{"PERSIST", staged.name}
+                : Strings{"PEXPIREAT", staged.name, std::to_string(staged.expires_millis)});
+        renames[commands.size()] = &staged;
+        commands.push_back({keeps_existing_ ? "RENAMENX" : "RENAME", staged.name, staged.key});
+      }
+      commands.push_back({"DEL", staged.name});
+    }
+    const Result<std::vector<ReplyTree>> replies = target_.run(commands);
+    RETURN_IF_ERROR(replies);
+    for (const auto& [at, staged] : renames) {
+      const bool has_expired = staged->expires_millis != 0 &&
+                               staged->expires_millis <= static_cast<int64_t>(now_millis());
+      if ((*replies)[at].is_error() && !has_expired) {
+        failures.emplace(staged->key, (*replies)[at].text);
+      }
+    }
+    return Status::success();
+  }
+
+  Peer& target_;
+  KeyWriter writer_;
+  const bool keeps_existing_;
   const int64_t shift_millis_;
   Progress& progress_;
+  uint64_t next_name_ = random_id();
+  std::vector<Staged> staged_;
 };
 
 class Copier {
@@ -308,10 +417,9 @@ Status Copier::copy_page(Peer& source, const std::string& keyspace, Strings keys
     restored_.kept += std::erase_if(
         keys, [&](const std::string& key) { return std::ranges::binary_search(*kept, key); });
   }
-  KeyWriter writer(target);
-  ShiftingSink sink(writer, options_.shifts_ends ? (wall_time() - then_).millis() : 0, progress_);
-  RETURN_IF_ERROR(read_keys(source, keys, sink));
-  writer.failures.merge(sink.failures);
+  AtomicWriter writer(target, options_.keeps_existing,
+                      options_.shifts_ends ? (wall_time() - then_).millis() : 0, progress_);
+  RETURN_IF_ERROR(read_keys(source, keys, writer));
   RETURN_IF_ERROR(writer.finish());
   restored_.keys += keys.size() - writer.failures.size();
   if (const auto first = writer.failures.begin();

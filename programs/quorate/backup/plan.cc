@@ -374,15 +374,15 @@ Result<Rebuilt> Plan::load_snapshot(uint32_t group, Progress& progress) const {
   }
   progress.begin("loading group " + std::to_string(group), groups_[group].snapshot_bytes);
   rebuilt.machine->restore_begin();
-  RETURN_IF_ERROR(
-      read_blocks(groups_[group].snapshot, progress, [&](const Block& block) -> Result<bool> {
-        Reader reader(block.body);
-        if (block.position == 0) {
-          rebuilt.stamp = reader.stamp();  // the body of a snapshot begins with its timestamp
-        }
-        RETURN_IF_ERROR(rebuilt.machine->restore_piece(reader.rest()));
-        return true;
-      }));
+  const auto on_block = [&](const Block& block) -> Result<bool> {
+    Reader reader(block.body);
+    if (block.position == 0) {
+      rebuilt.stamp = reader.stamp();  // the body of a snapshot begins with its timestamp
+    }
+    RETURN_IF_ERROR(rebuilt.machine->restore_piece(reader.rest()));
+    return true;
+  };
+  RETURN_IF_ERROR(read_blocks(groups_[group].snapshot, progress, on_block));
   RETURN_IF_ERROR(rebuilt.machine->restore_end());
   return rebuilt;
 }

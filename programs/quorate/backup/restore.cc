@@ -105,7 +105,12 @@ class Installer {
     Target target = target_of_step("load", group);
     target.add("offset", std::to_string(sent.bytes)).add("level", std::to_string(sent.level));
     sent.bytes += piece.size();
-    return send(is_last ? target.add("last", "true") : target, std::move(piece));
+    const Status status = send(is_last ? target.add("last", "true") : target, std::move(piece));
+    if (status.code() == Code::kInvalidArgument && status.message().starts_with("'level'")) {
+      return status.saying("the backup has format level " + std::to_string(sent.level) +
+                           ", which the release of the cluster does not know; upgrade it first");
+    }
+    return status;
   }
   // An empty piece restarts a group's timeout. A failure shows again at the group's next step.
   void keep_alive() {

@@ -12,7 +12,7 @@ TEST(point, a_time_or_a_revision) {
   struct Row {
     const char* text;
     std::optional<uint64_t> at_ms;
-    Revisions revisions;
+    decltype(RestorePoint::revisions) revisions;
   };
   const Row rows[] = {
       {"1970-01-01T00:00:00Z", 0, {}},

@@ -9,6 +9,7 @@
 #include <map>
 #include <memory>
 
+#include "base/hash.h"
 #include "base/limits.h"
 #include "base/text.h"
 #include "env/clock.h"
@@ -904,47 +905,21 @@ struct Browsing {
 
 // ---- commands ----------------------------------------------------------------------------------
 
-// The commands that /v1/kv:commands accepts. Each has at most one key, so it is easy to route. None
-// of them blocks or runs a script.
-constexpr std::string_view kCopyingCommands[] = {"del",
-                                                 "exists",
-                                                 "get",
-                                                 "hscan",
-                                                 "hset",
-                                                 "lrange",
-                                                 "rpush",
-                                                 "sadd",
-                                                 "set",
-                                                 "sscan",
-                                                 "time",
-                                                 "type",
-                                                 "pttl",
-                                                 "xadd",
-                                                 "xclaim",
-                                                 "xdel",
-                                                 "xgroup",
-                                                 "xinfo",
-                                                 "xrange",
-                                                 "xsetid",
-                                                 "xtrim",
-                                                 "zadd",
-                                                 "function list",
-                                                 "function load",
-                                                 "zrange",
-                                                 "xpending",
-                                                 "pexpireat",
-                                                 "pexpiretime",
-                                                 "script load",
-                                                 "config set",
-                                                 "function delete",
-                                                 "hpexpireat",
-                                                 "hpexpiretime"};
+// The commands that /v1/kv:commands accepts. None of them blocks or runs a script.
+constexpr std::string_view kCopyingCommands =
+    ",del,exists,get,hscan,hset,lrange,rpush,sadd,set,sscan,time,type,pttl,xadd,xclaim,xdel,xgroup,"
+    "xinfo,xrange,xsetid,xtrim,zadd,zrange,xpending,pexpire,pexpireat,pexpiretime,persist,rename,"
+    "renamenx,hpexpireat,hpexpiretime,function list,function load,function delete,script load,"
+    "config set,";
 
 bool is_for_copying(redis::Arguments words) {
   const std::string name = lower_case(words[0]);
   const std::string both = name + " " + lower_case(words.size() > 1 ? words[1].substr(0, 8) : "");
-  return std::any_of(std::begin(kCopyingCommands), std::end(kCopyingCommands),
-                     [&](std::string_view known) { return known == name || known == both; });
+  const auto is_listed = [](const std::string& text) {
+    return text.find(',') == std::string::npos &&
+           kCopyingCommands.find("," + text + ",") != std::string_view::npos;
+  };
+  return is_listed(name) || is_listed(both);
 }
 
 bool take_words(std::string_view& body, std::vector<std::string_view>& words) {
@@ -1016,8 +991,10 @@ class Commanding : public std::enable_shared_from_this<Commanding> {
     }
     redis::KeyUses uses;
     command->add_keys(words, uses);
-    if (uses.size() > 1) {
-      return Status(Code::kInvalidArgument, "each command must have one key");
+    if (std::ranges::any_of(uses, [&uses](const redis::KeyUse& use) {
+          return slot_of(use.key) != slot_of(uses.front().key);
+        })) {
+      return Status(Code::kInvalidArgument, "the keys of a command must be in one slot");
     }
     const bool is_for_all = uses.empty() && command->may_change();
     const Caller* const caller = writing_.caller;
