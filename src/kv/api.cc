@@ -13,6 +13,7 @@
 
 #include "base/assert.h"
 #include "base/limits.h"
+#include "state/batch.h"
 #include "verb/gathered.h"
 
 namespace quorate::kv {
@@ -564,6 +565,16 @@ void Api::define(KeyspaceId keyspace, const std::vector<GroupId>& partitions) {
       home_ = partitions.size() == 1 ? partitions.front() : GroupId();
     }
   }
+}
+
+void Api::insert_fingerprint(Run run, size_t at, std::string& body) {
+  run.level = 0;
+  std::string original = body.substr(at);
+  encode(run, original);
+  state::BatchCommand command;
+  command.service = ServiceId::kKv;
+  command.body = original;
+  body.insert(at, state::begin_stand_in(command));
 }
 
 void Api::send_control(GroupId group, const Command& command, const WriteOptions& options,

@@ -262,9 +262,15 @@ class Api {
     std::string body = std::exchange(scratch_, {});
     body.clear();
     begin_routed(options.routing, body);
+    const size_t routing_bytes = body.size();
     if (!options.fence.none()) {
       if (Status status = begin<V>(options, body); !status.ok()) {
         return done(Result<typename V::Answer>(std::move(status)), Origin{});
+      }
+    }
+    if constexpr (std::is_same_v<V, Run>) {
+      if (command.level != 0 && !options.key.none()) {
+        insert_fingerprint(command, routing_bytes, body);
       }
     }
     uint8_t level = 0;
@@ -276,6 +282,10 @@ class Api {
     send<typename V::Answer>(group, {body, level}, options, std::forward<F>(done));
     scratch_ = std::move(body);
   }
+  // A client's retry may come through a node that already knows of a higher format level, and must
+  // still count as the same request. So the command becomes a stand-in (state/batch.h) for its form
+  // at level 0. `body` has the prefixes of the command, and the stand-in's is inserted at `at`.
+  static void insert_fingerprint(Run run, size_t at, std::string& body);
   // True if the Put replaces a value by one that is no larger, judging by the local replica. Such a
   // write is allowed even while the node is short of memory.
   [[nodiscard]] bool shrinks(GroupId group, Checked<Put> command);

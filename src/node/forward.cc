@@ -644,7 +644,8 @@ void Repeater::doubt(uint32_t number, bool is_target_lost) {
   slot.generation += MUTANT(repeats_are_new_commands) ? 1 : 0;
   slot.leaders_lost += is_target_lost ? 1 : 0;
   if (slot.leaders_lost > 1 && registry_.has(request.service) &&
-      registry_.empty(request.service).effort_of(state::without_routing(request.body)) ==
+      registry_.empty(request.service)
+              .effort_of(state::without_stand_in(state::without_routing(request.body))) ==
           state::Effort::kSpeculative) {
     return refuse(
         number, Status(Code::kUnknownOutcome, "two leaders failed while the command was running"));

@@ -303,7 +303,8 @@ void GroupMachine::Running::run(Yielder* yielder) {
 
 Effort GroupMachine::effort_of(ServiceId service, std::string_view command) const {
   const Hosted* const machine = this->service(service);
-  return machine == nullptr ? Effort::kShort : machine->effort_of(without_routing(command));
+  return machine == nullptr ? Effort::kShort
+                            : machine->effort_of(without_stand_in(without_routing(command)));
 }
 
 void GroupMachine::speculate(BatchCommand command, const ApplyContext& stamped,
@@ -315,15 +316,17 @@ void GroupMachine::speculate(BatchCommand command, const ApplyContext& stamped,
   Hosted* const machine = own(command.service);
   ASSERT(machine != nullptr, "only services with a tried command take part");
   const bool gated = !command.session.none() || !command.key.none();
+  // The sender may have made the command a stand-in already, to choose its fingerprint.
+  const std::string_view body = without_stand_in(command.body);
   const bool runs = (!gated || sessions_.would_run(command, context)) && is_current(routing);
   if (runs) {
     const uint32_t bit = 1u << static_cast<uint32_t>(command.service);
     if ((std::exchange(in_speculation_, in_speculation_ | bit) & bit) == 0) {
       machine->begin_speculation();
     }
-    machine->speculate(command.body, context, result);
+    machine->speculate(body, context, result);
   }
-  if (machine->effort_of(command.body) != Effort::kSpeculative) {
+  if (machine->effort_of(body) != Effort::kSpeculative) {
     return;
   }
   // Build the body to log: the original routing prefix, a stand-in prefix if needed (batch.h), and
