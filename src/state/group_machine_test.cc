@@ -241,6 +241,9 @@ TEST(group_machine, a_damaged_image_is_refused_and_leaves_nothing) {
   for (size_t at = 0; at < image.size() * 8; ++at) {
     std::string bad = image;
     bad[at / 8] ^= static_cast<char>(1 << at % 8);
+    if (at / 8 == 4 && static_cast<uint8_t>(bad[4]) <= kFormatLevel) {
+      continue;  // another valid level, which only the checksums of the file can detect
+    }
     EXPECT_FALSE(restore(other.machine, bad, prng).ok()) << at;
     EXPECT_EQ(other.machine.digest(), empty);
   }
