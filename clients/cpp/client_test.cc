@@ -84,7 +84,7 @@ class FakeNode {
         (void)line();
         words.push_back(line());
       }
-      const std::string answer = words.front() == "CLUSTER" ? "-ERR no map\r\n" : asked(words);
+      const std::string answer = words.front() == "KV.SLOTS" ? "-ERR no map\r\n" : asked(words);
       if (error || answer.empty()) {
         return;
       }

@@ -16,7 +16,7 @@ namespace asio = boost::asio;
 constexpr auto kSweep = std::chrono::milliseconds(10);
 constexpr auto kIdleSweep = std::chrono::seconds(1);
 constexpr auto kSlotsEvery = std::chrono::seconds(5);
-// A sticky Core (one that stays with one node, as for a lock session) needs CLUSTER SLOTS only to
+// A sticky Core (one that stays with one node, as for a lock session) needs KV.SLOTS only to
 // discover other nodes. It waits this long before it first asks, because most sessions end sooner.
 constexpr auto kNodesFirst = std::chrono::seconds(1);
 constexpr auto kNodesEvery = std::chrono::minutes(1);
@@ -408,7 +408,7 @@ void Core::ask_for_slots() {
   asking_for_slots_ = true;
   slots_due_ = now() + (router_.stays() ? kNodesEvery : kSlotsEvery);
   auto request = std::make_shared<Request>();
-  append_command({"CLUSTER", "SLOTS"}, request->bytes);
+  append_command({"KV.SLOTS"}, request->bytes);
   request->deadline = now() + kSlotsEvery;
   request->done = [this](const Parsed& reply) {
     asking_for_slots_ = false;

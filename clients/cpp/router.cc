@@ -19,7 +19,7 @@ bool is_node(const Reply& node) {
          node.items[1].integer < 65536;
 }
 
-// One entry of CLUSTER SLOTS: the first slot, the last slot, the leader, and the other replicas.
+// One entry of KV.SLOTS: the first slot, the last slot, the leader, and the other replicas.
 bool is_range(const Reply& range) {
   return range.items.size() >= 3 && is_slot(range.items[0]) && is_slot(range.items[1]) &&
          is_node(range.items[2]);

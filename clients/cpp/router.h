@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Router: chooses the node for each attempt of a call, from the leaders that CLUSTER SLOTS reports.
+// Router: chooses the node for each attempt of a call, from the leaders that KV.SLOTS reports.
 // It uses no socket and no clock.
 #pragma once
 
@@ -31,7 +31,7 @@ class Router {
 
   // A node's number is its index here. Nodes are only appended, never removed.
   [[nodiscard]] const std::vector<Address>& nodes() const { return nodes_; }
-  // Updates the map from a reply to CLUSTER SLOTS. Returns false and changes nothing if it is
+  // Updates the map from a reply to KV.SLOTS. Returns false and changes nothing if it is
   // malformed.
   bool learn(const Reply& slots);
   // Returns the leader of the slot for the first attempt, and the nodes in turn for retries.

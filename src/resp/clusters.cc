@@ -256,6 +256,8 @@ constexpr Row kClusterRows[] = {
 constexpr Row kClusterCommands[] = {
     {"cluster", -2, kEvenStale, 0, 0, 0, "cluster", "3.0.0",
      "A container for Redis Cluster commands.", kClusterRows},
+    {"kv.slots", 1, kEvenStale, 0, 0, 0, "kv", "0.1.0",
+     "Replies like CLUSTER SLOTS, also if the keyspace has only one partition.", run_slots},
     {"readonly", 1, kFast | kEvenStale, 0, 0, 0, "cluster", "3.0.0",
      "Accepted for compatibility. Reads are always linearizable.", in_cluster<run_readonly>},
     {"readwrite", 1, kFast | kEvenStale, 0, 0, 0, "cluster", "3.0.0",
