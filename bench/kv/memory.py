@@ -202,8 +202,8 @@ def fill_one_node(gigabytes):
         # A backup makes the node write a snapshot.
         backup = [BINARY, "backup", "/dev/null", "--node", f"127.0.0.1:{node.http}"]
         pauses = pauses_during(node.resp, lambda: subprocess.run(backup, check=False))
-        print(f"a bystander's writes during a snapshot: p99 {pauses[len(pauses) * 99 // 100]:.3f} s,"
-              f" longest {pauses[-1]:.3f} s", flush=True)
+        print(f"a bystander's writes during a snapshot: p99 {pauses[len(pauses) * 99 // 100]:.3f} "
+              f"s, longest {pauses[-1]:.3f} s", flush=True)
         node.kill()
         begun = time.monotonic()
         node.start()
@@ -220,7 +220,7 @@ def main():
     parser.add_argument("--only", default="", metavar="TEXT", help="the rows that contain this")
     parser.add_argument("--json", type=pathlib.Path, metavar="FILE", help="write the bytes there")
     parser.add_argument("--gigabytes", type=float, metavar="N",
-                        help="instead, fill one node with this much, and time a snapshot and a start")
+                        help="instead, fill one node with this much; time a snapshot and a start")
     options = parser.parse_args()
     if options.gigabytes:
         return fill_one_node(options.gigabytes)

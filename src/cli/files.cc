@@ -118,11 +118,6 @@ Status NewFile::finish() {
   return Status::success();
 }
 
-Status check_no_directory(const std::string& path) {
-  errno = EISDIR;
-  return is_directory(path) ? write_error(path) : Status::success();
-}
-
 Status write_error(const std::string& path) {
   return Status(is_weather(errno) ? Code::kUnavailable : Code::kInvalidArgument,
                 "cannot write " + path + ": " + std::strerror(errno));

@@ -64,9 +64,6 @@ class NewFile {
   std::string part_;  // the temporary name; empty if the file is written directly
 };
 
-// Returns kInvalidArgument if `path` is a directory. Use this before writing a temporary file,
-// whose final rename to `path` would otherwise fail only at the end.
-[[nodiscard]] Status check_no_directory(const std::string& path);
 // Returns the Status for a failed write to `path`, with the reason from errno.
 [[nodiscard]] Status write_error(const std::string& path);
 

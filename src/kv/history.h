@@ -177,7 +177,7 @@ class History {
   Revision begin_;
   Revision end_;
   Revision stored_;  // the revision of the last change that was not skipped
-  Stamp last_;  // the timestamp of the last change
+  Stamp last_;       // the timestamp of the last change
 };
 
 }  // namespace quorate::kv

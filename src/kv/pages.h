@@ -244,8 +244,8 @@ struct Trailed {  // the answer to trail: one page of a group's changes
 namespace quorate::verb {
 template <>
 inline constexpr std::array<std::string_view, 11> kNamesOf<kv::Change::Kind> = {
-    "put",     "delete", "expire", "touch",   "settle",        "drop",     "index",
-    "unindex", "message", "shard_message", "forgotten"};
+    "put",   "delete",  "expire",  "touch",         "settle",   "drop",
+    "index", "unindex", "message", "shard_message", "forgotten"};
 template <>
 inline constexpr std::array<std::string_view, 6> kNamesOf<redis::Type> = redis::kTypeNames;
 // kClearing and kFailed are both shown as "failed". They only differ in whether the entries of the

@@ -140,9 +140,8 @@ class ShownAnswers {
     std::string lines;
     for (const Trailed::Entry& entry : trailed.entries) {
       const Change& change = entry.change;
-      lines += text(change.revision.value()) + " " +
-               text(entry.keyspace.value()) + " " + kKinds[static_cast<int>(change.kind)] + " " +
-               std::string(change.key);
+      lines += text(change.revision.value()) + " " + text(entry.keyspace.value()) + " " +
+               kKinds[static_cast<int>(change.kind)] + " " + std::string(change.key);
       lines += change.value.empty() ? "" : " = " + std::string(change.value);
       lines += change.version == 0 ? "" : " (version " + text(change.version) + ")";
       lines += "\n";

@@ -90,7 +90,8 @@ void SnapshotTaker::check_backlog() {
     return;  // the log pins an old segment, and does not report its size
   }
   set_behind(bytes / 2 >= options.snapshot_log_bytes && !releasable_.has_value() &&
-             state_.is_whole() && !state_.machine().is_staging() && bytes / 2 >= state_bytes() / 100 * percent);
+             state_.is_whole() && !state_.machine().is_staging() &&
+             bytes / 2 >= state_bytes() / 100 * percent);
 }
 
 void SnapshotTaker::set_behind(bool is_behind) {

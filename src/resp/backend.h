@@ -57,7 +57,10 @@ struct Backend {
     return timer.start(clock.now() + delay, lifetime.guard(std::move(callback)));
   }
   [[nodiscard]] uint64_t random() { return mix64(++random_state); }
-  [[nodiscard]] uint8_t active_level() const { return kv.proposer().active_level(); }
+  // The simulator activates a level above this release's, which adds no Redis commands.
+  [[nodiscard]] uint8_t active_level() const {
+    return std::min(kv.proposer().active_level(), state::kFormatLevel);
+  }
   [[nodiscard]] bool is_short_of_memory() const {
     return kv.proposer().is_short_of_memory(state::ServiceId::kKv);
   }

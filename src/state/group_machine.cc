@@ -594,7 +594,7 @@ Status GroupMachine::restore_fail(std::string message) {
   return Status(Code::kCorrupted, std::move(message));
 }
 
-// ---- restoring a backup through the log ----------------------------------------------------------
+// ---- restoring a backup through the log ---------------------------------------------------------
 
 Status GroupMachine::apply_restore(const RestoreStep& step, Stamp at) {
   using Kind = RestoreStep::Kind;

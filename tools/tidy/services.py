@@ -15,6 +15,7 @@ LISTS = ("src/server/all_", "src/server/assembly.")
 # Maps (service, place) to the reason why the server's code there needs that service.
 FOUNDATIONS = {
     ("kv", "src/server/access/gate."): "the home of a user is a keyspace",
+    ("kv", "src/server/backup/backups."): "a restore obeys the memory limit of keys",
     ("kv", "src/server/declarations."): "the file declares keyspaces",
     ("kv", "src/server/key_groups."): "it tells the API of keys where they are",
     ("kv", "src/server/memory_watch."): "keys are the only data that a node may evict",

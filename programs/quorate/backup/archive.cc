@@ -22,9 +22,9 @@ std::string numbered(std::string_view prefix, uint64_t number, std::string_view 
 // Returns the number in a name that numbered() has made, or zero.
 uint64_t number_in(std::string_view name, std::string_view prefix, std::string_view suffix) {
   uint64_t number = 0;
-  const bool fits = name.starts_with(prefix) && name.ends_with(suffix) &&
-                    read_whole(name.substr(prefix.size(), name.size() - prefix.size() - suffix.size()),
-                               number);
+  const bool fits =
+      name.starts_with(prefix) && name.ends_with(suffix) &&
+      read_whole(name.substr(prefix.size(), name.size() - prefix.size() - suffix.size()), number);
   return fits ? number : 0;
 }
 
@@ -73,7 +73,9 @@ Result<Archive> Archive::open(const std::string& directory) {
   return archive;
 }
 
-std::string Archive::new_base_path() { return directory + numbered("/base-", ++last_number, ".qb"); }
+std::string Archive::new_base_path() {
+  return directory + numbered("/base-", ++last_number, ".qb");
+}
 
 std::string Archive::new_log_path() { return directory + numbered("/log-", ++last_number, ".ql"); }
 

@@ -37,7 +37,7 @@ struct Archive {
   [[nodiscard]] Status save(const Archived& now);
 
   std::string directory;
-  std::optional<Archived> archived = {};  // empty if the file is missing or damaged
+  std::optional<Archived> archived = {};       // empty if the file is missing or damaged
   std::map<uint64_t, std::string> bases = {};  // the paths, by number
   std::map<uint64_t, std::string> logs = {};
   uint64_t last_number = 0;

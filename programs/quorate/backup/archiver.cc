@@ -287,7 +287,8 @@ Status Archiver::copy_base() {
     base_ = std::make_unique<BackupJob>(session_, std::move(*file),
                                         BackupJob::Options{.timeline = written_.timeline}, silent_);
   }
-  for (const auto turn_end = Clock::now() + kTurnLength; base_ != nullptr && Clock::now() < turn_end;) {
+  for (const auto turn_end = Clock::now() + kTurnLength;
+       base_ != nullptr && Clock::now() < turn_end;) {
     const Result<bool> is_complete = base_->step();
     const Code code = is_complete.status().code();
     if (code == Code::kNotFound || code == Code::kPreconditionFailed || code == Code::kCorrupted) {

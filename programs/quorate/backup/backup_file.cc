@@ -246,7 +246,8 @@ Result<std::optional<Block>> BlockReader::next(Depth depth) {
   }
   if (depth == Depth::kDecompress) {
     block.body.resize(body_bytes);
-    if (ZSTD_decompress(block.body.data(), body_bytes, packed->data(), packed_bytes) != body_bytes) {
+    if (ZSTD_decompress(block.body.data(), body_bytes, packed->data(), packed_bytes) !=
+        body_bytes) {
       return damaged();
     }
   }

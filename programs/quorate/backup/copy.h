@@ -22,6 +22,7 @@ struct CopyOptions {
   bool shifts_ends = false;  // give keys and messages the TTL that they had left in the backup
   bool has_queues = true;
   uint32_t target_groups = 1;
+  uint64_t target_partitions = 1;
 };
 
 struct Restored {

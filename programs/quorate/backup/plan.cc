@@ -308,13 +308,14 @@ Result<uint64_t> Plan::find_revision(uint32_t group, uint64_t wanted, Progress& 
   }
   Revision found{wanted};
   uint64_t at_ms = 0;
-  RETURN_IF_ERROR(replay(group, *rebuilt, progress, [&](const LogEntry& entry) -> Result<bool> {
+  const auto on_entry = [&](const LogEntry& entry) -> Result<bool> {
     const bool is_before = revision_of(*rebuilt) < wanted;
     RETURN_IF_ERROR(apply_entry(entry, *rebuilt));
     at_ms = is_before ? static_cast<uint64_t>(rebuilt->stamp.millis()) : at_ms;
     found.exceeded_at = revision_of(*rebuilt) > wanted ? rebuilt->applied.value() : UINT64_MAX;
     return found.exceeded_at == UINT64_MAX;
-  }));
+  };
+  RETURN_IF_ERROR(replay(group, *rebuilt, progress, on_entry));
   if (revision_of(*rebuilt) < wanted) {
     return Status(Code::kNotFound, "the backup ends before " + name);
   }
@@ -328,7 +329,7 @@ Result<Rebuilt> Plan::rebuild(uint32_t group, Progress& progress) const {
   Result<Rebuilt> rebuilt = load_snapshot(group, progress);
   RETURN_IF_ERROR(rebuilt);
   const auto revision = revisions_.find(group);
-  RETURN_IF_ERROR(replay(group, *rebuilt, progress, [&](const LogEntry& entry) -> Result<bool> {
+  const auto on_entry = [&](const LogEntry& entry) -> Result<bool> {
     if (revision != revisions_.end() &&
         rebuilt->applied.value() + 1 == revision->second.exceeded_at) {
       UntilRevision pace(*rebuilt, revision->second.wanted);
@@ -340,7 +341,8 @@ Result<Rebuilt> Plan::rebuild(uint32_t group, Progress& progress) const {
     }
     RETURN_IF_ERROR(apply_entry(entry, *rebuilt));
     return true;
-  }));
+  };
+  RETURN_IF_ERROR(replay(group, *rebuilt, progress, on_entry));
   return rebuilt;
 }
 

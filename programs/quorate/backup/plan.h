@@ -92,7 +92,8 @@ class Plan {
   using OnEntry = std::function<Result<bool>(const LogEntry& entry)>;
 
   [[nodiscard]] static Result<Plan> make_for_time(const Archive& archive,
-                                                  std::optional<uint64_t> at_ms, Progress& progress);
+                                                  std::optional<uint64_t> at_ms,
+                                                  Progress& progress);
   [[nodiscard]] bool add_block(const Block& block, Place place);
   [[nodiscard]] Status add_log_file(const std::string& path, std::optional<uint64_t> until_ms,
                                     Depth depth, Progress& progress);

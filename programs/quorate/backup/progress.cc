@@ -55,9 +55,10 @@ void Progress::clear() {
 }
 
 std::string size_text(uint64_t bytes) {
-  const auto [unit, name] = bytes < 1'000'000       ? std::pair<uint64_t, const char*>(1'000, " kB")
-                            : bytes < 1'000'000'000 ? std::pair<uint64_t, const char*>(1'000'000, " MB")
-                                                    : std::pair<uint64_t, const char*>(1'000'000'000, " GB");
+  const auto [unit, name] = bytes < 1'000'000 ? std::pair<uint64_t, const char*>(1'000, " kB")
+                            : bytes < 1'000'000'000
+                                ? std::pair<uint64_t, const char*>(1'000'000, " MB")
+                                : std::pair<uint64_t, const char*>(1'000'000'000, " GB");
   return std::to_string(bytes / unit) + "." + std::to_string(bytes % unit * 10 / unit) + name;
 }
 

@@ -104,9 +104,10 @@ class Installer {
     Sent& sent = groups_.at(group);
     Target target = target_of_step("load", group);
     target.add("offset", std::to_string(sent.bytes)).add("level", std::to_string(sent.level));
+    const bool is_first = sent.bytes == 0;
     sent.bytes += piece.size();
     const Status status = send(is_last ? target.add("last", "true") : target, std::move(piece));
-    if (status.code() == Code::kInvalidArgument && status.message().starts_with("'level'")) {
+    if (status.code() == Code::kInvalidArgument && sent.level > 0 && is_first) {
       return status.saying("the backup has format level " + std::to_string(sent.level) +
                            ", which the release of the cluster does not know; upgrade it first");
     }
@@ -205,10 +206,9 @@ Status check_empty(Session& session, const std::string& keyspace) {
 }
 
 // Returns why the images of the backup's groups cannot be used, or an empty string if they can.
-std::string why_copied(const FileHeader& backup, const FileHeader& cluster,
-                       const CopyOptions& options) {
-  if (backup.position.indexes.size() != cluster.position.indexes.size() ||
-      backup.partitions != cluster.partitions) {
+std::string why_copied(const FileHeader& backup, const CopyOptions& options) {
+  if (backup.position.indexes.size() != options.target_groups + 1 ||
+      backup.partitions != options.target_partitions) {
     return "the backup has cluster.groups = " + std::to_string(backup.position.indexes.size() - 1) +
            " and cluster.partitions = " + std::to_string(backup.partitions) +
            ", unlike this cluster";
@@ -218,10 +218,10 @@ std::string why_copied(const FileHeader& backup, const FileHeader& cluster,
                               : "--no-queues was given";
 }
 
-Status restore_all(Session& session, const Plan& plan, const FileHeader& cluster,
-                   const CopyOptions& options, Progress& progress, Restored& restored) {
-  const auto groups = static_cast<uint32_t>(cluster.position.indexes.size());
-  std::string why = why_copied(plan.header(), cluster, options);
+Status restore_all(Session& session, const Plan& plan, const CopyOptions& options,
+                   Progress& progress, Restored& restored) {
+  const uint32_t groups = options.target_groups + 1;
+  std::string why = why_copied(plan.header(), options);
   const Status status = why.empty() ? install_all(session, plan, progress, restored)
                                     : check_groups_empty(session, groups, progress);
   if (status.code() == Code::kAlreadyExists) {
@@ -252,8 +252,9 @@ Status restore_plan(Session& session, const Plan& plan, CopyOptions options, Pro
                       ", which is before the time of the backup, " + time_text(plan.as_of_ms()));
   }
   options.target_groups = static_cast<uint32_t>(cluster->position.indexes.size() - 1);
+  options.target_partitions = cluster->partitions;
   if (!options.keyspace.has_value()) {
-    return restore_all(session, plan, *cluster, options, progress, restored);
+    return restore_all(session, plan, options, progress, restored);
   }
   if (!options.prefix.has_value() && !session.arguments().has("--force")) {
     for (const std::string& database : selected_databases(options)) {

@@ -78,8 +78,7 @@ Status Upload::add(const json::object& entry) {
   }
   items_ += (items_.empty() ? "" : ",") + json::serialize(item);
   ++items_count_;
-  const bool is_full =
-      items_.size() >= kBatchBytes || items_count_ == limits::kBatchItemsMax || keeps_existing_;
+  const bool is_full = items_.size() >= kBatchBytes || items_count_ == limits::kBatchItemsMax;
   return is_full ? send_items() : Status::success();
 }
 
@@ -90,12 +89,7 @@ Status Upload::send_items() {
   const Result<client::Answer> answer =
       session_.write({.method = "POST",
                       .target = target("/v1/kv:put_many"),
-                      .body = "{\"items\":[" + std::exchange(items_, {}) + "]" +
-                              (keeps_existing_ ? ",\"if_all_absent\":true}" : "}")});
-  if (keeps_existing_ && answer.status().code() == Code::kAlreadyExists) {
-    kept_ += std::exchange(items_count_, 0);
-    return Status::success();
-  }
+                      .body = "{\"items\":[" + std::exchange(items_, {}) + "]}"});
   RETURN_IF_ERROR(answer);
   stored_ += std::exchange(items_count_, 0);
   return Status::success();

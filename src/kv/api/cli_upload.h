@@ -27,12 +27,8 @@ class Upload {
   [[nodiscard]] Status add(const boost::json::object& entry);
   [[nodiscard]] Status finish();
   void leave_ended() { leaves_ended_ = true; }
-  // Makes the upload skip keys that exist instead of replacing them. That is slow, because each key
-  // is then sent in a request of its own.
-  void keep_existing() { keeps_existing_ = true; }
   [[nodiscard]] uint64_t stored() const { return stored_; }
   [[nodiscard]] uint64_t ended() const { return ended_; }
-  [[nodiscard]] uint64_t kept() const { return kept_; }
 
  private:
   [[nodiscard]] Status send_items();
@@ -49,8 +45,6 @@ class Upload {
   uint64_t stored_ = 0;
   bool leaves_ended_ = false;
   uint64_t ended_ = 0;  // expired keys that were skipped
-  bool keeps_existing_ = false;
-  uint64_t kept_ = 0;  // existing keys that were not replaced
 };
 
 }  // namespace quorate::cli

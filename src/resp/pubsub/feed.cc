@@ -150,12 +150,12 @@ void Feed::read_replica(GroupId group, const kv::State& state, Revision after) {
       return false;
     }
     page.through = change.revision;
-      const std::string_view text = texts.emplace_back(change.key).append(value);
-      change.value = text.substr(change.key.size());
-      change.key = text.substr(0, change.key.size());
-      change.previous = {};
-      change.had_previous = false;
-      page.entries.push_back({entry.keyspace, change});
+    const std::string_view text = texts.emplace_back(change.key).append(value);
+    change.value = text.substr(change.key.size());
+    change.key = text.substr(0, change.key.size());
+    change.previous = {};
+    change.had_previous = false;
+    page.entries.push_back({entry.keyspace, change});
     return true;
   });
   page.through = is_complete ? end : page.through;

@@ -273,14 +273,13 @@ Result<std::string> Backups::read_here(const Read& read) {
 }
 
 Result<std::string> Backups::open(const Read& read, node::Group& group) {
-  if (!read.is_survivor && (!group.state().is_whole() || group.raft().suspect() ||
-                            group.raft().leader().none())) {
+  if (!read.is_survivor &&
+      (!group.state().is_whole() || group.raft().suspect() || group.raft().leader().none())) {
     return Status(Code::kUnavailable, "the replica of " + group_name(read.group) + " is not ready");
   }
   if (!backups_.contains(read.backup) && backups_.size() == kBackupsMax) {
-    backups_.erase(std::ranges::min_element(backups_, {}, [](const auto& each) {
-      return each.second.ends;
-    }));
+    backups_.erase(
+        std::ranges::min_element(backups_, {}, [](const auto& each) { return each.second.ends; }));
   }
   // This may be the first base of a new archive, and the snapshot must not free the archive's log.
   update_readers();
@@ -496,15 +495,14 @@ void Backups::add_warnings(std::vector<std::string>& warnings) const {
     const int64_t lag_millis = parts_.node.clock().wall().millis() - archive.position.at.millis();
     bool has_gap = false;
     for (uint32_t number = 0; number < archive.position.indexes.size(); ++number) {
-      has_gap |= archive.position.indexes[number] <
-                 parts_.node.storage().wal().compacted(GroupId(number));
+      has_gap |=
+          archive.position.indexes[number] < parts_.node.storage().wal().compacted(GroupId(number));
     }
     if (has_gap || lag_millis >= kArchiveLagWarned.millis()) {
-      warnings.push_back("The archive " + name + " is " + std::to_string(lag_millis / 1'000) +
-                         " s behind, and this node " +
-                         (has_gap ? "no longer has all the log" : "keeps the log") +
-                         " that it lacks. Start its archiver, or run 'quorate backup forget " +
-                         name + "'.");
+      warnings.push_back(
+          "The archive " + name + " is " + std::to_string(lag_millis / 1'000) +
+          " s behind, and this node " + (has_gap ? "no longer has all the log" : "keeps the log") +
+          " that it lacks. Start its archiver, or run 'quorate backup forget " + name + "'.");
     }
   }
 }
@@ -519,17 +517,16 @@ void Backups::restore(GroupId group, const state::RestoreStep& step, uint8_t lev
                        "the backup does not fit into the memory limit or the disk of a node"));
   }
   const std::string body = state::encode(step);
-  parts_.node.propose(
-      {.group = group,
-       .service = state::ServiceId::kNode,
-       .session = {},
-       .body = body,
-       .level = level},
-      [done = std::move(done)](const Status& status, std::string_view answer,
-                               const state::Origin&) mutable {
-        Reader reader(answer);
-        done(status.ok() ? state::decode_status(reader) : status);
-      });
+  parts_.node.propose({.group = group,
+                       .service = state::ServiceId::kNode,
+                       .session = {},
+                       .body = body,
+                       .level = level},
+                      [done = std::move(done)](const Status& status, std::string_view answer,
+                                               const state::Origin&) mutable {
+                        Reader reader(answer);
+                        done(status.ok() ? state::decode_status(reader) : status);
+                      });
 }
 
 }  // namespace quorate::server

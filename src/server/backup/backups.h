@@ -5,7 +5,8 @@
 // A client may talk to any node. That node reads from its own replica if it can, and otherwise
 // forwards the request to a node that has one. There are two kinds of readers:
 //
-//   a backup      opens the snapshot of each group on one node. That node keeps the file and the log
+//   a backup      opens the snapshot of each group on one node. That node keeps the file and the
+//   log
 //                 after it, in memory only, until the backup ends or has been silent for too long.
 //   an archiver   stores its position in the catalogue. So every node keeps the log for it, also
 //                 across restarts and changes of leaders.
