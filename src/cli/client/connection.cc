@@ -250,6 +250,9 @@ class SocketConnection : public Connection {
   }
 
   void read_some(Parser& parser, Done done) {
+    // Beast reads only as much as the buffer has room for, and at least 512 bytes.
+    constexpr size_t kReadBytes = 64 * 1024;
+    buffer_.reserve(kReadBytes);
     http::async_read_some(stream_, buffer_, parser, done);
   }
 
