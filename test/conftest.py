@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Fixtures for all tests, and how the gate differs from the soak (docs/internals/testing.md)."""
 import os
+import pathlib
 import random
 import shutil
 import signal
@@ -29,6 +30,7 @@ MEMORY = "/dev/shm"
 MEMORY_BYTES_MIN = 3 << 30
 # Seconds. On an idle machine, every test of the gate takes less than a tenth of this.
 HANGS_AFTER = 600
+IS_SANITIZED = pathlib.Path(BINARY).parent.name in ("asan", "tsan")
 
 
 def is_gate(config):
@@ -63,7 +65,24 @@ def pytest_configure(config):
         SETTINGS.update(GATE_SETTINGS)
 
 
+@pytest.fixture(scope="module", autouse=True)
+def sanitizer_reports():
+    """Fails if a process has written a report. Many tests would not notice that a node has died."""
+    with tempfile.TemporaryDirectory() as folder, pytest.MonkeyPatch.context() as patch:
+        # AddressSanitizer would refuse the library that machine.py preloads. GCC's UBSan writes
+        # only to stderr, so it aborts, and AddressSanitizer reports the stack of that signal.
+        patch.setenv("ASAN_OPTIONS", f"log_path={folder}/a:verify_asan_link_order=0:handle_abort=1")
+        patch.setenv("UBSAN_OPTIONS", f"log_path={folder}/u:abort_on_error=1")
+        patch.setenv("TSAN_OPTIONS", f"log_path={folder}/t")
+        yield
+        logs = [path.read_text(errors="replace") for path in pathlib.Path(folder).iterdir()]
+        if reports := [log for log in logs if "SUMMARY: " in log]:
+            pytest.fail(f"{len(reports)} sanitizer reports; the first:\n{reports[0]}", pytrace=False)
+
+
 def pytest_collection_modifyitems(items):
+    if IS_SANITIZED:
+        items[:] = [item for item in items if not item.get_closest_marker("unsanitized")]
     ranks = {name: rank for rank, name in enumerate(LONGEST)}
     items.sort(key=lambda item: ranks.get(item.path.stem, len(ranks)))
 

@@ -44,9 +44,7 @@ class Machine:
         path.write_bytes(bytes(32))
         with open(path, "r+b") as file:
             self.control = mmap.mmap(file.fileno(), 32)
-        # A server that was built with AddressSanitizer would refuse the preloaded library.
-        node.environment.update(LD_PRELOAD=str(shim), SHIM_CONTROL=str(path),
-                                ASAN_OPTIONS="verify_asan_link_order=0")
+        node.environment.update(LD_PRELOAD=str(shim), SHIM_CONTROL=str(path))
 
     def set_clock_ahead(self, seconds):
         self.control[0:8] = struct.pack("<q", int(seconds * 1_000_000))
