@@ -8,6 +8,10 @@ namespace {
 
 constexpr uint32_t kCrashesToHalt = 2;
 
+// A signal handler has no arguments, so it finds the current CrashGuard::Scope here.
+thread_local CrashFile::Record* volatile record_in_scope = nullptr;
+thread_local volatile uint64_t index_in_scope = 0;
+
 CrashFile::Record* crash_record_of(GroupId id, CrashFile* file) {
   return file == nullptr || id.value() >= file->groups.size() ? nullptr : &file->groups[id.value()];
 }
@@ -39,6 +43,19 @@ void CrashFile::on_clean_stop() {
     if (record.crashes >= kCrashesToHalt) {
       record.crashes = kCrashesToHalt - 1;
     }
+  }
+}
+
+CrashGuard::Scope::Scope(const CrashGuard& guard, Index index) {
+  index_in_scope = index.value();
+  record_in_scope = guard.record_;
+}
+
+CrashGuard::Scope::~Scope() { record_in_scope = nullptr; }
+
+void CrashGuard::on_fatal_signal() {
+  if (record_in_scope != nullptr) {
+    record_in_scope->running = index_in_scope;
   }
 }
 

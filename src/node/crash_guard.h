@@ -14,8 +14,8 @@
 //
 // A store to a memory-mapped file may block on the disk, so recording every entry would be too
 // slow. Only two kinds are recorded: entries that were already in the log when the process started,
-// and entries that have been running for kLongEntry. A new entry that crashes the process at once
-// is therefore first recorded when the next process replays it.
+// and entries that have been running for kLongEntry. Any other entry is recorded by the handler of
+// the signal with which it crashes the process.
 #pragma once
 
 #include <array>
@@ -50,6 +50,17 @@ class CrashGuard {
  public:
   static constexpr Duration kLongEntry = Duration::millis(100);
   static constexpr Duration kRetryAfter = Duration::seconds(60);
+
+  // Marks the entry that this thread is applying, for on_fatal_signal().
+  class Scope {
+   public:
+    Scope(const CrashGuard& guard, Index index);
+    ~Scope();
+    Scope(const Scope&) = delete;
+    Scope& operator=(const Scope&) = delete;
+  };
+  // Records the entry of this thread's Scope, if it has one. It is async-signal-safe.
+  static void on_fatal_signal();
 
   // `last` is the last index of the replica's log. All entries through it are recorded while they
   // are applied.

@@ -478,6 +478,7 @@ bool Group::apply_entry(const raft::Entry& entry) {
     halt_after_crashes(entry);
     return false;
   }
+  const CrashGuard::Scope scope(guard_, entry.index);
   state_.begin_entry(entry);
   state::AnswerSink* const proposers = writes_.begin_entry(entry);
   const Status status =

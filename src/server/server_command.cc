@@ -13,6 +13,7 @@
 
 #include "cli/files.h"
 #include "cli/table.h"
+#include "node/crash_guard.h"
 #include "os/loop.h"
 #include "os/process.h"
 #include "server/access/certificates.h"
@@ -141,6 +142,27 @@ Log::Sink sink_of(const Config& config) {
   };
 }
 
+// Lets the crash guard record the current log entry before a fatal signal has its usual effect.
+void intercept_fatal_signals() {
+  static std::array<struct sigaction, NSIG> previous;
+  // After a stack overflow, the handler needs a stack of its own. A sanitizer has installed one.
+  static std::array<char, 64 * 1024> memory;
+  if (stack_t stack{}; sigaltstack(nullptr, &stack) == 0 && stack.ss_flags == SS_DISABLE) {
+    stack = {.ss_sp = memory.data(), .ss_flags = 0, .ss_size = memory.size()};
+    (void)sigaltstack(&stack, nullptr);
+  }
+  struct sigaction action {};
+  action.sa_flags = SA_ONSTACK;
+  action.sa_handler = [](int signal) {
+    node::CrashGuard::on_fatal_signal();
+    (void)sigaction(signal, &previous[signal], nullptr);
+    (void)raise(signal);
+  };
+  for (const int signal : {SIGABRT, SIGSEGV, SIGBUS, SIGFPE, SIGILL}) {
+    (void)sigaction(signal, &action, &previous[signal]);
+  }
+}
+
 int run(Config config, const std::vector<std::string>& doubts) {
   const os::Clock clock;
   const Log log(clock, config.log_level, sink_of(config));
@@ -176,6 +198,7 @@ int run(Config config, const std::vector<std::string>& doubts) {
     }
     assembly.stop(signal == SIGUSR1 ? Assembly::Others::kStopToo : Assembly::Others::kGoOn);
   });
+  intercept_fatal_signals();
   assembly.run();
   if (const Status& failure = assembly.failure(); !failure.ok()) {
     log.error("failed", {{"why", "the disk failed: " + failure.message()}});
