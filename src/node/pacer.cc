@@ -6,9 +6,16 @@
 #include <utility>
 
 #include "base/limits.h"
+#include "state/batch.h"
+#include "state/routing.h"
 
 namespace quorate::node {
 namespace {
+
+// Returns the bytes that the service decodes.
+std::string_view without_prefixes(const state::Command& command) {
+  return state::without_stand_in(state::without_routing(command.body));
+}
 
 // A waiting request is rejected once less than this much of its timeout is left (or less than half
 // of the timeout, if that is shorter). If it were sent so late, it might time out in flight, and
@@ -85,13 +92,14 @@ uint64_t Pacer::work_of(const state::Command& command) {
   const std::optional<Costs>& costs = context_.options.costs;
   const uint64_t size = command.body.size();
   if (is_heavy(size) || !costs || command.service != costs->service ||
-      !costs->may_copy(command.body)) {
+      !costs->may_copy(without_prefixes(command))) {
     return size;
   }
   // Read the state even if a long command is paused: a replica that is busy with one heavy command
   // must still recognise the next as heavy.
   const state::LocalRead here = host_.peek(command.group, command.service, false);
-  return size + (here.machine ? costs->copied_by(command.body, *here.machine, here.now) : 0);
+  return size +
+         (here.machine ? costs->copied_by(without_prefixes(command), *here.machine, here.now) : 0);
 }
 
 uint64_t Pacer::work_of(const state::Query& query, state::Done& done) {
@@ -122,7 +130,7 @@ uint64_t Pacer::work_of(const state::Query& query, state::Done& done) {
 // The cache rules say which keys a command touches. If there are no rules, every command counts as
 // touching all keys, so no command overtakes another of its group.
 TouchedKeys Pacer::touched_by(const state::Command& command) const {
-  return context_.options.cache.touched_by(command.service, command.body);
+  return context_.options.cache.touched_by(command.service, without_prefixes(command));
 }
 
 bool Pacer::holds(Queue queue, const state::Command& command) const {

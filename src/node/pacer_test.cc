@@ -95,6 +95,19 @@ TEST_F(PacerTest, commands_on_the_key_of_a_large_one_do_not_pass_it) {
   EXPECT_EQ(values("ab"), "13");
 }
 
+TEST_F(PacerTest, a_command_with_an_idempotency_key_does_not_pass_a_large_one_either) {
+  lead();
+  ASSERT_TRUE(run_until(Duration::seconds(5), [this] { return node_->active_level() > 0; }));
+  set("a", "1" + large_);
+  set("b", "2" + large_);
+  std::string commands;
+  redis::append_command(std::vector<std::string_view>{"set", "b", "3"}, commands);
+  kv_->run(kGroup, {.commands = commands, .level = 1},
+           {.key = state::scoped_key({"", "set", "b"}, "id")}, [](const auto&, const auto&) {});
+  run_for(Duration::seconds(1));
+  EXPECT_EQ(values("ab"), "13");
+}
+
 TEST_F(PacerTest, a_command_that_could_not_end_in_time_is_not_proposed) {
   lead();
   set("a", "1" + large_);
