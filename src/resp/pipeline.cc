@@ -22,6 +22,17 @@ constexpr Duration kRetryPauseMax = Duration::millis(50);
 
 bool is_short_of_memory(const Status& status) { return status.reason() == Reason::kShortOfMemory; }
 
+bool runs_lua(std::string_view commands) {
+  std::vector<std::string_view> words;
+  for (Reader reader(commands); redis::read_command(reader, words);) {
+    const redis::Command* const command = redis::find_command(words.front());
+    if (command != nullptr && (command->flags & kRunsLua) != 0) {
+      return true;
+    }
+  }
+  return false;
+}
+
 }  // namespace
 
 void Batch::add(const redis::Command& command, Arguments arguments) {
@@ -224,6 +235,12 @@ void Pipeline::on_answer(const kv::Ran& ran) {
   if (sent_.tickets.empty()) {
     return end_batch(Status(), ran);
   }
+  // Each of the remaining commands may take seconds, so CLIENT KILL must be able to end them. The
+  // queued commands are dropped too, because they must not run without their predecessors.
+  if (connection_.is_closed()) {
+    next_ = {};
+    return end_batch(Status(), ran);
+  }
   // The group has run only the first commands of the batch. Send the rest from a timer instead of
   // directly, which is fair to other clients and avoids deep recursion.
   deadline_ = Instant::never();
@@ -271,6 +288,10 @@ void Pipeline::on_failure(const Status& status) {
   if (MUTANT(pipeline_retries_unknown_outcomes) && status.code() == Code::kUnknownOutcome &&
       !connection_.is_closed()) {
     return send_later(kRetryPauseMax);
+  }
+  // Only the lost answer could tell whether the script has called a command such as FLUSHALL.
+  if (status.code() == Code::kUnknownOutcome && runs_lua(sent_.commands)) {
+    scope_.audit("a script in " + scope_.keyspace_name() + " with an unknown outcome", "asked");
   }
   if (is_unanswered(status) && !sent_.done && !MUTANT(pipeline_reports_lost_leader)) {
     connection_.close();

@@ -157,7 +157,12 @@ void write_exec(const Exec& exec, const kv::Ran& ran) {
   for (auto next = all.begin();; ++next) {
     size_t bytes = 0;
     for (; next != all.end() && next->is_in_machine; ++next) {
-      bytes += size != ran.sizes.end() ? *size++ : 0;
+      const std::string_view one = replies.substr(bytes, size != ran.sizes.end() ? *size++ : 0);
+      // The connection itself reports an error at the start of a part, but does not see the others.
+      if (one.starts_with('-') && (bytes > 0 || part == exec.parts.begin())) {
+        client.on_error(next->entry->name, one.substr(1));
+      }
+      bytes += one.size();
     }
     const std::string_view sequence = replies.substr(0, bytes);
     replies.remove_prefix(sequence.size());

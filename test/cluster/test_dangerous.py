@@ -9,7 +9,7 @@ import httpx
 import pytest
 import redis
 
-from cluster import BINARY, Cluster
+from cluster import BINARY, STEADY, Cluster
 
 ROOT = "r" * 48
 LIBRARY = ("#!lua name=any\n"
@@ -34,14 +34,17 @@ WAYS = {
 }
 
 
+def secured(path):
+    (path / "root.token").write_text(ROOT)
+    (path / "root.token").chmod(0o600)
+    return {"access.control": True, "access.root_token_file": str(path / "root.token"),
+            "cluster.partitions": 1}
+
+
 @pytest.fixture(scope="module")
 def node(tmp_path_factory):
     path = tmp_path_factory.mktemp("dangerous")
-    (path / "root.token").write_text(ROOT)
-    (path / "root.token").chmod(0o600)
-    settings = {"access.control": True, "access.root_token_file": str(path / "root.token"),
-                "cluster.partitions": 1}
-    with Cluster(path / "cluster", count=1, settings=settings) as cluster:
+    with Cluster(path / "cluster", count=1, settings=secured(path)) as cluster:
         cluster.nodes[1].start()
         cluster.wait(lambda: "" if cluster.nodes[1].ready() else "the node is not ready")
         yield cluster.nodes[1]
@@ -142,6 +145,28 @@ def test_every_denial_is_audited(node):
         with pytest.raises(redis.ResponseError):
             client.execute_command(*words)
     assert audited(node, "narrow", "403") == [f"resp {words[0].lower()}" for words in denied]
+
+
+def test_a_denial_in_a_script_of_a_transaction_is_audited(node):
+    token = token_of(node, "nested", "--grant", "writer:kv:mine:")
+    client = redis.Redis(port=node.resp, password=token, socket_timeout=30)
+    client.pipeline().get("mine:a").eval(SCRIPT, 0, "GET", "a").execute(raise_on_error=False)
+    assert audited(node, "nested", "403") == ["resp eval"]
+
+
+def test_a_script_whose_reply_is_lost_is_audited(tmp_path):
+    with Cluster(tmp_path / "cluster", count=2, settings={**secured(tmp_path), **STEADY}) as pair:
+        for each in pair.nodes.values():
+            each.start()
+        for each in pair.nodes.values():
+            pair.wait(lambda each=each: "" if each.ready() else "a node is not ready")
+        client = redis.Redis(port=pair.nodes[1].resp, password=ROOT, socket_timeout=120, retry=None)
+        client.set("key", 1)
+        pair.nodes[2].pause()
+        with pytest.raises(redis.ConnectionError):
+            client.eval(SCRIPT, 0, "FLUSHALL")
+        assert audited(pair.nodes[1], "root") == [
+            "resp a script in default with an unknown outcome"]
 
 
 def test_administration_is_audited(node):
