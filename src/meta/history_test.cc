@@ -130,6 +130,23 @@ TEST(meta, an_image_shows_the_moment_of_the_freeze_whatever_happens_meanwhile) {
   EXPECT_NE(state.digest(), digest);
 }
 
+TEST(meta, an_image_with_correct_checksums_but_an_invalid_record_is_refused) {
+  const auto drain = [](const auto& source) {
+    std::string image;
+    while (source->next(1000, image)) {
+    }
+    return image;
+  };
+  State state;
+  const std::string empty = drain(state.freeze());
+  const size_t header_bytes = sizeof(uint32_t) + sizeof(uint64_t) + Reader(empty).u32();
+  state::Table table;
+  table.put("o1name", "not an object");
+  state.restore_begin();
+  ASSERT_TRUE(state.restore_piece(drain(table.freeze(empty.substr(0, header_bytes)))).ok());
+  EXPECT_TRUE(state.restore_end().message().ends_with("an invalid record"));
+}
+
 TEST(meta, a_damaged_or_cut_image_is_refused_and_leaves_nothing) {
   State state;
   ASSERT_TRUE(state.apply(small_cluster(), {Stamp(), Index(1)}).ok());

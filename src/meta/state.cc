@@ -103,6 +103,17 @@ Status check_principal(const Principal& principal) {
   return Status::success();
 }
 
+// A snapshot may come from a backup file, and read() must never meet a record that it cannot
+// decode.
+bool is_valid_record(std::string_view key, std::string_view record) {
+  if (Object object; key.starts_with(kObjects)) {
+    return decode(record, object) && key == key_of(kObjects, object.kind, object.name) &&
+           !object.partitions.empty();
+  }
+  Principal principal;
+  return decode(record, principal) && key == key_of(kPrincipals, principal.kind, principal.name);
+}
+
 // Assigns an object's partitions to consecutive groups, starting at the group that owns the hash
 // slot of its name. So different objects start at different groups, and the partitions of one
 // object use as many groups as possible.
@@ -435,6 +446,10 @@ Status State::restore_end() {
   }
   restore_ = Restore();
   for (auto at = table_.first(); at.valid(); at.next()) {
+    if (!is_valid_record(at.key(), at.record())) {
+      clear();
+      return Status(Code::kCorrupted, "the snapshot of the meta group has an invalid record");
+    }
     ++(at.key().front() == kObjects ? objects_ : principals_);
   }
   return Status::success();
