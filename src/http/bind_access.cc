@@ -146,11 +146,8 @@ void write_grant(const meta::Grant& grant, JsonWriter& json) {
   json.end_object();
 }
 
-void write_principal(const meta::Principal& principal, bool with_hash, JsonWriter& json) {
+void write_principal(const meta::Principal& principal, JsonWriter& json) {
   json.begin_object().field("name", principal.name);
-  if (with_hash) {
-    json.field("hash", principal.hash);
-  }
   json.key("grants").begin_array();
   for (const meta::Grant& grant : principal.grants) {
     write_grant(grant, json);
@@ -177,11 +174,10 @@ UniqueFunction<void(Status)> answer_done(const Responder& responder) {
 template <AccessKind kind>
 Status list(AccessAdmin& access, const Request& request, const Responder& responder) {
   Reading read;
-  const bool hashes = read(read_flag(request, "hashes"));
   const state::ReadMode mode = read(read_mode(request));
   RETURN_IF_ERROR(read.status());
   access.list(kind, std::string(request.query_value("after").value_or("")), mode,
-              [responder, hashes](const Result<AccessPage>& page) {
+              [responder](const Result<AccessPage>& page) {
                 if (!page.ok()) {
                   responder.fail(page.status());
                   return;
@@ -189,7 +185,7 @@ Status list(AccessAdmin& access, const Request& request, const Responder& respon
                 send_object(responder, [&](JsonWriter& json) {
                   json.key(kind == AccessKind::kUser ? "users" : "tokens").begin_array();
                   for (const meta::Principal& principal : page->principals) {
-                    write_principal(principal, hashes, json);
+                    write_principal(principal, json);
                   }
                   json.end_array().field("more", page->more);
                 });
@@ -231,29 +227,6 @@ Status create_token(AccessAdmin& access, const Request& request, const Responder
         }
         send_object(responder, [&](JsonWriter& json) { json.field("token", *token); });
       });
-  return Status::success();
-}
-
-Status restore(AccessAdmin& access, const Request& request, const Responder& responder) {
-  Reading read;
-  const json::object body =
-      read(read_body(request, {"kind", "name", "hash", "grants", "expires_at_ms"}));
-  const std::string kind = read(text_field(body, "kind")).value_or("");
-  meta::Principal principal;
-  principal.kind = kind == "token" ? AccessKind::kToken : AccessKind::kUser;
-  principal.name = read(text_field(body, "name")).value_or("");
-  principal.hash = read(text_field(body, "hash")).value_or("");
-  principal.grants = read(read_grants(body));
-  if (const auto end = read(number_field(body, "expires_at_ms"))) {
-    // A Stamp counts microseconds, which must not overflow.
-    constexpr uint64_t kMillisMax = INT64_MAX / 1'000;
-    principal.expires_at = Stamp::from_millis(static_cast<int64_t>(std::min(*end, kMillisMax)));
-  }
-  RETURN_IF_ERROR(read.status());
-  if (kind != "user" && kind != "token") {
-    return wrong("'kind' must be user or token");
-  }
-  access.restore(principal, answer_done(responder));
   return Status::success();
 }
 
@@ -307,7 +280,6 @@ Status who_am_i(AccessAdmin&, const Request& request, const Responder& responder
 constexpr Parameter kAccessName[] = {{"name", In::kPath, "string", "Name of the user or token."}};
 constexpr Parameter kListed[] = {
     {"after", In::kQuery, "string", "The last name of the previous page."},
-    {"hashes", In::kQuery, "boolean", "Also return the hashes of the secrets, for a backup."},
     {"consistency", In::kQuery, "string", "linearizable (default), follower, bounded, eventual."},
     {"bound", In::kQuery, "string", "With consistency=bounded: how stale the list may be."}};
 constexpr Parameter kRightsOver[] = {
@@ -387,17 +359,6 @@ constexpr RouteRow<AccessAdmin> kAccessRoutes[] = {
       .answer_example = kDone,
       .access = Access::kAdmin},
      remove<AccessKind::kToken>},
-    {{.method = Method::kPost,
-      .pattern = "/access/restore",
-      .group = "Access",
-      .summary = "Restore a user or token from the hash in a backup. Fails with already_exists if "
-                 "it exists.",
-      .body = Body::kJson,
-      .body_example = R"({"kind":"token","name":"ci","hash":"sha256$...",)"
-                      R"("grants":[{"rights":["read"]}],"expires_at_ms":1700000000000})",
-      .answer_example = kDone,
-      .access = Access::kAdmin},
-     restore},
     {{.method = Method::kGet,
       .pattern = "/access/audit",
       .group = "Access",

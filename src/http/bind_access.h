@@ -46,9 +46,6 @@ class AccessAdmin {
   // Returns the token itself, which cannot be retrieved again.
   virtual void create_token(const std::string& name, const Grants& grants, Duration ttl,
                             UniqueFunction<void(Result<std::string>)> done) = 0;
-  // Creates a user or token from a backup, which has its hash but not its secret. Returns
-  // kAlreadyExists if a different one has the same name.
-  virtual void restore(const meta::Principal& principal, UniqueFunction<void(Status)> done) = 0;
   virtual void remove(Kind kind, const std::string& name, UniqueFunction<void(Status)> done) = 0;
   [[nodiscard]] virtual AuditHead audit() = 0;
 };

@@ -7,8 +7,7 @@
 //   user and password       checked by the PasswordWorker; successful checks are cached until the
 //                           user's hash changes
 //   the user "default"      as in Redis's "AUTH secret": the secret is a token, or else the
-//   password
-//                           of a user with that name
+//                           password of a user with that name
 //   the root token          from a file of this machine; has all rights, for the first user and
 //                           in case the other credentials are lost
 #pragma once

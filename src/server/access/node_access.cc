@@ -113,34 +113,6 @@ void NodeAccess::create_token(const std::string& name, const Grants& grants, Dur
           });
 }
 
-void NodeAccess::restore(const meta::Principal& principal, UniqueFunction<void(Status)> done) {
-  const bool is_user = principal.kind == Kind::kUser;
-  Status status = check_name(principal.name);
-  if (status.ok() && !principal.hash.starts_with(is_user ? "scrypt$" : "sha256$")) {
-    status = Status(
-        Code::kInvalidArgument,
-        "'hash' must be a hash from a backup: scrypt$... for a user, sha256$... for a token");
-  }
-  if (!status.ok()) {
-    done(status);
-    return;
-  }
-  meta_.query(meta::GetPrincipal{principal.kind, principal.name}, {},
-              [this, principal, done = std::move(done)](const meta::Answer& answer,
-                                                        const state::Origin&) mutable {
-                if (answer.status().code() == Code::kNotFound) {
-                  propose(meta::PutPrincipal{principal}, std::move(done));
-                  return;
-                }
-                const auto* const found =
-                    answer.ok() ? std::get_if<meta::PrincipalFound>(&*answer) : nullptr;
-                const bool is_same = found != nullptr && found->principal == principal;
-                done(!answer.ok() ? answer.status()
-                     : is_same    ? Status::success()  // an earlier attempt has restored it
-                                  : Status(Code::kAlreadyExists, principal.name + " exists"));
-              });
-}
-
 void NodeAccess::remove(Kind kind, const std::string& name, UniqueFunction<void(Status)> done) {
   propose(meta::DeletePrincipal{kind, name}, std::move(done));
 }

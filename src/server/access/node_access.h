@@ -39,7 +39,6 @@ class NodeAccess final : public http::AccessAdmin {
                 UniqueFunction<void(Status)> done) override;
   void create_token(const std::string& name, const Grants& grants, Duration ttl,
                     UniqueFunction<void(Result<std::string>)> done) override;
-  void restore(const meta::Principal& principal, UniqueFunction<void(Status)> done) override;
   void remove(Kind kind, const std::string& name, UniqueFunction<void(Status)> done) override;
   [[nodiscard]] http::AuditHead audit() override;
 
