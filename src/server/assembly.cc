@@ -393,7 +393,7 @@ listener::ListenOptions Assembly::listen_options(const Address& address) const {
 }
 
 Status Assembly::open_http() {
-  http::bind_kv({*kv_, *keyspaces_, node_->clock(), *loop_}, router_);
+  http::bind_kv({*kv_, *keyspaces_, node_->clock(), *loop_, long_commands_->http_runs()}, router_);
   http::bind_keyspaces(*keyspaces_, *kv_, router_);
   server::bind_services({services_->apis(), node_->clock(), *loop_}, router_);
   http::bind_cluster(*admin_, router_);

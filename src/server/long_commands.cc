@@ -57,9 +57,15 @@ void LongCommands::add(GroupId group, const node::PausedCommand& paused,
                        const resp::Server* clients) {
   Command& command = commands_[group] = {paused.since, name_of_command(paused.command)};
   const std::optional<RedisCommands> run = redis_commands_in(paused.command);
+  const auto by_http = std::ranges::find_if(*http_runs_, [&](const http::PendingRun& pending) {
+    return run.has_value() && pending.group == group && pending.commands == run->encoded;
+  });
   if (run.has_value() && !run->client.empty()) {
     command.client = run->client;
     command.user = run->user;
+  } else if (by_http != http_runs_->end()) {
+    command.client = by_http->request.peer;
+    command.user = by_http->request.caller == nullptr ? "" : by_http->request.caller->name();
   } else if (run.has_value() && clients != nullptr) {
     for (const std::shared_ptr<resp::Connection>& connection : clients->all()) {
       if (connection->session() == nullptr) {

@@ -3,15 +3,17 @@
 // the log, the metrics and `quorate cluster status` can name them.
 //
 // The log entry of a command does not identify its client. So the client is known only if it is
-// connected to the Redis port of this node, and still waits for the reply. A script is different:
+// connected to this node, and still waits for the reply. A script is different:
 // it runs only on the leader, and its request names the client.
 #pragma once
 
 #include <map>
+#include <memory>
 #include <string>
 #include <vector>
 
 #include "base/metrics.h"
+#include "kv/api/http.h"
 #include "node/node.h"
 #include "server/log.h"
 
@@ -37,6 +39,9 @@ class LongCommands {
   // times a second. `clients` is null if the node has no Redis port.
   void poll(Instant now, const resp::Server* clients);
 
+  // The list in which the HTTP routes must register their Redis commands.
+  [[nodiscard]] const std::shared_ptr<http::PendingRuns>& http_runs() const { return http_runs_; }
+
   // These describe the long commands that the last poll() found.
   [[nodiscard]] std::vector<std::string> sentences() const;
   [[nodiscard]] Duration age_max() const;
@@ -54,6 +59,7 @@ class LongCommands {
 
   const node::Node& node_;
   const Log& log_;
+  const std::shared_ptr<http::PendingRuns> http_runs_ = std::make_shared<http::PendingRuns>();
   std::map<GroupId, Command> commands_;
   Instant polled_at_;
   uint64_t pauses_seen_ = 0;

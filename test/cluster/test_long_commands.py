@@ -3,9 +3,12 @@
 procedures of docs/operations/failures.md get that group running again."""
 import contextlib
 import re
+import resource
 import shutil
+import signal
 import socket
 import subprocess
+import time
 
 import pytest
 import redis
@@ -55,9 +58,9 @@ def processor_seconds(node):
 
 
 @contextlib.contextmanager
-def sent(node, command):
+def sent(node, command, port=None):
     """Sends a command without waiting for its reply. Yields the address of the client."""
-    with socket.create_connection(("127.0.0.1", node.resp)) as connection:
+    with socket.create_connection(("127.0.0.1", port or node.resp)) as connection:
         connection.sendall(command)
         yield "%s:%d" % connection.getsockname()
 
@@ -100,6 +103,58 @@ def test_the_leader_names_a_long_script_and_its_client_at_another_node(three):
     with sent(three.followers()[0], b'EVAL "while true do end" 0\r\n') as address:
         wait_for_line(three, leader, f"client={address} ")
     assert " long_command group=1 command=eval " in leader.log_text()
+
+
+def test_the_http_client_of_a_long_command_is_named(three):
+    node = three.followers()[0]
+    members = (word for number in range(400_000) for word in (number * 7_919 % 100_003, number))
+    body = b"".join(redis.Connection().pack_command("ZADD", "z", *members))
+    head = f"POST /v1/kv:commands HTTP/1.1\r\nHost: localhost\r\nContent-Length: {len(body)}\r\n\r\n"
+    with sent(node, head.encode() + body, node.http) as address:
+        def look():
+            # The node runs only a tenth of the time, so the command is long on any machine.
+            node.resume()
+            time.sleep(0.01)
+            node.pause()
+            return "" if " long_command " in node.log_text() else "no command is long"
+        three.wait(look, 300)
+    assert f" client={address} " in node.log_text()
+
+
+def test_killing_a_client_drops_the_rest_of_its_pipeline(three):
+    node = three.leader()
+    client = client_of(node)
+    with sent(node, b'EVAL "while true do end" 0\r\n' * 50) as address:
+        wait_for_line(three, node, f"client={address} ")
+        client.client_kill(address)
+    with contextlib.suppress(redis.ResponseError):  # it may have timed out
+        client.script_kill()
+    client.set("after", 1)
+    length = len(node.log_text())
+    for _ in range(3):
+        client.incr("after")
+    assert " long_command " not in node.log_text()[length:]
+
+
+@pytest.mark.unsanitized
+def test_a_command_that_crashes_at_once_halts_its_group_after_two_crashes(directory, keep):
+    def crash():
+        assert node.process.wait(60) == -signal.SIGABRT
+        node.start()
+
+    with Cluster(directory, count=1, settings=ONE_PARTITION) as cluster:
+        node = cluster.start().nodes[1]
+        with open(f"/proc/{node.process.pid}/status", encoding="ascii") as status:
+            limit = int(re.search(r"VmData:\s+(\d+)", status.read())[1]) * 1024 + (24 << 20)
+        resource.prlimit(node.process.pid, resource.RLIMIT_DATA, (limit, limit))
+        node.wrapper = ["prlimit", f"--data={limit}"]
+        writes = b"".join(b"SETRANGE k%d 8000000 x\r\n" % number for number in range(6))
+        with sent(node, b"MULTI\r\n" + writes + b"EXEC\r\n"):
+            crash()
+        crash()
+        cluster.wait(lambda: "" if not node.running or " halted " in node.log_text() else "it runs")
+        assert node.running and "crashed 2 times" in node.log_text()
+        keep(cluster)
 
 
 def test_a_leader_is_not_ready_while_it_replays_its_log(directory, keep):

@@ -59,8 +59,11 @@ class JsonResponse {
 // KvRows: the handlers of the routes for keys.
 class KvRows {
  public:
-  KvRows(kv::Api& api, const env::Clock& clock, env::Timer& timer)
-      : api_(api), clock_(clock), watches_(std::make_shared<KeyWatches>(api, clock, timer)) {}
+  explicit KvRows(const KvParts& parts)
+      : api_(parts.api),
+        clock_(parts.clock),
+        watches_(std::make_shared<KeyWatches>(parts.api, parts.clock, parts.timer)),
+        pending_(parts.pending) {}
 
   // The generic handler: reads the command or query V from the request, and runs it. `kCall` is the
   // member function of kv::Api that runs it; the default is write().
@@ -70,9 +73,6 @@ class KvRows {
   [[nodiscard]] Status put(const Asked& asked, const Responder& responder);
 
   [[nodiscard]] Status get(const Asked& asked, const Responder& responder);
-
-  // These two serve backups: they read all data, and all recent changes, of one group.
-
   [[nodiscard]] Status commands(const Asked& asked, const Responder& responder);
   [[nodiscard]] Status txn(const Asked& asked, const Responder& responder);
   [[nodiscard]] Status watch(const Asked& asked, const Responder& responder) {
@@ -94,6 +94,7 @@ class KvRows {
   kv::Api& api_;
   const env::Clock& clock_;
   std::shared_ptr<KeyWatches> watches_;
+  const std::shared_ptr<PendingRuns> pending_;
 };
 
 template <class T, class Write>
@@ -513,7 +514,7 @@ Status serve(const std::shared_ptr<BoundRoute>& route, const Request& request,
 }  // namespace
 
 void bind_kv(const KvParts& parts, Router& router) {
-  const auto rows = std::make_shared<KvRows>(parts.api, parts.clock, parts.timer);
+  const auto rows = std::make_shared<KvRows>(parts);
   for (const KvRoute& row : kKvRoutes) {
     const auto route =
         std::make_shared<BoundRoute>(BoundRoute{rows, parts.keyspaces, row.run, row.text});
@@ -941,8 +942,14 @@ bool take_words(std::string_view& body, std::vector<std::string_view>& words) {
 // after the other, and returns the replies in the order of the request.
 class Commanding : public std::enable_shared_from_this<Commanding> {
  public:
-  Commanding(kv::Api& api, Responder responder, kv::KeyspaceId keyspace)
-      : api_(api), responder_(std::move(responder)), keyspace_(keyspace) {}
+  Commanding(kv::Api& api, Responder responder, const Asked& asked,
+             std::shared_ptr<PendingRuns> all_pending)
+      : api_(api),
+        responder_(std::move(responder)),
+        keyspace_(asked.keyspace),
+        all_pending_(std::move(all_pending)),
+        pending_(all_pending_->insert(all_pending_->end(), {asked.request})) {}
+  ~Commanding() { all_pending_->erase(pending_); }
 
   Status start(const Request& request) {
     Reading read;
@@ -1025,6 +1032,13 @@ class Commanding : public std::enable_shared_from_this<Commanding> {
     kv::Run run = run_in(keyspace_, share.commands);
     run.is_speculative = share.is_speculative && changes_;
     run.level = api_.proposer().active_level();
+    pending_->group = group;
+    pending_->commands = share.commands;
+    // Under an idempotency key, a retry from another address must have the same bytes.
+    if (const Request& request = pending_->request; writing_.key.none()) {
+      run.client = request.peer;
+      run.user = request.caller == nullptr ? std::string_view() : request.caller->name();
+    }
     auto done = [self = shared_from_this()](const Result<kv::Ran>& ran,
                                             const state::Origin& origin) {
       self->handle_replies(ran, origin);
@@ -1037,6 +1051,7 @@ class Commanding : public std::enable_shared_from_this<Commanding> {
   }
 
   void handle_replies(const Result<kv::Ran>& ran, const state::Origin& origin) {
+    pending_->commands = {};
     if (!ran.ok()) {
       const bool is_partly_done = changes_ && bytes_ > 0;
       return fail_from(
@@ -1070,6 +1085,8 @@ class Commanding : public std::enable_shared_from_this<Commanding> {
   kv::Api& api_;
   const Responder responder_;
   const kv::KeyspaceId keyspace_;
+  const std::shared_ptr<PendingRuns> all_pending_;
+  const PendingRuns::iterator pending_;
   kv::ReadOptions reading_;
   kv::WriteOptions writing_;
   std::map<GroupId, Share> shares_;  // the commands of the groups that have not run yet
@@ -1081,7 +1098,7 @@ class Commanding : public std::enable_shared_from_this<Commanding> {
 }  // namespace
 
 Status KvRows::commands(const Asked& asked, const Responder& responder) {
-  return std::make_shared<Commanding>(api_, responder, asked.keyspace)->start(asked.request);
+  return std::make_shared<Commanding>(api_, responder, asked, pending_)->start(asked.request);
 }
 
 Status KvRows::browse(const Asked& asked, const kv::Item& item, const Responder& responder) {

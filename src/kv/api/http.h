@@ -7,6 +7,9 @@
 // Quorate-Index, Quorate-Node, Quorate-Staleness-Ms.
 #pragma once
 
+#include <list>
+#include <memory>
+
 #include "env/clock.h"
 #include "env/timer.h"
 #include "http/router.h"
@@ -15,12 +18,23 @@
 
 namespace quorate::http {
 
+// Redis commands of an HTTP client that wait for a group. If they take long, the node finds their
+// client here.
+struct PendingRun {
+  const Request& request;
+  GroupId group = {};
+  std::string_view commands = {};
+};
+using PendingRuns = std::list<PendingRun>;
+
 // The objects that the routes use. They must outlive the router.
 struct KvParts {
   kv::Api& api;
   kv::Keyspaces& keyspaces;
   const env::Clock& clock;
   env::Timer& timer;
+  // Shared, because a request may be completed while the server is being destroyed.
+  std::shared_ptr<PendingRuns> pending = std::make_shared<PendingRuns>();
 };
 
 void bind_kv(const KvParts& parts, Router& router);
