@@ -96,6 +96,7 @@ Status Archiver::check_files() {
     return plan.status();
   }
   if (!plan.ok()) {
+    damaged_base_ = number;
     say("damaged", plan.status().message() + ". Starting a new base backup");
     return Status::success();
   }
@@ -179,7 +180,7 @@ Status Archiver::begin_timeline(const FileHeader& cluster) {
 
 // Nothing that could be restored is lost if the timeline has no base yet.
 void Archiver::note_gap(const std::string& why) {
-  if (base_ms_ != 0) {
+  if (base_ms_ != 0 || damaged_base_ != 0) {
     gap_ = Status(Code::kCorrupted, why);
     say("gap", why + ". Starting a new base backup");
   }
@@ -320,6 +321,18 @@ Status Archiver::prune() {
     if (base.ok() && base->header().position.at_ms <= written_.reached.at_ms - options_.keep_ms) {
       first_kept = number;
     }
+  }
+  // An older base stands in for a damaged one, so it must stay until an intact one replaces it.
+  if (first_kept != 0 && first_kept != files->bases.begin()->first && first_kept != damaged_base_) {
+    const Result<Plan> plan =
+        Plan::of_base(files->bases[first_kept], Plan::Depth::kVerify, silent_);
+    if (!plan.ok()) {
+      damaged_base_ = first_kept;
+      say("damaged", plan.status().message() + ". Keeping the older files");
+    }
+  }
+  if (first_kept == damaged_base_) {
+    return Status::success();
   }
   files->bases.merge(files->logs);
   for (const auto& [number, path] : files->bases) {

@@ -69,7 +69,8 @@ class Archiver {
   Progress silent_;
   std::unique_ptr<BackupJob> base_;
   std::string base_path_;
-  uint64_t base_ms_ = 0;  // the time of the newest base of this timeline; zero if it has none
+  uint64_t base_ms_ = 0;       // the time of the newest base of this timeline; zero if it has none
+  uint64_t damaged_base_ = 0;  // the number of the last base that was found damaged, or zero
   Clock::time_point ask_at_;
   Clock::time_point sync_at_;
   Clock::time_point report_at_;

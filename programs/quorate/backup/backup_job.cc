@@ -49,6 +49,7 @@ BackupJob::~BackupJob() {
 
 Result<bool> BackupJob::step() {
   if (phase_ != Phase::kStart && group_ < nodes_.size()) {
+    keep_alive();
     RETURN_IF_ERROR(phase_ == Phase::kOpen  ? open_snapshot()
                     : phase_ == Phase::kLog ? copy_log()
                                             : copy_snapshot());
@@ -79,17 +80,34 @@ Result<bool> BackupJob::step() {
   return false;
 }
 
-Target BackupJob::target_of_group(std::string_view step) const {
+// A node releases its snapshots if it gets no request for ten minutes, and copying the groups of
+// other nodes may take longer. Opening a snapshot again would not do: a node that was restarted
+// would take a new one. A failure is ignored here, because it shows when that node's turn comes.
+void BackupJob::keep_alive() {
+  const auto now = std::chrono::steady_clock::now();
+  if (now - kept_alive_at_ < std::chrono::minutes(1)) {
+    return;
+  }
+  kept_alive_at_ = now;
+  std::set<uint64_t> asked = {0, nodes_[group_]};
+  for (uint32_t group = phase_ == Phase::kSnapshots ? group_ : 0; group < nodes_.size(); ++group) {
+    if (asked.insert(nodes_[group]).second) {
+      (void)ask_log(session_, target_of_group("log", group), group, 0, 1);
+    }
+  }
+}
+
+Target BackupJob::target_of_group(std::string_view step, uint32_t group) const {
   Target target("/cluster/backup/" + std::string(step));
-  target.add("backup", std::to_string(id_)).add("group", std::to_string(group_));
-  target.add("node", std::to_string(nodes_[group_]));
+  target.add("backup", std::to_string(id_)).add("group", std::to_string(group));
+  target.add("node", std::to_string(nodes_[group]));
   return options_.is_survivor ? target.add("survivor", "true") : target;
 }
 
 Status BackupJob::open_snapshot() {
   constexpr uint64_t kPauseMillisMax = 50;
   const Result<client::Answer> answer =
-      session_.call({.method = "POST", .target = target_of_group("open").text()});
+      session_.call({.method = "POST", .target = target_of_group("open", group_).text()});
   RETURN_IF_ERROR(answer);
   const boost::json::object opened = object_of(answer);
   nodes_[group_] = get_number(opened, "node");
@@ -126,7 +144,8 @@ Status BackupJob::copy_log() {
     next_group();
     return Status::success();
   }
-  const Result<LogPage> page = ask_log(session_, target_of_group("log"), group_, after, through);
+  const Result<LogPage> page =
+      ask_log(session_, target_of_group("log", group_), group_, after, through);
   RETURN_IF_ERROR(page);
   copied_ += page->block.count;
   progress_.add(page->block.body.size());
@@ -139,7 +158,8 @@ Status BackupJob::copy_snapshot() {
     return Status::success();
   }
   Result<client::Answer> piece = session_.call(
-      {.target = target_of_group("snapshot").add("offset", std::to_string(copied_)).text()});
+      {.target =
+           target_of_group("snapshot", group_).add("offset", std::to_string(copied_)).text()});
   RETURN_IF_ERROR(piece);
   const auto bytes = static_cast<uint32_t>(piece->body.size());
   if (bytes == 0 || bytes > header_.snapshots[group_].bytes - copied_) {

@@ -8,6 +8,7 @@
 // So the amount to copy is fixed after step 2, however fast clients keep writing.
 #pragma once
 
+#include <chrono>
 #include <cstdint>
 #include <string>
 #include <vector>
@@ -59,7 +60,8 @@ class BackupJob {
   [[nodiscard]] Status fix_position();
   [[nodiscard]] Status copy_log();
   [[nodiscard]] Status copy_snapshot();
-  [[nodiscard]] Target target_of_group(std::string_view step) const;
+  void keep_alive();
+  [[nodiscard]] Target target_of_group(std::string_view step, uint32_t group) const;
   void next_group() {
     ++group_;
     copied_ = 0;
@@ -72,6 +74,7 @@ class BackupJob {
   const uint64_t id_ = random_id();
   FileHeader header_;
   std::vector<uint64_t> nodes_;  // for each group, the node that has opened its snapshot, or zero
+  std::chrono::steady_clock::time_point kept_alive_at_ = std::chrono::steady_clock::now();
   Phase phase_ = Phase::kStart;
   uint32_t group_ = 0;
   uint64_t copied_ = 0;  // entries or bytes of the current group in this phase; or attempts to open
