@@ -125,6 +125,9 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
     return table_.restore_piece(piece, this);
   }
   [[nodiscard]] Status restore_end();
+  // Raises the revision to at least `floor`, and drops the history. Only a restore may do that, to
+  // a state that is not replicated yet.
+  void raise_revision(Revision floor) { log_.reset(std::max(floor, revision())); }
   [[nodiscard]] bool is_in_use() const { return usage().keys > 0; }
   [[nodiscard]] uint64_t digest() const { return keys_.digest(); }
   void check_invariants() const;

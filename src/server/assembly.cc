@@ -309,7 +309,7 @@ Status Assembly::open_node() {
                                           memory_limits(config_), options_.owns_heap);
   disk_watch_ = std::make_unique<DiskWatch>(DiskWatch::Parts{config_, *node_, metrics_, log_});
   long_commands_ = std::make_unique<LongCommands>(*node_, log_);
-  backups_ = std::make_unique<Backups>(Backups::Parts{*node_, *placement_, log_});
+  backups_ = std::make_unique<Backups>(Backups::Parts{*node_, *kv_, *placement_, log_});
   keyspaces_ = std::make_unique<kv::Keyspaces>(*kv_, *node_);
   services_ = std::make_unique<Services>(*node_, node_->clock(), *loop_);
   admin_ = std::make_unique<NodeAdmin>(NodeAdmin::Parts{config_, clock_, *loop_, *disk_, *net_,

@@ -8,6 +8,7 @@ import time
 
 import httpx
 import pytest
+import redis
 
 from cluster import BINARY, STEADY, Cluster
 
@@ -399,3 +400,68 @@ def test_a_node_without_a_replica_forwards_a_backup_and_a_restore(directory, tmp
         with Cluster(f"{directory}/{number}", settings=sparse) as target:
             assert run(target.start(), "restore", backup).returncode == 0
             assert contents(target) == expected
+
+
+def test_the_clients_of_an_emptied_cluster_notice_its_restore(directory, tmp_path):
+    path = str(tmp_path / "all.qb")
+    with Cluster(directory, count=1, settings={"cluster.partitions": 1}) as cluster:
+        client = redis.Redis(port=cluster.start().nodes[1].resp, socket_timeout=30, retry=None)
+        client.rpush("jobs", "restored")
+        assert run(cluster, "backup", path).returncode == 0
+        client.mset({number: 1 for number in range(1_000)})
+        client.flushall()
+        subscriber, worker = (client.connection_pool.make_connection() for _ in range(2))
+        subscriber.send_command("SUBSCRIBE", "news")
+        subscriber.read_response(push_request=True)
+        worker.send_command("BLPOP", "jobs", 0)
+        cluster.wait(lambda: "" if client.info()["blocked_clients"] else "no client is blocked")
+        assert run(cluster, "restore", path).returncode == 0
+        assert client.blpop("other", 0.01) is None
+        assert worker.read_response() == [b"jobs", b"restored"]
+        with pytest.raises(redis.ConnectionError):  # so that it subscribes again
+            subscriber.read_response()
+
+
+def test_a_restore_of_one_keyspace_raises_the_fencing_tokens_too(source, directory, tmp_path):
+    path = str(tmp_path / "all.qb")
+    assert run(source, "backup", path).returncode == 0
+    with Cluster(directory, count=1) as target, http_to(target.start()) as http:
+        begun = time.time()
+        assert run(target, "restore", path, "--keyspace", "orders").returncode == 0
+        assert acquire(http, "any", "ada").json()["token"] > (begun - 60) * 1e6
+
+
+def test_a_live_restore_meets_expiring_fields_and_new_keys(directory, tmp_path):
+    path, count = str(tmp_path / "all.qb"), 4_000
+    with Cluster(directory, count=1, settings={"cluster.partitions": 1}) as cluster:
+        client = redis.Redis(port=cluster.start().nodes[1].resp, socket_timeout=30)
+        cluster.wait(lambda: "" if client.info()["redis_version"] >= "7.4" else "it is at level 0")
+        with client.pipeline(transaction=False) as batch:
+            for number in range(count):  # one hash expires in every millisecond
+                batch.hset(f"h{number}", "f", 1).hpexpire(f"h{number}", number + 1, "f")
+                batch.execute_command("SADD" if number % 2 else "SET", f"k{number}", "old")
+            batch.execute()
+        assert run(cluster, "backup", path).returncode == 0
+        client.flushall()
+        done = run(cluster, "restore", path, "--prefix", "h")
+        assert b"could not be restored" not in done.stderr, done
+        with subprocess.Popen([BINARY, "restore", path, "--prefix", "k", "--json", "--node",
+                               nodes_of(cluster)], stdout=subprocess.PIPE) as restore:
+            created = sum(client.setnx(f"k{n * 7 % count}", "new") for n in range(count))
+            said = json.load(restore.stdout)
+        assert (said["stored"], said["kept"]) == (count - created, created)
+
+
+@pytest.mark.soak
+def test_a_slow_backup_keeps_its_snapshots_on_all_nodes(directory):
+    with Cluster(directory, settings={**STEADY, "cluster.replication": 1}) as cluster:
+        with http_to(cluster.start()) as http:
+            for number in range(160):
+                assert http.put(f"/v1/kv/{number}", content=os.urandom(1 << 20)).is_success
+        with subprocess.Popen([BINARY, "backup", "-", "--node", nodes_of(cluster)],
+                              stdout=subprocess.PIPE) as backup:
+            for _ in range(620):  # the first group takes longer than the timeout of the nodes
+                backup.stdout.read(32 << 10)
+                time.sleep(1)
+            backup.stdout.read()
+        assert backup.returncode == 0

@@ -89,7 +89,7 @@ def test_users_and_tokens_log_in_after_a_restore(directory, tmp_path, settings, 
         assert http_to(node, auth=("ada", "wrong")).get("/access/self").status_code == 401
         ci = http_to(node, headers={"Authorization": f"Bearer {token}"})
         assert ci.get("/v1/kv/other").status_code == 404
-        for path_of_secrets in ("/v1/caches", "/access/users?hashes=true"):
+        for path_of_secrets in ("/v1/caches", "/access/users"):
             assert ci.get(path_of_secrets).status_code == 403
         assert http_to(node, auth=("ops", "the new password")).get("/access/users").is_success
         assert http_to(node, auth=("ops", "the old password")).get("/access/users").is_error
@@ -147,3 +147,16 @@ def test_caches_and_stream_jobs_come_back(directory, tmp_path, settings, shape):
             again = run(node, "restore", path, "--force")
             assert again.returncode == 0 and "stream job" not in again.stdout, again
             assert http.get("/v1/jobs/hot?pool=fast").json()["state"] == "waiting"
+
+
+@pytest.mark.parametrize("flags", [(), ("--no-queues",)], ids=["installed", "copied"])
+def test_a_restore_does_not_bring_back_a_revoked_token(directory, tmp_path, settings, flags):
+    path = str(tmp_path / "all.qb")
+    with Cluster(directory, 1, settings) as cluster, http_to(node := started(cluster)) as http:
+        for name in "leaked", "kept":
+            made = {"name": name, "grants": [{"rights": ["read"]}]}
+            assert http.post("/access/tokens", json=made).is_success
+        assert run(node, "backup", path).returncode == 0
+        assert http.delete("/access/tokens/leaked").is_success
+        assert run(node, "restore", path, *flags).returncode == 0
+        assert [each["name"] for each in http.get("/access/tokens").json()["tokens"]] == ["kept"]

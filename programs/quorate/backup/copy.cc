@@ -88,6 +88,30 @@ const std::string& tag_in_slot_of(std::string_view key) {
   return kTags[slot_of(key)];
 }
 
+// Counts the keys that were not stored, because a client created them during the restore.
+class CollisionCounter final : public Peer {
+ public:
+  explicit CollisionCounter(Peer& target) : target_(target) {}
+
+  Result<std::vector<ReplyTree>> run(const std::vector<Strings>& commands) override {
+    Result<std::vector<ReplyTree>> replies = target_.run(commands);
+    for (size_t at = 0; replies.ok() && at < commands.size(); ++at) {
+      const std::string& name = commands[at].front();
+      const ReplyTree& reply = (*replies)[at];
+      if ((name == "SET" && reply.is_null()) ||
+          (name == "RENAMENX" && !reply.is_error() && reply.number == 0)) {
+        ++count_;
+      }
+    }
+    return replies;
+  }
+  [[nodiscard]] uint64_t count() const { return count_; }
+
+ private:
+  Peer& target_;
+  uint64_t count_ = 0;
+};
+
 // AtomicWriter: writes keys into a cluster that may be in use, so that each appears as a whole or
 // not at all. A collection is built under a temporary name, and then renamed.
 //
@@ -128,6 +152,12 @@ class AtomicWriter final : public KeySink {
       return Status::success();
     }
     command[name == "XGROUP" ? 2 : 1] = staged.name;
+    if (name == "HPEXPIREAT") {
+      staged.last_field_expires_millis = std::max(staged.last_field_expires_millis, millis);
+      staged.field_expiries.push_back(std::move(command));
+      return Status::success();
+    }
+    staged.fields += name == "HSET" ? command.size() / 2 - 1 : 0;
     RETURN_IF_ERROR(writer_.add_command(staged.name, std::move(command)));
     if (name == "DEL" || std::exchange(staged.is_created, true)) {
       return Status::success();
@@ -136,6 +166,11 @@ class AtomicWriter final : public KeySink {
   }
 
   Status finish() {
+    for (Staged& staged : staged_) {
+      for (Strings& command : staged.field_expiries) {
+        RETURN_IF_ERROR(writer_.add_command(staged.name, std::move(command)));
+      }
+    }
     RETURN_IF_ERROR(writer_.finish());
     for (const Staged& staged : staged_) {
       if (auto failure = writer_.failures.extract(staged.name)) {
@@ -158,6 +193,19 @@ class AtomicWriter final : public KeySink {
     std::string name;  // the temporary one
     int64_t expires_millis = 0;
     bool is_created = false;  // a hash is not, if all of its fields have expired
+    // These commands are sent last. Otherwise the first fields could expire, and take the key with
+    // them.
+    std::vector<Strings> field_expiries = {};
+    int64_t last_field_expires_millis = 0;
+    size_t fields = 0;
+
+    [[nodiscard]] bool has_expired() const {
+      const auto is_past = [](int64_t millis) {
+        return millis != 0 && millis <= static_cast<int64_t>(now_millis());
+      };
+      return is_past(expires_millis) ||
+             (field_expiries.size() == fields && is_past(last_field_expires_millis));
+    }
   };
 
   Status rename(std::span<const Staged> all) {
@@ -170,10 +218,11 @@ class AtomicWriter final : public KeySink {
     std::map<size_t, const Staged*> renames;  // by the position of their command
     for (size_t at = 0; at < all.size(); ++at) {
       const Staged& staged = all[at];
-      if (staged.is_created && (*ttls)[at].number <= 0) {
+      const bool is_whole = staged.is_created && (*ttls)[at].number > 0;
+      if (staged.is_created && !is_whole && !staged.has_expired()) {
         failures.emplace(staged.key, "it was evicted or has expired while it was being copied");
       }
-      if (staged.is_created && !failures.contains(staged.key)) {
+      if (is_whole && !failures.contains(staged.key)) {
         commands.push_back(
             staged.expires_millis == 0
                 ? Strings{"PERSIST", staged.name}
@@ -186,9 +235,7 @@ class AtomicWriter final : public KeySink {
     const Result<std::vector<ReplyTree>> replies = target_.run(commands);
     RETURN_IF_ERROR(replies);
     for (const auto& [at, staged] : renames) {
-      const bool has_expired = staged->expires_millis != 0 &&
-                               staged->expires_millis <= static_cast<int64_t>(now_millis());
-      if ((*replies)[at].is_error() && !has_expired) {
+      if ((*replies)[at].is_error() && !staged->has_expired()) {
         failures.emplace(staged->key, (*replies)[at].text);
       }
     }
@@ -417,11 +464,13 @@ Status Copier::copy_page(Peer& source, const std::string& keyspace, Strings keys
     restored_.kept += std::erase_if(
         keys, [&](const std::string& key) { return std::ranges::binary_search(*kept, key); });
   }
-  AtomicWriter writer(target, options_.keeps_existing,
+  CollisionCounter collisions(target);
+  AtomicWriter writer(collisions, options_.keeps_existing,
                       options_.shifts_ends ? (wall_time() - then_).millis() : 0, progress_);
   RETURN_IF_ERROR(read_keys(source, keys, writer));
   RETURN_IF_ERROR(writer.finish());
-  restored_.keys += keys.size() - writer.failures.size();
+  restored_.kept += collisions.count();
+  restored_.keys += keys.size() - writer.failures.size() - collisions.count();
   if (const auto first = writer.failures.begin();
       restored_.failed == 0 && !writer.failures.empty()) {
     restored_.first_failure = shown(first->first) + " in " + keyspace + ": " + first->second;

@@ -21,6 +21,7 @@ struct CopyOptions {
   bool keeps_existing = false;
   bool shifts_ends = false;  // give keys and messages the TTL that they had left in the backup
   bool has_queues = true;
+  bool is_same_cluster = false;  // the backup was taken of the target
   uint32_t target_groups = 1;
   uint64_t target_partitions = 1;
 };

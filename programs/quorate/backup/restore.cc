@@ -11,6 +11,8 @@
 #include "cli/requests.h"
 #include "kv/keyspaces.h"
 #include "kv/state.h"
+#include "meta/format.h"
+#include "meta/state.h"
 #include "programs/quorate/backup/backup_job.h"
 #include "programs/quorate/backup/copy.h"
 #include "service/stream/state.h"
@@ -72,8 +74,11 @@ class Installer {
     while (!groups_.empty()) {
       const uint32_t group = groups_.rbegin()->first;
       if (const Status status = send(target_of_step("commit", group)); !status.ok()) {
-        return status.saying(status.message() + "; the cluster may have a part of the backup. " +
-                             "Restore into an empty cluster again");
+        // kAlreadyExists would tell the caller that nothing has changed.
+        const Code code =
+            status.code() == Code::kAlreadyExists ? Code::kPreconditionFailed : status.code();
+        return Status(code, status.message() + "; the cluster may have a part of the backup. " +
+                                "Restore into an empty cluster again");
       }
       groups_.erase(group);
     }
@@ -148,8 +153,44 @@ uint64_t cancel_jobs(Rebuilt& group) {
   return commands.size();
 }
 
+// An empty cluster may have had writes, and may have watchers, subscribers and blocked clients.
+// They rely on a revision that never goes back, and a jump forward tells them that they have missed
+// changes.
+Status raise_revision(Session& session, uint32_t number, Rebuilt& group) {
+  // Covers the messages that are published until the restore is committed.
+  constexpr uint64_t kRevisionsSkipped = 100'000'000;
+  const Result<client::Answer> answer =
+      session.call({.target = "/cluster/restore/revision?group=" + std::to_string(number)});
+  RETURN_IF_ERROR(answer);
+  // Until its first command, a group shares an empty machine with all others.
+  std::string nothing;
+  kv::encode(kv::Command(kv::Sweep{.limit = 0}), nothing);
+  (void)group.apply(state::ServiceId::kKv, nothing, group.stamp);
+  const_cast<kv::State&>(group.service<kv::State>(state::ServiceId::kKv))
+      .raise_revision(Revision(get_number(object_of(answer), "revision") + kRevisionsSkipped));
+  return Status::success();
+}
+
+// If a cluster lacks a user or token of its own backup, an administrator has revoked it since.
+void remove_principals(Rebuilt& group) {
+  const auto& catalogue = group.service<meta::State>(state::ServiceId::kMeta);
+  for (const auto kind : {meta::PrincipalKind::kUser, meta::PrincipalKind::kToken}) {
+    for (meta::PrincipalList page{{}, true}; page.more;) {
+      page = std::get<meta::PrincipalList>(
+          *catalogue.query(meta::ListPrincipals{kind, ""}, group.stamp));
+      for (const meta::Principal& principal : page.principals) {
+        std::string command;
+        meta::encode(meta::Command(meta::DeletePrincipal{kind, principal.name}), command);
+        (void)group.apply(state::ServiceId::kMeta, command, group.stamp);
+        ASSERT(!catalogue.principal(kind, principal.name).has_value());
+      }
+    }
+  }
+}
+
 // Installs the images of all groups. Fails with kAlreadyExists if the cluster is not empty.
-Status install_all(Session& session, const Plan& plan, Progress& progress, Restored& restored) {
+Status install_all(Session& session, const Plan& plan, const CopyOptions& options,
+                   Progress& progress, Restored& restored) {
   Installer installer(session, progress);
   for (uint32_t group = 0; group < plan.groups(); ++group) {
     RETURN_IF_ERROR(installer.begin(group, false));
@@ -161,6 +202,9 @@ Status install_all(Session& session, const Plan& plan, Progress& progress, Resto
       restored.keys += rebuilt->service<kv::State>(state::ServiceId::kKv).usage().keys;
       list_queues(*rebuilt, restored.queues);
       restored.jobs += cancel_jobs(*rebuilt);
+      RETURN_IF_ERROR(raise_revision(session, group, *rebuilt));
+    } else if (options.is_same_cluster) {
+      remove_principals(*rebuilt);
     }
     RETURN_IF_ERROR(installer.load(group, *rebuilt->machine));
   }
@@ -176,10 +220,13 @@ Status check_groups_empty(Session& session, uint32_t groups, Progress& progress)
   return Status::success();
 }
 
-// Installs the users, and makes the cluster's fencing tokens larger than those of the old one.
-Status install_users(Session& session, const Plan& plan, uint32_t groups, Progress& progress) {
+// Makes the cluster's fencing tokens larger than those of the old one. If the whole backup goes
+// into another cluster, this also installs the users.
+Status prepare_copy(Session& session, const Plan& plan, const CopyOptions& options,
+                    Progress& progress) {
   Installer installer(session, progress);
-  for (uint32_t group = 0; group < groups; ++group) {
+  const bool has_users = !options.is_same_cluster && !options.keyspace.has_value();
+  for (uint32_t group = has_users ? 0 : 1; group <= options.target_groups; ++group) {
     Result<Rebuilt> rebuilt = group == 0 ? plan.rebuild(group, progress) : Rebuilt(group);
     RETURN_IF_ERROR(rebuilt);
     RETURN_IF_ERROR(installer.begin(group, true));
@@ -222,7 +269,7 @@ Status restore_all(Session& session, const Plan& plan, const CopyOptions& option
                    Progress& progress, Restored& restored) {
   const uint32_t groups = options.target_groups + 1;
   std::string why = why_copied(plan.header(), options);
-  const Status status = why.empty() ? install_all(session, plan, progress, restored)
+  const Status status = why.empty() ? install_all(session, plan, options, progress, restored)
                                     : check_groups_empty(session, groups, progress);
   if (status.code() == Code::kAlreadyExists) {
     RETURN_IF_ERROR(session.arguments().has("--force") ? Status::success()
@@ -233,7 +280,7 @@ Status restore_all(Session& session, const Plan& plan, const CopyOptions& option
     return status;
   }
   restored = {};
-  RETURN_IF_ERROR(install_users(session, plan, groups, progress));
+  RETURN_IF_ERROR(prepare_copy(session, plan, options, progress));
   progress.clear();
   session.io().error("quorate: " + why +
                      ", so the data is copied key by key, without versions, locks, tasks and the "
@@ -252,6 +299,7 @@ Status restore_plan(Session& session, const Plan& plan, CopyOptions options, Pro
                       ", which is before the time of the backup, " + time_text(plan.as_of_ms()));
   }
   options.target_groups = static_cast<uint32_t>(cluster->position.indexes.size() - 1);
+  options.is_same_cluster = cluster->cluster == plan.header().cluster;
   options.target_partitions = cluster->partitions;
   if (!options.keyspace.has_value()) {
     return restore_all(session, plan, options, progress, restored);
@@ -260,6 +308,9 @@ Status restore_plan(Session& session, const Plan& plan, CopyOptions options, Pro
     for (const std::string& database : selected_databases(options)) {
       RETURN_IF_ERROR(check_empty(session, database));
     }
+  }
+  if (!options.is_same_cluster) {
+    RETURN_IF_ERROR(prepare_copy(session, plan, options, progress));
   }
   RETURN_IF_ERROR(copy_into_cluster(session, plan, options, progress, restored));
   if (options.prefix.has_value() &&

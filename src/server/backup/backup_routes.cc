@@ -133,6 +133,19 @@ Status delete_archive(Backups& backups, const Request& request, const Responder&
   return Status::success();
 }
 
+Status get_revision(Backups& backups, const Request& request, const Responder& responder) {
+  const Result<GroupId> group = group_in(backups, request);
+  RETURN_IF_ERROR(group);
+  backups.find_revision(*group, [responder](Result<Revision> revision) {
+    if (!revision.ok()) {
+      return responder.fail(revision.status());
+    }
+    http::send_object(responder,
+                      [&](http::JsonWriter& json) { json.field("revision", revision->value()); });
+  });
+  return Status::success();
+}
+
 template <StepKind kKind>
 Status restore_step(Backups& backups, const Request& request, const Responder& responder) {
   http::Reading read;
@@ -182,6 +195,7 @@ constexpr http::Parameter kLogParameters[] = {
     {"stamp", In::kQuery, "integer", "The timestamp that the entry at `after` must have."}};
 constexpr http::Parameter kArchiveParameters[] = {
     {"archive", In::kPath, "string", "The name of the archive."}};
+constexpr http::Parameter kRevisionParameters[] = {kOfGroup};
 constexpr http::Parameter kStepParameters[] = {kOfRestore, kOfGroup};
 constexpr http::Parameter kBeginParameters[] = {
     kOfRestore,
@@ -248,6 +262,10 @@ constexpr http::RouteRow<Backups> kBackupRoutes[] = {
     {backup_route(Method::kDelete, "/cluster/backup/archives/{archive}",
                   "Stop keeping the log for an archive.", kArchiveParameters),
      delete_archive},
+    {backup_route(Method::kGet, "/cluster/restore/revision",
+                  "Get the revision of a group. An image must have a higher one.",
+                  kRevisionParameters, R"({"revision":12})"),
+     get_revision},
     {backup_route(Method::kPost, "/cluster/restore/begin",
                   "Prepare a group to receive an image. already_exists means that it is not empty.",
                   kBeginParameters),

@@ -509,6 +509,17 @@ void Backups::add_warnings(std::vector<std::string>& warnings) const {
 
 // ---- restores -----------------------------------------------------------------------------------
 
+void Backups::find_revision(GroupId group, UniqueFunction<void(Result<Revision>)> done) {
+  if (group.none()) {
+    return done(Revision());
+  }
+  parts_.kv.stats_of(
+      group, {}, {},
+      [done = std::move(done)](const Result<kv::Usage>& usage, const state::Origin&) mutable {
+        done(usage.ok() ? Result<Revision>(usage->revision) : Result<Revision>(usage.status()));
+      });
+}
+
 void Backups::restore(GroupId group, const state::RestoreStep& step, uint8_t level, Done done) {
   // The reserve leaves room for a cache that was full when it was backed up.
   if (!step.bytes.empty() && parts_.node.is_short_of_memory(state::ServiceId::kKv) &&

@@ -25,6 +25,7 @@
 #include "base/function.h"
 #include "base/metrics.h"
 #include "http/router.h"
+#include "kv/api.h"
 #include "meta/api.h"
 #include "node/node.h"
 #include "node/placement.h"
@@ -37,6 +38,7 @@ class Backups {
  public:
   struct Parts {
     node::Node& node;
+    kv::Api& kv;
     const node::Placement& placement;
     const Log& log;
   };
@@ -82,6 +84,8 @@ class Backups {
   [[nodiscard]] std::string answer(std::string_view question);
   void store_archive(const std::string& name, const Archive& archive, Done done);
   void remove_archive(const std::string& name, Done done);
+  // Finds the current revision of a group's keys. That of the meta group is zero.
+  void find_revision(GroupId group, UniqueFunction<void(Result<Revision>)> done);
   // `level` is the format level of the image that is being restored.
   void restore(GroupId group, const state::RestoreStep& step, uint8_t level, Done done);
 
