@@ -105,20 +105,23 @@ def test_the_leader_names_a_long_script_and_its_client_at_another_node(three):
     assert " long_command group=1 command=eval " in leader.log_text()
 
 
-def test_the_http_client_of_a_long_command_is_named(three):
-    node = three.followers()[0]
-    members = (word for number in range(400_000) for word in (number * 7_919 % 100_003, number))
+@pytest.mark.soak
+def test_the_http_client_of_a_long_command_is_named(directory):
+    def look():
+        # The node runs only a third of the time, so the command is long on a fast machine too.
+        node.resume()
+        time.sleep(0.05)
+        node.pause()
+        return "" if " long_command " in node.log_text() else "no command is long"
+
+    members = (word for number in range(500_000) for word in (number * 7_919 % 100_003, number))
     body = b"".join(redis.Connection().pack_command("ZADD", "z", *members))
-    head = f"POST /v1/kv:commands HTTP/1.1\r\nHost: localhost\r\nContent-Length: {len(body)}\r\n\r\n"
-    with sent(node, head.encode() + body, node.http) as address:
-        def look():
-            # The node runs only a tenth of the time, so the command is long on any machine.
-            node.resume()
-            time.sleep(0.01)
-            node.pause()
-            return "" if " long_command " in node.log_text() else "no command is long"
-        three.wait(look, 300)
-    assert f" client={address} " in node.log_text()
+    head = b"POST /v1/kv:commands HTTP/1.1\r\nHost: localhost\r\nContent-Length: %d\r\n\r\n"
+    with Cluster(directory, count=1, settings=ONE_PARTITION) as cluster:
+        node = cluster.start().nodes[1]
+        with sent(node, head % len(body) + body, node.http) as address:
+            cluster.wait(look)
+        assert f" client={address} " in node.log_text()
 
 
 def test_killing_a_client_drops_the_rest_of_its_pipeline(three):
