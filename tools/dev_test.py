@@ -14,7 +14,7 @@ import build
 ROOT = pathlib.Path(__file__).resolve().parent.parent
 COPIED = ("dev", ".ci/run", "CMakePresets.json", "tools/packages.txt", "tools/build.py",
           "tools/soak.py", "tools/summary.py")
-PATIENCE = 120  # seconds; only a test that fails waits that long
+TIMEOUT = 120  # seconds; only a test that fails waits that long
 
 # A target X waits while the file X.hold exists, and fails if X.broken exists.
 COMPILER = """
@@ -122,7 +122,7 @@ class Tree(unittest.TestCase):
 
     def call(self, *words):
         done = subprocess.run(words, cwd=self.root, env=self.environment, stdout=subprocess.PIPE,
-                              stderr=subprocess.STDOUT, text=True, check=False, timeout=PATIENCE)
+                              stderr=subprocess.STDOUT, text=True, check=False, timeout=TIMEOUT)
         return done.returncode, done.stdout
 
     def start(self, log, *words):
@@ -137,7 +137,7 @@ class Tree(unittest.TestCase):
         return process
 
     def wait(self, condition):
-        end = time.monotonic() + PATIENCE
+        end = time.monotonic() + TIMEOUT
         while not condition():
             self.assertLess(time.monotonic(), end, self.read("calls"))
             time.sleep(0.02)

@@ -85,18 +85,18 @@ def tries(monkeypatch, timeout, outcome_of, oversleeps=0.0):
     monkeypatch.setattr(calls, "time", types.SimpleNamespace(monotonic=lambda: now[0]))
     settings = calls.Settings(["127.0.0.1:1"], {})
     route = Route(settings.nodes)
-    effort = calls.Effort(calls.Call("PUT", "/", parse=bool), settings, route, timeout)
+    retry = calls.Retry(calls.Call("PUT", "/", parse=bool), settings, route, timeout)
     while True:
-        took, outcome = outcome_of(effort.patience())
+        took, outcome = outcome_of(retry.begin_attempt())
         now[0] += took
         assert now[0] <= timeout + oversleeps
-        now[0] += effort.failed(route.node, outcome) + oversleeps
+        now[0] += retry.failed(route.node, outcome) + oversleeps
 
 
-def full(patience):
+def full(timeout):
     """Simulates a node that takes 50 ms to reject a request."""
-    if patience < 0.05:
-        return patience, calls.Lost(True, "no response", silent=True)
+    if timeout < 0.05:
+        return timeout, calls.Lost(True, "no response", silent=True)
     error = {"code": "resource_exhausted", "message": "the queue is full", "retry": "safe"}
     return 0.05, Answer(429, b"", json.dumps({"error": error}).encode())
 
@@ -111,4 +111,4 @@ def test_a_try_in_the_last_moment_does_not_hide_why_the_others_failed(monkeypatc
 def test_a_try_without_a_response_leaves_the_outcome_unknown(monkeypatch):
     outcomes = [full(0.01), full(1)]
     with pytest.raises(quorate.UnknownOutcome):
-        tries(monkeypatch, 3, lambda patience: outcomes.pop() if outcomes else full(patience))
+        tries(monkeypatch, 3, lambda timeout: outcomes.pop() if outcomes else full(timeout))

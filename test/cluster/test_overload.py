@@ -113,7 +113,7 @@ def under_load(cluster):
     return changes_of_leaders(cluster) - before, passer.late() / round_took
 
 
-def patience():
+def scaled_timeouts():
     """Scales the election timeouts by the factor by which other load slows the machine down."""
     factor = slowness()
     return {f"consensus.election_timeout_{name}": f"{round(usual * factor)}ms"
@@ -121,18 +121,18 @@ def patience():
 
 
 @pytest.fixture
-def patient_cluster(directory, keep):
-    with Cluster(directory, settings=patience()) as made:
+def scaled_cluster(directory, keep):
+    with Cluster(directory, settings=scaled_timeouts()) as made:
         yield made.start()
         keep(made)
 
 
 @pytest.mark.soak
-def test_a_hundred_thousand_commands_at_once_hold_up_neither_leaders_nor_others(patient_cluster):
+def test_a_hundred_thousand_commands_at_once_hold_up_neither_leaders_nor_others(scaled_cluster):
     """A node that read all pending input before sending anything would lose a dozen leaders in each
     run, and delay other clients by a fifth of a round. A correct node loses leaders only if the
     machine stalls, which does not happen three times in a row."""
-    cluster = patient_cluster.wait_settled()
+    cluster = scaled_cluster.wait_settled()
     attempts = []
     for _ in range(3):
         changes, late = under_load(cluster)
@@ -154,7 +154,7 @@ def slow_cluster(directory, keep):
                 capture_output=True, text=True, timeout=30, check=False)
             if made.returncode != 0:
                 pytest.skip(f"no slow network can be made here: {made.stderr.strip()}")
-        with Cluster(directory, network=network, settings=patience()) as started:
+        with Cluster(directory, network=network, settings=scaled_timeouts()) as started:
             yield started.start()
             keep(started)
 

@@ -73,9 +73,9 @@ def test_a_wait_may_last_longer_than_the_limit_of_a_request(shared):
         taken = quorate_lock(shared, "acquire", "cli/long", "--shared", "--owner", owner,
                              "--lease", "5m")
         assert taken.returncode == 0, taken
-    patience = "--wait", "6s", "--timeout", "5s"
+    timeouts = "--wait", "6s", "--timeout", "5s"
     begun = time.monotonic()
-    waiting = [subprocess.Popen(command_of(shared, *words, *patience), stderr=subprocess.PIPE,
+    waiting = [subprocess.Popen(command_of(shared, *words, *timeouts), stderr=subprocess.PIPE,
                                 text=True)
                for words in (("acquire", "cli/long", "--owner", "c"), ("upgrade", "cli/long", "a"))]
     for process in waiting:

@@ -397,7 +397,7 @@ def compare(name, suite, scratch):
     code, alone = suite.verdicts_alone(scratch)
     project = Project(suite.folder)
     project.environment["XDG_CACHE_HOME"] = str(scratch / "cache")
-    project.patience = 3_600  # a busy machine that kills workers needs minutes for a large suite
+    project.timeout = 3_600  # a busy machine that kills workers needs minutes for a large suite
 
     def judge(results):
         if (project.last.returncode == 0) != (code == 0):

@@ -11,7 +11,7 @@ import sys
 import time
 
 PAUSE = 0.002  # between a response and the next request
-PATIENCE = 60
+TIMEOUT = 60
 
 
 class Bystanders:
@@ -31,7 +31,7 @@ class Bystanders:
         return self
 
     def __exit__(self, kind, *_):
-        output, _ = self.process.communicate(timeout=2 * PATIENCE)
+        output, _ = self.process.communicate(timeout=2 * TIMEOUT)
         if kind is None:
             waits = json.loads(output)
             assert all(wait["count"] > 0 for wait in waits), waits
@@ -40,7 +40,7 @@ class Bystanders:
 
 class _Client:
     def __init__(self, port):
-        self.link = socket.create_connection(("127.0.0.1", port), timeout=PATIENCE)
+        self.link = socket.create_connection(("127.0.0.1", port), timeout=TIMEOUT)
         self.link.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self.request = (f"PUT /v1/kv/bystander{port}%7Bt%7D HTTP/1.1\r\nHost: a\r\n"
                         "Content-Length: 1\r\n\r\nx").encode()
@@ -64,7 +64,7 @@ class _Client:
         is_done = head.startswith((b"HTTP/1.1 200", b"HTTP/1.1 201"))
         if not is_done:
             print(f"a bystander got {body[:200]}", file=sys.stderr)
-        self.longest = max(self.longest, self.wait() if is_done else PATIENCE)
+        self.longest = max(self.longest, self.wait() if is_done else TIMEOUT)
         self.count += 1
         return True
 

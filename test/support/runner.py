@@ -10,7 +10,7 @@ from cluster import BINARY
 class Project:
     """A folder with tests. It has its own cache for the history of earlier runs."""
 
-    patience = 300  # timeout of one call, in seconds
+    timeout = 300  # timeout of one call, in seconds
 
     def __init__(self, folder):
         self.folder = folder
@@ -29,7 +29,7 @@ class Project:
     def call(self, *words, timeout=None):
         return subprocess.run([BINARY, "test", *map(str, words)], cwd=self.folder,
                               env=self.environment, capture_output=True, text=True,
-                              errors="replace", timeout=timeout or self.patience,
+                              errors="replace", timeout=timeout or self.timeout,
                               check=False)
 
     def run(self, *words, code=None):

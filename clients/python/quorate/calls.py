@@ -24,17 +24,17 @@ BODY_BYTES_MAX = 16 << 20
 PATH_BYTES_MAX = 16 << 10
 
 _PAUSE_FIRST = 0.01
-_PAUSE_MOST = 0.5
+_PAUSE_MAX = 0.5
 # The minimum time for an attempt. A shorter one could time out on a healthy node, and turn a
 # definite error into an unknown outcome. It is capped at a quarter of the call's timeout.
-_TRY_LEAST = 0.5  # seconds
+_ATTEMPT_MIN = 0.5  # seconds
 # The read timeout of a stream, in seconds. The server sends keep-alives more often than this.
 WATCH_SILENCE = 45.0
 # Health probes during a blocking call: their interval, their timeout, and the number of consecutive
 # failures after which the node is abandoned.
-BETWEEN_LOOKS = 2.0
-PROBE_PATIENCE = 1.0
-SILENCES_MOST = 3
+PROBE_INTERVAL = 2.0
+PROBE_TIMEOUT = 1.0
+PROBES_MAX = 3
 
 
 class Connecting(TypedDict, total=False):
@@ -118,7 +118,7 @@ def _authorization(options: Connecting) -> str:
     return f"Authorization: Basic {base64.b64encode(pair).decode()}\r\n"
 
 
-class Effort:
+class Retry:
     """The retry state of one call: whether to retry, at which node, and for how long.
 
     The transport makes the attempts. After each failure, failed() returns the backoff before the
@@ -131,22 +131,22 @@ class Effort:
         self._call, self._route, self._try_timeout = call, route, settings.try_timeout
         self._begun = time.monotonic()
         timeout = settings.timeout if timeout is None else timeout
-        self._deadline, self._least = self._begun + timeout, min(_TRY_LEAST, timeout / 4)
+        self._deadline, self._least = self._begun + timeout, min(_ATTEMPT_MIN, timeout / 4)
         self._pause = _PAUSE_FIRST
         self._maybe_done = False   # an earlier attempt may have taken effect
         self._told: Optional[Error] = None
         if call.age:
             call.headers["Idempotency-Age"] = str(int(call.age * 1000))
 
-    def patience(self) -> float:
+    def begin_attempt(self) -> float:
         """Returns the timeout of the next attempt in seconds. The node is sent a slightly shorter
         one, so that its error arrives before the client gives up."""
         self._call.headers["Quorate-Cluster"] = self._route.cluster
         left = max(self._deadline - time.monotonic(), self._least)  # a pause may have overrun
         timeout = max(left if self._call.once else min(left, self._try_timeout), 0.001)
         if not self._call.once and "timeout=" not in self._call.path:
-            patience = timeout - min(timeout / 5, 0.5)
-            self._call.headers["Quorate-Timeout"] = f"{max(1, int(patience * 1000))}ms"
+            at_node = timeout - min(timeout / 5, 0.5)
+            self._call.headers["Quorate-Timeout"] = f"{max(1, int(at_node * 1000))}ms"
         return timeout
 
     def failed(self, node: Node, outcome: Union[Answer, Lost]) -> float:
@@ -157,7 +157,7 @@ class Effort:
         if spare <= 0:
             raise UnknownOutcome(str(last)) if self._maybe_done else last
         pause = min(self._pause * random.uniform(0.5, 1), spare)
-        self._pause = min(self._pause * 2, _PAUSE_MOST)
+        self._pause = min(self._pause * 2, _PAUSE_MAX)
         # The age lets the cluster reject a retry whose key it has forgotten, instead of applying it
         # twice.
         age = int((self._call.age + time.monotonic() + pause - self._begun) * 1000)
@@ -234,13 +234,13 @@ class Lines:
         return [json.loads(line) for line in lines if line.strip()]
 
 
-class Patience:
+class Watchdog:
     """Limits how long a watch keeps reconnecting without hearing from any node."""
 
     def __init__(self, timeout: float) -> None:
         self._timeout, self._heard = timeout, time.monotonic()
 
-    def heard(self) -> None:
+    def reset(self) -> None:
         self._heard = time.monotonic()
 
     def failed(self, error: Exception) -> None:

@@ -7,7 +7,7 @@ from typing import (TYPE_CHECKING, Any, Dict, Generator, Iterable, Iterator, Lis
                     Optional, TypeVar, Union, overload)
 
 from . import listings
-from .calls import Lost, Patience
+from .calls import Lost, Watchdog
 from .connected import Connected
 from .errors import Unavailable
 from .keys import Changes, Options, expiry
@@ -180,17 +180,17 @@ class Client(Connected):
         first event is "ready". The watch survives failovers, and raises Unavailable only after
         `timeout` seconds without any node. `after` is the cursor of a Change from which to resume;
         the watch raises PreconditionFailed if the cluster no longer has the history since then."""
-        changes, patience = Changes(after), Patience(self._settings.timeout)
+        changes, watchdog = Changes(after), Watchdog(self._settings.timeout)
         while True:
             try:
                 for event in self._transport.lines(self._keys.watch(prefix, changes.cursor)):
-                    patience.heard()
+                    watchdog.reset()
                     change = changes.take(event)
                     if change is not None:
                         yield change
-                        patience.heard()
+                        watchdog.reset()
             except (Lost, Unavailable) as error:
-                patience.failed(error)
+                watchdog.failed(error)
             time.sleep(0.05)
 
     # ---- keyspaces and listings ------------------------------------------------------------------

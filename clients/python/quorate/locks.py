@@ -15,7 +15,7 @@ from typing import (TYPE_CHECKING, Any, Callable, Dict, Generator, Iterator, Lis
                     NamedTuple, Optional, Sequence, Set, Tuple, TypedDict, cast)
 from urllib.parse import urlencode
 
-from .calls import Call, Connecting, Lost, Patience, Settings, is_forgotten
+from .calls import Call, Connecting, Lost, Watchdog, Settings, is_forgotten
 from .claims import Claim, Holds, now
 from .debts import Debt, Debts
 from .errors import (AlreadyExists, Error, LeaseLost, NotFound, PreconditionFailed, TimedOut,
@@ -392,16 +392,16 @@ class LockSession:
         "lock" whenever a lock has changed, and "free" when it is no longer in use. Intermediate
         states may be skipped. The watch survives failovers, and raises Unavailable only after
         `timeout` seconds without any node."""
-        states, patience = States(), Patience(self.settings.timeout)
+        states, watchdog = States(), Watchdog(self.settings.timeout)
         while True:
             try:
                 states.begin()
                 for event in self._transport.lines(self.watch_call(prefix)):
-                    patience.heard()
+                    watchdog.reset()
                     yield from states.take(event)
-                    patience.heard()
+                    watchdog.reset()
             except (Lost, Unavailable) as error:
-                patience.failed(error)
+                watchdog.failed(error)
             time.sleep(0.05)
 
     # ---- requests and retries --------------------------------------------------------------------

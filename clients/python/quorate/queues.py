@@ -70,15 +70,15 @@ class Queue(Connected):
                 fence: Optional[Fence] = None) -> List[Message]:
         """Returns up to `limit` messages, or an empty list if none arrives within `wait`
         seconds."""
-        patience, end = self._settings.timeout, time.monotonic() + seconds(wait)
+        timeout, end = self._settings.timeout, time.monotonic() + seconds(wait)
         while True:
             left = max(end - time.monotonic(), 0)
             call = self._messages.receive(limit, left, lease, fence)
             try:
                 return [Message(self, **fields)
-                        for fields in self._transport.ask(call, left + patience)]
+                        for fields in self._transport.ask(call, left + timeout)]
             except (Unavailable, UnknownOutcome):  # lost messages return after their lease
-                if time.monotonic() > end + patience:
+                if time.monotonic() > end + timeout:
                     raise
             time.sleep(0.05)
 

@@ -10,7 +10,7 @@ import time
 import weakref
 from typing import Any, Iterator, List, Optional, Set, TypeVar
 
-from .calls import (BETWEEN_LOOKS, PROBE_PATIENCE, SILENCES_MOST, WATCH_SILENCE, Call, Effort,
+from .calls import (PROBE_INTERVAL, PROBE_TIMEOUT, PROBES_MAX, WATCH_SILENCE, Call, Retry,
                     Lines, Lost, Settings, is_good)
 from .errors import Unauthenticated
 from .http import Answer, Reader
@@ -72,17 +72,17 @@ class Transport:
 
     def ask(self, call: Call[T], timeout: Optional[float] = None) -> T:
         """Returns the result. Raises the server's error, Unavailable or UnknownOutcome."""
-        effort = Effort(call, self._settings, self._route, timeout)
+        retry = Retry(call, self._settings, self._route, timeout)
         while True:
             node = self._route.node
             try:
-                answer = self._try(node, call, effort.patience())
+                answer = self._try(node, call, retry.begin_attempt())
                 self._route.learn(node, answer.header("quorate-cluster"))
                 if is_good(call, answer):
                     return call.parse(answer)
-                pause = effort.failed(node, answer)
+                pause = retry.failed(node, answer)
             except Lost as lost:
-                pause = effort.failed(node, lost)
+                pause = retry.failed(node, lost)
             time.sleep(pause)
 
     def lines(self, call: Call[Any]) -> Iterator[Any]:
@@ -194,16 +194,16 @@ class Transport:
         if call.stop is not None and call.stop.is_set():
             raise OSError("the caller has given up")
         while (left := deadline - time.monotonic()) > 0:
-            if link.is_readable(min(left, BETWEEN_LOOKS)):
+            if link.is_readable(min(left, PROBE_INTERVAL)):
                 return
             silences = 0 if self._gives_a_sign(link.node) else silences + 1
-            if silences == SILENCES_MOST:
+            if silences == PROBES_MAX:
                 raise OSError("the node has given no sign of life for too long")
 
     def _gives_a_sign(self, node: Node) -> bool:
         probe = Call("GET", "/healthz", parse=Answer.json)
         try:
-            self._exchange(self._connect(node, PROBE_PATIENCE), probe, PROBE_PATIENCE)
+            self._exchange(self._connect(node, PROBE_TIMEOUT), probe, PROBE_TIMEOUT)
             return True
         except (Lost, Unauthenticated):
             return False

@@ -7,7 +7,7 @@ from typing import (TYPE_CHECKING, Any, AsyncGenerator, AsyncIterator, Dict, Ite
                     Mapping, Optional, TypeVar, Union, overload)
 
 from .. import listings
-from ..calls import Lost, Patience
+from ..calls import Lost, Watchdog
 from ..errors import Unavailable
 from ..keys import Changes, Options, expiry
 from ..listings import Quota
@@ -128,17 +128,17 @@ class Client(Connected):
     async def watch(self, prefix: Text = b"", *,
                     after: Optional[str] = None) -> AsyncGenerator[Change, None]:
         """async for change in db.watch("user:"): ..."""
-        changes, patience = Changes(after), Patience(self._settings.timeout)
+        changes, watchdog = Changes(after), Watchdog(self._settings.timeout)
         while True:
             try:
                 async for event in self._transport.lines(self._keys.watch(prefix, changes.cursor)):
-                    patience.heard()
+                    watchdog.reset()
                     change = changes.take(event)
                     if change is not None:
                         yield change
-                        patience.heard()
+                        watchdog.reset()
             except (Lost, Unavailable) as error:
-                patience.failed(error)
+                watchdog.failed(error)
             await asyncio.sleep(0.05)
 
     async def create_keyspace(self, name: str, *, partitions: int = 1,

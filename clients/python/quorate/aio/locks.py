@@ -12,7 +12,7 @@ from typing import (TYPE_CHECKING, Any, AsyncGenerator, Callable, Dict, Generato
 
 from .. import locks as threaded
 from .. import recipes as threaded_recipes
-from ..calls import Lost, Patience
+from ..calls import Lost, Watchdog
 from ..errors import Unavailable
 from ..held import Held as ThreadedHeld
 from ..nodes import Nodes
@@ -178,17 +178,17 @@ class LockSession:
         """async for event in session.watch("jobs/"): ..."""
         session = self.threaded
         transport = Transport(session.settings)
-        states, patience = threaded.States(), Patience(session.settings.timeout)
+        states, watchdog = threaded.States(), Watchdog(session.settings.timeout)
         while True:
             try:
                 states.begin()
                 async for event in transport.lines(session.watch_call(prefix)):
-                    patience.heard()
+                    watchdog.reset()
                     for seen in states.take(event):
                         yield seen
-                        patience.heard()
+                        watchdog.reset()
             except (Lost, Unavailable) as error:
-                patience.failed(error)
+                watchdog.failed(error)
             await asyncio.sleep(0.05)
 
     async def break_lock(self, name: Text, owner: Optional[str] = None) -> int:

@@ -49,15 +49,15 @@ class Queue(Connected):
 
     async def receive(self, limit: int = 1, *, wait: float = 0, lease: Optional[float] = None,
                       fence: Optional[Fence] = None) -> List[Message]:
-        patience, end = self._settings.timeout, time.monotonic() + seconds(wait)
+        timeout, end = self._settings.timeout, time.monotonic() + seconds(wait)
         while True:
             left = max(end - time.monotonic(), 0)
             call = self._messages.receive(limit, left, lease, fence)
             try:
                 return [Message(self, **fields)
-                        for fields in await self._transport.ask(call, left + patience)]
+                        for fields in await self._transport.ask(call, left + timeout)]
             except (Unavailable, UnknownOutcome):  # lost messages return after their lease
-                if time.monotonic() > end + patience:
+                if time.monotonic() > end + timeout:
                     raise
             await asyncio.sleep(0.05)
 
