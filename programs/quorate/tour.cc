@@ -379,8 +379,10 @@ class Tour {
 
   void close() {
     if (!is_own_) {
-      (void)run_line(std::string(kTourCleanUp), folder_, environment_, kCommandMax);
-      session_.print("\nThe tour has removed its keys and its queue.\n");
+      const Output output = run_line(std::string(kTourCleanUp), folder_, environment_, kCommandMax);
+      session_.print(output.code == 0 ? "\nThe tour has removed its keys and its queue.\n"
+                                      : "\nThe tour could not remove all of its data:\n" +
+                                            indented(output.text));
       return;
     }
     session_.print(
