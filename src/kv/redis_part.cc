@@ -945,8 +945,11 @@ DueStep RedisPart::due_step(Stamp now, const Heard& heard, uint64_t sweep_items)
   }
   if (const Stamp next = keys_.fields_due().next(); next > now) {
     step.pause = std::min(now + step.pause, next) - now;
-  } else if (step.command.empty()) {
-    step.command = expire_fields_command(now);
+  } else if (step.command.empty() || now.micros() % 5 == 1) {
+    // Fields get a fifth of the turns during an eviction, which in a full cache never ends.
+    if (std::string command = expire_fields_command(now); !command.empty()) {
+      step.command = std::move(command);
+    }
   }
   if (step.command.empty() && rows_.has_garbage()) {
     kv::encode(Command(Sweep{sweep_items}), step.command);

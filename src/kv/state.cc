@@ -163,11 +163,21 @@ Stamp State::next_due() const {
 
 // Expiry comes first, because it has a deadline and the other background work has none. But in a
 // busy cache some key is always due, so expiry may be delayed a little in favour of eviction.
+//
+// A group has only one due command in flight, so a strict priority would let a steady stream of
+// expiring keys or fields starve all other work. Therefore the microseconds of the time, which are
+// in effect random, give half of the turns to work of a lower priority.
 DueStep State::due_step(Stamp now, const Heard& heard) const {
   constexpr Duration kExpiryDelayMax = Duration::millis(50);
   const Stamp expiry = keys_.next_expiry();
   DueStep step;
-  if (expiry > now || (expiry > now - kExpiryDelayMax && redis_->is_eviction_due())) {
+  const int64_t turn = now.micros() % 8;
+  if (turn == 7 && rows_.has_garbage()) {
+    kv::encode(kv::Command(Sweep{cleanup_items_}), step.command);
+  } else if (turn == 6 && keyspace_commands_.has_work()) {
+    kv::encode(kv::Command(Cleanup{cleanup_items_}), step.command);
+  } else if (turn >= 4 || expiry > now ||
+             (expiry > now - kExpiryDelayMax && redis_->is_eviction_due())) {
     step = redis_->due_step(now, heard, cleanup_items_);
   }
   if (step.command.empty() && expiry <= now) {
