@@ -129,17 +129,37 @@ void Hash::for_each_stored(const WriteMember& visit) {
   }
 }
 
-void Hash::visit_at(uint64_t rank, const WriteMember& visit) {
-  if (has_expired_fields()) {
-    if (live_ranks_.empty()) {
-      call().allocate(count * sizeof(uint64_t));
-      uint64_t stored = 0;
-      for_each_stored([&](std::string_view name, std::string_view) {
-        live_ranks_.insert(live_ranks_.end(), has_expired(name) ? 0 : 1, stored++);
-      });
+// The work depends on the number of expired fields, because a large hash with steady expiry nearly
+// always has a few.
+void Hash::find_gaps() {
+  call().allocate((count - size()) * sizeof(uint64_t));
+  if (is_small_) {
+    uint64_t rank = 0;
+    for_each_stored([&](std::string_view name, std::string_view) {
+      gaps_.insert(gaps_.end(), has_expired(name) ? 1 : 0, rank++);
+    });
+  } else {
+    for (Rows::Cursor at = rows(kExpiryOrderTag).first();
+         at.valid() && time_in(at.name()) <= call().now(); at.next()) {
+      gaps_.push_back(rows(kMemberTag).rank(member_row(at.name().substr(sizeof(uint64_t)))));
+      std::ranges::push_heap(gaps_);
     }
-    rank = live_ranks_[rank];
+    // Unlike std::sort, a heapsort can yield between its steps.
+    for (auto end = gaps_.end(); end != gaps_.begin(); --end) {
+      call().maybe_yield(1);
+      std::pop_heap(gaps_.begin(), end);
+    }
   }
+  for (size_t earlier = 0; earlier < gaps_.size(); ++earlier) {
+    gaps_[earlier] -= earlier;
+  }
+}
+
+void Hash::visit_at(uint64_t rank, const WriteMember& visit) {
+  if (has_expired_fields() && gaps_.empty()) {
+    find_gaps();
+  }
+  rank += static_cast<uint64_t>(std::ranges::upper_bound(gaps_, rank) - gaps_.begin());
   if (!is_small_) {
     const Rows::Cursor at = rows(kMemberTag).at_rank(rank);
     return visit(member_of(at.name()), at.value());

@@ -62,11 +62,13 @@ class Hash : public Collection {
   bool put_stored(std::string_view name, std::string_view value);
   bool erase_stored(std::string_view name);
   void for_each_stored(const WriteMember& visit);
+  void find_gaps();
   void encode_fields() override;
 
   bool is_small_;
   bool has_changed_ttls_ = false;
-  std::vector<uint64_t> live_ranks_;  // for visit_at(), if some fields have expired
+  // For visit_at(): the number of live fields before each expired field, in ascending order.
+  std::vector<uint64_t> gaps_;
 };
 
 }  // namespace quorate::redis::plain

@@ -56,6 +56,29 @@ TEST_P(FieldTtls, an_expired_field_is_missing_before_it_is_removed) {
   EXPECT_EQ(state().next_due(), Stamp::never());
 }
 
+TEST_P(FieldTtls, random_fields_skip_each_expired_field) {
+  rig_("hset h c 3 d 4 e 5");
+  rig_("hpexpire h 1 fields 7 a c d f0 f7 f99 f199");
+  pass(1);
+  EXPECT_EQ(rig_("hrandfield h 1000"), rig_("hkeys h"));
+}
+
+TEST_P(FieldTtls, steady_expiry_does_not_starve_other_background_work) {
+  for (const std::string_view steady : {"set k# v px 1", "hsetex g px 1 fields 1 f# v"}) {
+    const uint64_t bytes = state().table().bytes();
+    rig_("copy h deleted");
+    rig_("del deleted");
+    rig_("hsetex brief px 1 fields 1 a 1");
+    for (int turn = 0; turn < 40; ++turn) {
+      rig_(std::string(steady).replace(steady.find('#'), 1, std::to_string(turn)));
+      rig_.now = rig_.now + Duration::micros(2'001);
+      rig_.apply(state().due_command(rig_.now));
+    }
+    EXPECT_EQ(rig_("exists brief"), ":0") << steady;
+    EXPECT_LT(state().table().bytes(), bytes + 1'000) << steady;
+  }
+}
+
 TEST_P(FieldTtls, a_hash_without_ttls_has_its_former_size_again) {
   const uint64_t bytes = state().usage().bytes;
   rig_("hexpire h 10 fields 2 a b");
