@@ -73,6 +73,32 @@ def test_what_only_quorate_has_is_a_difference_until_a_mirror_deletes_it(ours, t
         assert list(everything(port)) == [(0, b"other")]
 
 
+def test_a_database_is_not_imported_into_itself(ours):
+    port = ours.nodes[1].resp
+    send(port, "RPUSH jobs a b")
+    done = run(ours, "kv", "import", f"redis://127.0.0.1:{port}", "--mirror")
+    assert done.returncode != 0 and b"refers to the target" in done.stderr, done
+    done = run(ours, "kv", "import", f"redis://127.0.0.1:{port}/0", "--keyspace", "db1")
+    assert done.returncode == 0 and list(everything(port)) == [(0, b"jobs"), (1, b"jobs")], done
+
+
+def test_the_mirror_of_one_database_keeps_the_libraries_of_the_keyspace(ours, tmp_path):
+    send(ours.nodes[1].resp, ("FUNCTION", "LOAD", LIBRARY))
+    with real_redis(tmp_path) as old:
+        done = run(ours, "kv", "import", f"redis://127.0.0.1:{old}", "--keyspace", "db3",
+                   "--mirror")
+    assert done.returncode == 0 and send(ours.nodes[1].resp, "FUNCTION LIST") != [[]], done
+
+
+def test_a_key_that_quorate_drops_after_its_comparison_is_a_difference(ours, tmp_path):
+    with real_redis(tmp_path) as old:
+        send(old, "MSET kept 1 evicted 1", "SELECT 1", "SET other 1")
+        with following(ours, old) as finish:
+            send(ours.nodes[1].resp, "DEL evicted")
+            code, said = finish()
+    assert code == 1 and "'evicted'" in said and "'kept'" not in said, said
+
+
 def test_all_databases_move_into_one_keyspace(ours, tmp_path):
     assert run(ours, "keyspace", "create", "shop").returncode == 0
     with real_redis(tmp_path) as old:

@@ -7,6 +7,8 @@
 #include <boost/json/serialize.hpp>
 #include <csignal>
 #include <cstdlib>
+#include <iterator>
+#include <random>
 #include <set>
 #include <sstream>
 #include <thread>
@@ -14,6 +16,7 @@
 #include "base/hash.h"
 #include "base/text.h"
 #include "cli/files.h"
+#include "cli/requests.h"
 #include "cli/table.h"
 #include "kv/api/cli.h"
 #include "kv/api/cli_copy.h"
@@ -75,6 +78,7 @@ class RedisImport {
     const std::string authority = session_.arguments().value("--redis-authority").value_or("");
     RETURN_IF_ERROR(url ? source_.connect(*url, authority) : file_server_.start(path, source_));
     RETURN_IF_ERROR(choose_databases(url ? url->db : std::nullopt));
+    RETURN_IF_ERROR(is_from_quorate_ ? check_distinct(databases_.front()) : Status::success());
     RETURN_IF_ERROR(follows_ ? changes_.start(*url, authority) : Status::success());
     swaps_ = count_swaps();
     for (Database& database : databases_) {
@@ -116,6 +120,7 @@ class RedisImport {
     const Result<ReplyTree> info = source_.ask({"INFO"});
     RETURN_IF_ERROR(info);
     const bool is_cluster = info->text.find("cluster_enabled:1") != std::string::npos;
+    is_from_quorate_ = info->text.find("quorate_version:") != std::string::npos;
     slots_.set();
     RETURN_IF_ERROR(is_cluster ? read_slots() : Status::success());
     const std::optional<std::string> keyspace = session_.arguments().value("--keyspace");
@@ -135,6 +140,26 @@ class RedisImport {
     }
     databases_.front().is_in_source = true;
     return note_used_databases();
+  }
+
+  // Copying a database onto itself would delete each collection while it is being read. Addresses
+  // and home keyspaces hide what a URL refers to, so this looks for a key that it has just written.
+  Status check_distinct(const Database& database) {
+    const std::string probe = "quorate-import-probe:" + std::to_string(std::random_device()());
+    KeyspacePeer target(session_, database.keyspace);
+    RETURN_IF_ERROR(select(database));
+    RETURN_IF_ERROR(target.ask({"SET", probe, "", "EX", "600"}));
+    const Result<ReplyTree> found = source_.ask({"EXISTS", probe});
+    const Result<ReplyTree> removed = target.ask({"DEL", probe});
+    RETURN_IF_ERROR(found);
+    RETURN_IF_ERROR(removed);
+    if (found->number != 0) {
+      return Status(Code::kInvalidArgument,
+                    "the URL refers to the target of the import, so nothing was copied");
+    }
+    return removed->number == 1 ? Status::success()
+                                : Status(Code::kResourceExhausted,
+                                         database.keyspace + " evicts keys, so nothing was copied");
   }
 
   // One master of a Redis Cluster has only the keys of its own slots. The keys of other slots in
@@ -257,7 +282,9 @@ class RedisImport {
         return exists("the library " + shown(name));
       }
     }
-    if (!overwrites && follows_ && covers_server_ && !ours->empty()) {
+    // The libraries of a keyspace may come from several servers if only one database is imported.
+    const bool covers_keyspace = databases_.size() > 1;
+    if (!overwrites && follows_ && covers_keyspace && !ours->empty()) {
       return exists("the library " + shown(ours->begin()->first));
     }
     library_failures_.clear();
@@ -268,11 +295,10 @@ class RedisImport {
       }
       return status.ok();
     };
-    // The libraries of a keyspace may come from several servers if only one database is imported.
     for (const auto& [name, code] : *ours) {
-      if (covers_server_ && !theirs->contains(name) && deletes()) {
+      if (covers_keyspace && !theirs->contains(name) && deletes()) {
         change(name, {"FUNCTION", "DELETE", name});
-      } else if (covers_server_ && !theirs->contains(name)) {
+      } else if (covers_keyspace && !theirs->contains(name)) {
         library_failures_.emplace(name, "it exists only in Quorate");
       }
     }
@@ -427,7 +453,34 @@ class RedisImport {
     }
     RETURN_IF_ERROR(copy_functions(true));
     RETURN_IF_ERROR(run_round(Round::kLast));
-    return run_round(Round::kVerdict);
+    RETURN_IF_ERROR(run_round(Round::kVerdict));
+    for (Database& database : databases_) {
+      RETURN_IF_ERROR(database.is_used && database.is_in_source ? list_unmatched(database)
+                                                                : Status());
+    }
+    return each_batch("comparing", &RedisImport::compare);
+  }
+
+  // Lists the keys that only one side has, because Quorate may have evicted a key since it was
+  // compared. The writers are waiting, so the names are only read if the numbers of keys differ.
+  Status list_unmatched(Database& database) {
+    RETURN_IF_ERROR(select(database));
+    const Result<client::Answer> stats =
+        session_.call({.target = "/v1/kv:stats?keyspace=" + percent_encode(database.keyspace)});
+    RETURN_IF_ERROR(stats);
+    const Result<ReplyTree> size = source_.ask({"DBSIZE"});
+    if (size.ok() && slots_.all() &&
+        get_number(object_of(stats), "keys") == static_cast<uint64_t>(size->number)) {
+      return Status::success();
+    }
+    RETURN_IF_ERROR(list_source(database));
+    Strings theirs = std::exchange(database.keys, {});
+    RETURN_IF_ERROR(list_target(database));
+    Strings ours = std::exchange(database.keys, {});
+    std::ranges::sort(theirs);
+    std::ranges::sort(ours);
+    std::ranges::set_symmetric_difference(theirs, ours, std::back_inserter(database.keys));
+    return Status::success();
   }
 
   Status run_round(Round round) {
@@ -502,7 +555,8 @@ class RedisImport {
   RedisPeer source_;
   RedisChanges changes_;
   bool covers_server_ = false;  // the URL names no database
-  std::bitset<kSlots> slots_;   // those whose keys the source has
+  bool is_from_quorate_ = false;
+  std::bitset<kSlots> slots_;  // those whose keys the source has
   std::vector<Database> databases_;
   Failures library_failures_;
   std::string swaps_;
