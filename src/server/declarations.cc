@@ -129,6 +129,10 @@ Result<Declarations::User> read_user(const std::string& name, const SectionKeys&
     return invalid("'deny' must be a list of categories: dangerous");
   }
   const std::string scope = keys.contains("keyspace") ? keys.at("keyspace").values[0] : "";
+  // Without this check, an unset variable of a template would grant access to everything.
+  if (keys.contains("keyspace") && (scope.empty() || kv::database_named(scope) != 0)) {
+    return invalid("'keyspace' must not be empty or name a database");
+  }
   Declarations::User user{name, *password};
   for (const std::string& text : keys.at("grants").values) {
     const Result<meta::Grant> grant = cli::parse_grant(text, scope);

@@ -9,9 +9,11 @@ namespace quorate::server {
 namespace {
 
 constexpr size_t kRememberedMax = 10'000;
-// The maximum number of concurrent password checks for one client address. An attacker who guesses
-// passwords thus delays only the logins from its own address.
-constexpr int64_t kChecksPerAddress = 8;
+// The maximum numbers of concurrent password checks for one client address, and for one user at
+// that address. An attacker who guesses passwords thus cannot fill the queue for other addresses.
+// Behind a load balancer, all users share an address, and log in at once when a node has failed.
+constexpr int64_t kChecksPerAddress = PasswordWorker::kQueueMax / 2;
+constexpr int64_t kChecksPerUser = 4;
 
 // A dummy hash for unknown users, so that the response time does not reveal which users exist.
 constexpr std::string_view kNobodysHash =
@@ -186,11 +188,14 @@ void NodeGate::admit_user(const listener::Credentials& credentials, std::string_
     return;
   }
   const std::string address(peer.substr(0, peer.rfind(':')));
-  const auto others = std::count_if(checks_.begin(), checks_.end(), [&address](const auto& check) {
-    return check.second.address == address;
-  });
+  int64_t of_address = 0;
+  int64_t of_user = 0;
+  for (const auto& [its_fingerprint, check] : checks_) {
+    of_address += check.address == address ? 1 : 0;
+    of_user += check.address == address && check.user == credentials.user ? 1 : 0;
+  }
   const bool taken =
-      others < kChecksPerAddress &&
+      of_address < kChecksPerAddress && of_user < kChecksPerUser &&
       parts_.passwords.check(credentials.secret, hash,
                              [this, hash, fingerprint, user = credentials.user](bool matches) {
                                // Look the user up again: it may have been deleted, or got a new
@@ -212,6 +217,7 @@ void NodeGate::admit_user(const listener::Credentials& credentials, std::string_
   }
   Check& check = checks_[fingerprint];
   check.address = address;
+  check.user = credentials.user;
   check.waiting.push_back(std::move(done));
 }
 

@@ -87,6 +87,7 @@ class NodeGate final : public listener::Gate {
   // Password checks in progress, by fingerprint. Clients with the same credentials share one check.
   struct Check {
     std::string address;
+    std::string user;
     std::vector<Admitted> waiting;
   };
   std::unordered_map<std::string, Check> checks_;
