@@ -27,6 +27,19 @@ constexpr char kNoRoom[] =
 constexpr char kCannotBlock[] =
     "ERR a command after ONCE, FENCE or READ cannot wait for data; use a non-blocking command";
 
+// Runs a handler that replies at once. Some can be slow, such as COMMAND DOCS.
+void run_timed(Client& client, const Row& row, Arguments arguments, Reply& reply) {
+  if ((row.flags & (kFast | kNoAuth | kAdmin)) != 0) {
+    return row.action.run(client, arguments, reply);
+  }
+  Context& context = client.context();
+  const Instant begun = context.clock.now();
+  row.action.run(client, arguments, reply);
+  if (const Duration time = context.clock.now() - begun; time >= context.slow_after) {
+    context.slow_log.add(client, time, arguments);
+  }
+}
+
 }  // namespace
 
 Client::Client(Context& context, Connection& connection)
@@ -145,8 +158,8 @@ Session::Taken Client::dispatch(Table::Entry& entry, Arguments arguments) {
       [[fallthrough]];
     case Routing::kPipeline: return send(entry, arguments, route);
     case Routing::kImmediate:
-      connection_.reply_in_order(&entry.stats,
-                                 [&](Reply& reply) { action.run(*this, arguments, reply); });
+      connection_.reply_in_order(
+          &entry.stats, [&](Reply& reply) { run_timed(*this, *entry.row, arguments, reply); });
       break;
     case Routing::kExclusive: action.start(*this, arguments, begin(Order::kExclusive)); break;
     case Routing::kBlocking:
@@ -211,6 +224,12 @@ bool Client::must_wait_for_pause(const Row& row) {
   }
   if (connection_.in_flight() == 0) {
     context_.pause.finish_at_end(connection_, connection_.begin(nullptr));
+    // As in Redis, the held command of a client that has left never runs.
+    begin_wait([this] {
+      if (!connection_.is_closed()) {
+        context_.timer.defer([owner = connection_.shared_from_this()] { owner->close(); });
+      }
+    });
   }
   return true;
 }

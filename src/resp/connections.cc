@@ -71,6 +71,16 @@ void write_auth_result(const Status& status, Reply& reply) {
   }
 }
 
+// A login can enter another keyspace, in which the user may have no right to the watched keys.
+void log_in_unless_watching(Client& client, const listener::Credentials& credentials,
+                            Scope::Done done) {
+  if (client.transaction().watched() != 0) {
+    return done(
+        Status(Code::kInvalidArgument, "a connection must not log in while it watches keys"));
+  }
+  client.scope().log_in(credentials, std::move(done));
+}
+
 void start_auth(Client& client, Arguments arguments, Ticket ticket) {
   const Place place = place_of(client, ticket);
   const bool has_user = arguments.size() == 3;
@@ -78,9 +88,10 @@ void start_auth(Client& client, Arguments arguments, Ticket ticket) {
   if (arguments.size() > 3) {
     place.fail(kSyntaxError);
   } else if (client.context().gate != nullptr) {
-    client.scope().log_in(credentials_of(user, arguments.back()), [place](const Status& status) {
-      place.finish([&](Reply& reply) { write_auth_result(status, reply); });
-    });
+    log_in_unless_watching(client, credentials_of(user, arguments.back()),
+                           [place](const Status& status) {
+                             place.finish([&](Reply& reply) { write_auth_result(status, reply); });
+                           });
   } else if (user != "default") {
     place.fail(kWrongPass);
   } else if (!has_user) {
@@ -194,14 +205,14 @@ void start_hello(Client& client, Arguments arguments, Ticket ticket) {
     greet(client, hello, ticket);
     return;
   }
-  client.scope().log_in(credentials_of(hello.user, hello.secret),
-                        [hello, place = place_of(client, ticket)](const Status& status) {
-                          if (status.ok()) {
-                            greet(place.client(), hello, place.ticket);
-                          } else {
-                            place.finish([&](Reply& reply) { write_auth_result(status, reply); });
-                          }
-                        });
+  log_in_unless_watching(client, credentials_of(hello.user, hello.secret),
+                         [hello, place = place_of(client, ticket)](const Status& status) {
+                           if (status.ok()) {
+                             greet(place.client(), hello, place.ticket);
+                           } else {
+                             place.finish([&](Reply& reply) { write_auth_result(status, reply); });
+                           }
+                         });
 }
 
 // ---- CLIENT -------------------------------------------------------------------------------------

@@ -149,7 +149,7 @@ void Monitors::feed(Client& sender, const Table::Entry& entry, Arguments argumen
     if (!may_inspect(scope) || connection.output_bytes() > kMonitorOutputBytesMax) {
       // Closing the connection now would change the map during the loop.
       sender.context().timer.defer([owner = connection.shared_from_this()] { owner->close(); });
-    } else if (scope.keyspace() == sender.keyspace() &&
+    } else if (!scope.is_checking() && scope.keyspace() == sender.keyspace() &&
                (scope.administers() || is_within_keyspace(entry))) {
       if (line.empty()) {
         line = monitor_line(sender, *entry.row, arguments);
@@ -178,7 +178,11 @@ void ClientPause::set(Duration time, bool holds_reads) {
   }
   end_ = {};
   for (const auto& [weak, ticket] : std::exchange(waiting_, {})) {
-    if (const std::shared_ptr<Connection> connection = weak.lock()) {
+    if (const std::shared_ptr<Connection> connection = weak.lock();
+        connection != nullptr && !connection->is_closed()) {
+      Client& client = client_of(*connection);
+      client.end_wait();
+      client.scope().recheck(backend_.clock.now());  // the user may have changed during the pause
       connection->finish(ticket, [](Reply&) {});
     }
   }

@@ -88,6 +88,11 @@ void Scope::recheck(Instant now) {
         if (login == logins_ && admitted.status().code() != Code::kUnavailable) {
           set_caller(admitted.ok() ? *admitted : nullptr);
         }
+        // The password may be right, but the node was too busy to check it. Connection pools log
+        // in again after a disconnection, but not after NOAUTH.
+        if (login == logins_ && admitted.status().code() == Code::kResourceExhausted) {
+          backend_.timer.defer([owner] { owner->close(); });
+        }
         for (UniqueFunction<void()>& then : std::exchange(waiting_for_check_, {})) {
           then();
         }
