@@ -8,6 +8,8 @@
 
 #include "base/codec.h"
 #include "base/hash.h"
+#include "base/text.h"
+#include "http/json.h"
 #include "server/config.h"
 #include "server/console/sample.h"
 
@@ -27,6 +29,30 @@ resp::NodeView view_of(const meta::Node& node, const std::string& served_at, boo
   const Result<Address> peers = parse_address(node.addresses.raft);
   view.peer_port = peers.ok() ? peers->port : 0;
   return view;
+}
+
+std::string slowest_as_json(resp::SlowLog& log) {
+  constexpr size_t kSlowestMax = 20;
+  std::vector<const resp::SlowLog::Entry*> slowest;
+  for (const resp::SlowLog::Entry& entry : log.entries()) {
+    slowest.push_back(&entry);
+  }
+  std::ranges::sort(slowest, [](auto* left, auto* right) { return left->time > right->time; });
+  slowest.resize(std::min(slowest.size(), kSlowestMax));
+  std::string text;
+  http::JsonWriter json(text);
+  json.begin_array();
+  for (const resp::SlowLog::Entry* const entry : slowest) {
+    json.begin_object().field("id", entry->id).field("at_ms", entry->at.millis());
+    json.field("duration_us", entry->time.micros()).field("keyspace_id", entry->keyspace.value());
+    json.field("client", std::string_view(entry->peer)).key("words").begin_array();
+    for (const std::string& word : entry->words) {
+      json.text(is_utf8(word) ? word : percent_encode(word));
+    }
+    json.end_array().end_object();
+  }
+  json.end_array();
+  return text;
 }
 
 }  // namespace
@@ -165,6 +191,7 @@ std::string RespTopology::answer(resp::Frontend& frontend, std::string_view ques
     case kAsksForClients: return frontend.list_clients();
     case kAsksForCursor: return frontend.find_cursor(reader.u64());
     case kAsksForSentinel: return sentinel_;
+    case kAsksForSlowLog: return slowest_as_json(frontend.context().slow_log);
     default: break;
   }
   const uint64_t millis = reader.varint();

@@ -26,7 +26,7 @@ const rowsMax = 5000
 const separator = /[/:]/
 
 /** "user:" of "user:7" below "". */
-function folderOf(name: string, prefix: string): string | null {
+export function folderOf(name: string, prefix: string): string | null {
   const at = name.slice(prefix.length).search(separator)
   return at < 0 || prefix.length + at + 1 === name.length ? null : name.slice(0, prefix.length + at + 1)
 }
@@ -58,7 +58,7 @@ export async function more(level: Level, prefix: string, keyspace: string, flat:
 }
 
 /** The key that comes first behind this one. */
-const after = (item: Coded) => new Uint8Array([...bytesOf(nameOf(item)), 0])
+export const after = (item: Coded) => new Uint8Array([...bytesOf(nameOf(item)), 0])
 
 const members = new WeakMap<Row, Item>()
 

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Each view and action of the page, in a real browser, against a cluster of three nodes.
 import assert from 'node:assert/strict'
+import { execFileSync } from 'node:child_process'
 import { after, afterEach, before, test } from 'node:test'
 import { gzipSync } from 'node:zlib'
 import { eventually, isSoak, openPage, pause, startBrowser, startCluster } from './cluster.js'
@@ -221,6 +222,28 @@ test('keys: each type of Redis, page by page, in another database', async () => 
   assert.ok(await button('Next').isDisabled())
   await button('Previous').click()
   await page.getByText('1 to 100 of 150').waitFor()
+})
+
+test('keys: the slowest commands of all nodes, the hottest and largest keys, and memory by prefix', async () => {
+  const redis = (...lines) => execFileSync('redis-cli', ['-p', cluster.nodes[2].resp, '-n', 3], { input: lines.join('\n') })
+  const first = (name) => page.getByRole('table', { name }).locator('tbody tr').first()
+  const carts = Array.from({ length: 1200 }, (_, i) => `cart:{a}${1000 + i} 12345678`)
+  redis(`MSET ${carts.join(' ')}`, 'SETRANGE page:big:1 9989 x', 'INCR visits', 'INCR visits')
+  redis('CONFIG SET slowlog-log-slower-than 0', 'SLOWLOG RESET', 'SET page:home "\\xff"', 'CONFIG SET slowlog-log-slower-than 10000')
+  await open('/ui/keys/db3?usage=1')
+  await row('SET page:home %FF').getByText('node 3').waitFor()
+  await page.getByText('1,203 keys in db3').waitFor()
+  assert.match(await words(first('Memory by prefix')), /cart: 1,200 /)
+  assert.match(await words(first('Largest keys')), /page:big:1 string/)
+  assert.match(await words(first('Hottest keys')), /visits 2/)
+  await page.getByRole('link', { name: 'page:', exact: true }).click()
+  await first('Memory by prefix').getByText('page:big:').waitFor()
+  redis('CONFIG SET maxmemory-policy allkeys-lfu', ...Array(200).fill('APPEND page:home x'))
+  await open('/ui/keys/db3?usage=1')
+  await page.getByText('1,203 keys in db3').waitFor()
+  await page.getByRole('columnheader', { name: 'Frequency' }).waitFor()
+  assert.match(await words(first('Hottest keys')), /page:home/)
+  redis('CONFIG SET maxmemory-policy noeviction', 'FLUSHDB')
 })
 
 test('keys: put one, and delete all with a prefix', async () => {

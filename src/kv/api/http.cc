@@ -911,7 +911,7 @@ constexpr std::string_view kCopyingCommands =
     ",del,exists,get,hscan,hset,lrange,rpush,sadd,set,sscan,time,type,pttl,xadd,xclaim,xdel,xgroup,"
     "xinfo,xrange,xsetid,xtrim,zadd,zrange,xpending,pexpire,pexpireat,pexpiretime,persist,rename,"
     "renamenx,hpexpireat,hpexpiretime,function list,function load,function delete,script load,"
-    "config set,";
+    "config set,object freq,";
 
 bool is_for_copying(redis::Arguments words) {
   const std::string name = lower_case(words[0]);

@@ -2,8 +2,11 @@
 #include "server/console/console.h"
 
 #include <algorithm>
+#include <memory>
 #include <utility>
 
+#include "http/arguments.h"
+#include "http/json.h"
 #include "server/console/services.h"
 #include "server/console/transfer.h"
 #include "server/node_caches.h"
@@ -22,6 +25,18 @@ constexpr size_t kEventsAtOnce = 100;
 constexpr size_t kPeersAskedOften = 16;
 constexpr int64_t kRarely = 3;
 
+constexpr http::RouteText kSlowLogText = {
+    .method = http::Method::kGet,
+    .pattern = "/cluster/slowlog",
+    .group = "Cluster",
+    .summary =
+        "List the 20 slowest commands in the Redis SLOWLOG of each live node. A node that "
+        "does not respond has no field commands. Words that are not UTF-8 are percent-encoded.",
+    .answer_example =
+        R"({"nodes":[{"node":1,"commands":[{"id":7,"at_ms":1700000000000,)"
+        R"("duration_us":12000,"keyspace_id":0,"client":"10.0.0.5:41000","words":["KEYS","*"]}]}]})",
+    .access = http::Access::kAdmin};
+
 }  // namespace
 
 Console::Console(const Sampler::Parts& parts, env::Timer& timer, http::Admin& admin,
@@ -36,6 +51,49 @@ Console::Console(const Sampler::Parts& parts, env::Timer& timer, http::Admin& ad
   parts_.node.requests().set_answerer(
       [this](std::string_view question) { return answer(question); });
   run_at({}, &Console::sample);
+}
+
+void Console::bind(http::Router& router) {
+  live_.bind(router);
+  busy_locks_.bind(router);
+  router.add(kSlowLogText, [this](const http::Request& request, const http::Responder& responder) {
+    if (const Status status = http::check_query(request, kSlowLogText.parameters); !status.ok()) {
+      responder.fail(status);
+    } else {
+      list_slow_commands(responder);
+    }
+  });
+}
+
+void Console::list_slow_commands(const http::Responder& responder) {
+  const std::vector<NodeId> peers = live_peers(admin_.status());
+  const auto logs = std::make_shared<std::map<NodeId, std::string>>();
+  const auto add = [logs, responder, nodes = peers.size() + 1](NodeId from, std::string_view text) {
+    logs->emplace(from, text);
+    if (logs->size() < nodes) {
+      return;
+    }
+    std::string body;
+    http::JsonWriter json(body);
+    json.begin_object().key("nodes").begin_array();
+    for (const auto& [node, commands] : *logs) {
+      json.begin_object().field("node", node.value());
+      if (commands.starts_with('[')) {  // an older release responds with its sample
+        json.key("commands").raw(commands);
+      }
+      json.end_object();
+    }
+    json.end_array().end_object();
+    responder.send({.body = body + "\n"});
+  };
+  const std::string question(1, static_cast<char>(kAsksForSlowLog));
+  add(parts_.node.id(), answer(question));
+  for (const NodeId peer : peers) {
+    parts_.node.requests().ask(peer, question, kSecond,
+                               [add, peer](const Status& status, std::string_view text) {
+                                 add(peer, status.ok() ? text : "");
+                               });
+  }
 }
 
 // Schedules `step` for the next time that the wall clock is `after_the_second` past a full second.
@@ -86,6 +144,9 @@ std::string Console::answer(std::string_view question) const {
       question.starts_with(static_cast<char>(kAsksForSentinel)) ||
       question.starts_with(static_cast<char>(kAsksForPause))) {
     return redis_ ? redis_(question) : "";
+  }
+  if (question.starts_with(static_cast<char>(kAsksForSlowLog))) {
+    return redis_ ? redis_(question) : "[]";
   }
   if (question.starts_with(static_cast<char>(kAsksForBackup))) {
     return backups_ ? backups_(question) : "";

@@ -43,16 +43,14 @@ class Console {
     backups_ = std::move(backups);
   }
   // Adds the console's routes to `router`.
-  void bind(http::Router& router) {
-    live_.bind(router);
-    busy_locks_.bind(router);
-  }
+  void bind(http::Router& router);
 
  private:
   void sample();
   void ask();
   void publish();
   [[nodiscard]] std::string answer(std::string_view question) const;
+  void list_slow_commands(const http::Responder& responder);
   void handle_sample(NodeSample sample);
   void find_events(const http::ClusterStatus& status);
   void send_changes(const http::ClusterStatus& status);

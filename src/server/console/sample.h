@@ -63,7 +63,8 @@ inline constexpr uint8_t kAsksForCursor = 7;    // a SCAN cursor (u64); returns 
 inline constexpr uint8_t kAsksForSentinel = 8;  // returns the address of the Sentinel port
 // CLIENT PAUSE: the milliseconds (varint), and whether reads wait too (u8). Returns this kind.
 inline constexpr uint8_t kAsksForPause = 9;
-inline constexpr uint8_t kAsksForBackup = 10;  // server/backup/backups.h
+inline constexpr uint8_t kAsksForBackup = 10;   // server/backup/backups.h
+inline constexpr uint8_t kAsksForSlowLog = 11;  // returns a JSON array
 // Kind 4 is kAsksForCache (server/node_caches.h).
 
 struct SampleQuestion {

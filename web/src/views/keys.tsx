@@ -11,6 +11,7 @@ import { Nothing, Refused } from '../parts/empty'
 import { useFetched } from '../parts/fetched'
 import { Page, Warn } from '../parts/page'
 import { Filter, Table, type Column } from '../parts/table'
+import { Usage } from '../parts/usage'
 import { go, link, route } from '../router'
 import { keyspaceFlag } from '../commands'
 import { quoted } from '../format'
@@ -55,6 +56,12 @@ function useLevel(prefix: string, keyspace: string, flat: boolean, turn: number)
 
 export default function Keys() {
   const { name, query } = route.value
+  const prefix = query.get('prefix') ?? ''
+  return query.has('usage') ? <Usage key={`${name}/${prefix}`} keyspace={name || 'default'} prefix={prefix} /> : <Tree />
+}
+
+function Tree() {
+  const { name, query } = route.value
   const keyspace = name || 'default'
   const prefix = query.get('prefix') ?? ''
   const selected = query.get('key')
@@ -78,6 +85,7 @@ export default function Keys() {
       command={selected ? `quorate kv get ${quoted(selected)}${flag}` : `quorate kv scan${prefix ? ` ${quoted(prefix)}` : ''}${flag}`}
       aside={
         <>
+          <a href={link('keys', keyspace, { prefix, usage: '1' })}>Usage</a>
           <Act of={newKey(keyspace, prefix, again)} disabled={notWritten || undefined} />
           {(spaces?.keyspaces.length ?? 0) > 1 && (
             <label>
