@@ -306,16 +306,18 @@ def test_an_archive_keeps_its_period_and_removes_what_is_older(source, directory
 
 def test_an_intact_base_is_not_removed_in_favour_of_a_damaged_one(source, directory, tmp_path):
     archive = tmp_path / "archive"
-    run(source, "kv", "put", "a", "1")
+    value = os.urandom(500_000).hex()  # so that the damage is in data, which a start does not read
+    with http_to(source) as http:
+        write(http, "PUT", "/v1/kv/a", content=value)
     for _ in range(2):
         catch_up(source, archive, "--base-every", "1s")
         time.sleep(1.1)
     newest = max(archive.glob("base-*"))
     damaged = bytearray(newest.read_bytes())
-    damaged[-40] ^= 1
+    damaged[len(damaged) // 2] ^= 1
     newest.write_bytes(damaged)
     assert "damaged" in catch_up(source, archive, "--keep", "1s")
-    assert restored(f"{directory}/target", archive)["default"]["a"] == ("1", True)
+    assert restored(f"{directory}/target", archive)["default"]["a"] == (value, True)
 
 
 def test_the_largest_values_are_archived(source, directory, tmp_path):
