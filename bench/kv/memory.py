@@ -200,8 +200,9 @@ def fill_one_node(gigabytes):
             count += 200_000
         print(f"{count} keys; resident: {settled_bytes(node) / 1e9:.2f} GB", flush=True)
         # A backup makes the node write a snapshot.
-        backup = [BINARY, "backup", "/dev/null", "--node", f"127.0.0.1:{node.http}"]
-        pauses = pauses_during(node.resp, lambda: subprocess.run(backup, check=False))
+        with subprocess.Popen([BINARY, "backup", "/dev/null", "--node",
+                               f"127.0.0.1:{node.http}"]) as backup:
+            pauses = pauses_during(node.resp, backup.wait)
         print(f"a bystander's writes during a snapshot: p99 {pauses[len(pauses) * 99 // 100]:.3f} "
               f"s, longest {pauses[-1]:.3f} s", flush=True)
         node.kill()
@@ -211,6 +212,7 @@ def fill_one_node(gigabytes):
         print(f"restart: {time.monotonic() - begun:.0f} s, {processor_seconds(node):.0f} s of "
               f"processor time; resident: {settled_bytes(node) / 1e9:.2f} GB")
         assert connect(node.resp).dbsize() == count + 1
+        assert backup.returncode == 0, "the backup has failed"
 
 
 def main():
