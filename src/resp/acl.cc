@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 // The ACL commands, as far as they map onto our users. Key patterns describe the grants in the
 // connection's keyspace. A rule without an equivalent is refused.
+#include <unistd.h>
+
 #include <algorithm>
 #include <set>
 
@@ -17,6 +19,45 @@ constexpr uint32_t kUsersAtOnce = 100;
 
 void run_acl_whoami(Client& client, Arguments, Reply& reply) {
   reply.bulk(client.caller() == nullptr ? "default" : client.caller()->name());
+}
+
+void run_acl_cat(Client& client, Arguments arguments, Reply& reply) {
+  constexpr std::string_view kCategories[] = {
+      "keyspace", "read",   "write",       "set",        "sortedset", "list",   "hash",
+      "string",   "bitmap", "hyperloglog", "geo",        "stream",    "pubsub", "admin",
+      "fast",     "slow",   "dangerous",   "connection", "scripting"};
+  if (arguments.size() > 3) {
+    reply.error(kSyntaxError);
+  } else if (arguments.size() == 2) {
+    reply.array(std::size(kCategories));
+    std::ranges::for_each(kCategories, [&reply](std::string_view name) { reply.bulk(name); });
+  } else if (std::ranges::any_of(kCategories,
+                                 [&](auto name) { return is_word(arguments[2], name); })) {
+    const std::string_view words[] = {"command", "list", "filterby", "aclcat", arguments[2]};
+    run_command_list(client, words, reply);
+  } else {
+    reply.error("ERR Unknown category '" + std::string(arguments[2].substr(0, 128)) + "'");
+  }
+}
+
+// The random numbers of the Backend are predictable, so a password comes from the kernel.
+void run_acl_genpass(Client&, Arguments arguments, Reply& reply) {
+  constexpr size_t kEntropyBytesMax = 256;  // for one call of getentropy()
+  int64_t bits = 256;
+  if (arguments.size() > 3 || (arguments.size() == 3 && !parse_integer(arguments[2], bits)) ||
+      bits < 1 || bits > 4'096) {
+    return reply.error("ERR ACL GENPASS takes a number of bits from 1 to 4096");
+  }
+  std::string password(static_cast<size_t>(bits + 3) / 4, '0');
+  for (size_t at = 0; at < password.size(); at += kEntropyBytesMax) {
+    if (::getentropy(&password[at], std::min(kEntropyBytesMax, password.size() - at)) != 0) {
+      return reply.error("ERR the system has no source of random numbers");
+    }
+  }
+  for (char& digit : password) {
+    digit = "0123456789abcdef"[digit & 15];
+  }
+  reply.bulk(password);
 }
 
 // Calls `done` with all users, or replies with an error. Without access control, the only user is
@@ -264,7 +305,11 @@ void delete_users(const Place& place, std::vector<std::string> names, int64_t de
 
 void start_acl_deluser(Client& client, Arguments arguments, Ticket ticket) {
   const Place place = place_of(client, ticket);
-  if (admit_user_change(place)) {
+  // Without access control, there is no user but "default".
+  if (client.context().gate == nullptr &&
+      std::ranges::count(arguments, std::string_view("default")) == 0) {
+    place.finish([](Reply& reply) { reply.integer(0); });
+  } else if (admit_user_change(place)) {
     delete_users(place, {arguments.begin() + 2, arguments.end()}, 0);
   }
 }
@@ -272,6 +317,10 @@ void start_acl_deluser(Client& client, Arguments arguments, Ticket ticket) {
 constexpr Row kAclRows[] = {
     {"whoami", 2, kAnyTime, 0, 0, 0, "server", "6.0.0", "Returns the user of this connection.",
      run_acl_whoami},
+    {"cat", -2, kAnyTime, 0, 0, 0, "server", "6.0.0",
+     "Lists the categories, or the commands of one.", run_acl_cat},
+    {"genpass", -2, kAnyTime, 0, 0, 0, "server", "6.0.0", "Returns a random password.",
+     run_acl_genpass},
     {"users", 2, kAnyTime | kAdmin, 0, 0, 0, "server", "6.0.0", "Lists the names of the users.",
      start_acl_list<false>},
     {"list", 2, kAnyTime | kAdmin, 0, 0, 0, "server", "6.0.0",

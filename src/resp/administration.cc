@@ -147,6 +147,8 @@ constexpr Setting kSettings[] = {
     fixed("proto-max-bulk-len", [](Client&) { return std::to_string(limits::kValueBytesMax); }),
     {"save", SettingKind::kFixed},
     ignored("set-max-intset-entries", "512"),
+    ignored("set-max-listpack-entries", "128"),
+    ignored("set-max-listpack-value", "64"),
     {.name = "slowlog-log-slower-than",
      .kind = SettingKind::kNode,
      .value =

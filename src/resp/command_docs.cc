@@ -26,7 +26,11 @@ constexpr FlagName kFlagNames[] = {
 
 // Returns the flags of a key specification: the kind of access (RO, RW, OW for overwrite, RM for
 // remove), and the operation on the value.
-std::vector<std::string_view> uses_of(const Row& row) {
+std::vector<std::string_view> uses_of(const Row& row, bool is_first_key) {
+  if (row.name.ends_with("lmove") || row.name.ends_with("rpoplpush") || row.name == "smove") {
+    return is_first_key ? std::vector<std::string_view>{"RW", "access", "delete"}
+                        : std::vector<std::string_view>{"RW", "insert"};
+  }
   struct Use {
     std::string_view name;
     std::string_view access;
@@ -49,8 +53,8 @@ std::vector<std::string_view> uses_of(const Row& row) {
                                    : std::vector<std::string_view>{"RO", "access"};
 }
 
-void write_uses(const Row& row, Reply& reply) {
-  const std::vector<std::string_view> uses = uses_of(row);
+void write_uses(const Row& row, bool is_first_key, Reply& reply) {
+  const std::vector<std::string_view> uses = uses_of(row, is_first_key);
   reply.set(uses.size());
   for (const std::string_view use : uses) {
     reply.simple(use);
@@ -130,7 +134,7 @@ void write_key_specs(const Row& row, Reply& reply) {
   reply.array(1);
   reply.map(3);
   reply.bulk("flags");
-  write_uses(row, reply);
+  write_uses(row, true, reply);
   reply.bulk("begin_search");
   write_spec("index", {{"index", row.first_key}}, reply);
   reply.bulk("find_keys");
@@ -340,10 +344,10 @@ void run_command_getkeysandflags(Client& client, Arguments arguments, Reply& rep
   if (!keys.empty()) {
     reply.array(keys.size());
   }
-  for (const std::string_view key : keys) {
+  for (const std::string_view& key : keys) {
     reply.array(2);
     reply.bulk(key);
-    write_uses(*row, reply);
+    write_uses(*row, &key == &keys.front(), reply);
   }
 }
 

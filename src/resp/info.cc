@@ -319,12 +319,17 @@ void write_memory_stats(const Facts& facts, Reply& reply) {
     keys += usage.keys;
     bytes += usage.bytes;
   }
-  reply.map(7);
-  reply.field("peak.allocated", std::max(stats.state_bytes_peak, stats.state_bytes));
+  const uint64_t peak = std::max(stats.state_bytes_peak, stats.state_bytes);
+  reply.map(9);
+  reply.field("peak.allocated", peak);
   reply.field("total.allocated", stats.state_bytes);
   reply.field("keys.count", keys);
   reply.field("keys.bytes-per-key", bytes / std::max<uint64_t>(keys, 1));
   reply.field("dataset.bytes", bytes);
+  reply.bulk("dataset.percentage");
+  reply.number(quotient(100 * bytes, std::max<uint64_t>(stats.state_bytes, 1)));
+  reply.bulk("peak.percentage");
+  reply.number(quotient(100 * stats.state_bytes, std::max<uint64_t>(peak, 1)));
   reply.bulk("fragmentation");
   reply.number(quotient(stats.resident_bytes, std::max<uint64_t>(stats.state_bytes, 1)));
   reply.field("fragmentation.bytes",

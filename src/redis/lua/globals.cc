@@ -329,6 +329,8 @@ int open_globals(lua_State* lua) {
       make_strict(lua);
     }
     publish(lua, "redis");
+    lua_getfield(lua, -1, "redis");
+    lua_setfield(lua, -2, "server");  // Valkey's name for it
   }
   add_base(lua);
   add_string(lua);
