@@ -17,7 +17,7 @@ import time
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 sys.path += [str(ROOT / folder) for folder in ("bench", "test/support", "test/redis")]
 
-from cluster import BINARY, Cluster  # noqa: E402
+from cluster import BINARY, WITH_SENTINEL, Cluster  # noqa: E402
 from redis_flows import FRAMEWORKS, Program  # noqa: E402
 from redis_servers import RedisProcess, connect, wait  # noqa: E402
 from results import report_of  # noqa: E402
@@ -78,9 +78,10 @@ def main():
                          *["--quick"] * options.quick)["rows"]
     factor = min(of_set["value"], 1)
     with tempfile.TemporaryDirectory(dir=options.dir.resolve()) as made, \
-            Cluster(pathlib.Path(made, "cluster"), 3, {"cluster.partitions": 1}) as cluster:
+            Cluster(pathlib.Path(made, "cluster"), 3,
+                    {"cluster.partitions": 1, **WITH_SENTINEL}) as cluster:
         redis = RedisProcess(made, ['save ""', "appendonly yes", "appendfsync always"])
-        node = connect(cluster.start().wait_settled().running()[0].resp)
+        node = connect(cluster.start().wait_settled().running()[0].sentinel)
         for name in ("bullmq", "sidekiq"):
             leader = wait(lambda: node.sentinel_master("mymaster")["port"], "there is no leader")
             ours, theirs = compare(name, pathlib.Path(made), [leader, redis.resp], options)
