@@ -6,7 +6,7 @@ import subprocess
 import threading
 import time
 
-from redis_flows import Program
+from redis_flows import Program, end_group
 from redis_servers import connect, wait
 
 WORKERS = 2
@@ -30,17 +30,18 @@ class Producer:
                                      stdout=subprocess.PIPE)
         self.goal, self.refused, self.acknowledged = 0, 0, set()
         threading.Thread(target=self._offer, args=[per_second], daemon=True).start()
-        threading.Thread(target=self._listen, daemon=True).start()
+        self.listener = threading.Thread(target=self._listen, daemon=True)
+        self.listener.start()
 
     def _offer(self, per_second):
-        offered, credit = 0, 0
+        offered, credit, pause = 0, 0, max(1 / 50, 1 / per_second)
         while self.process.poll() is None:
-            credit = min(credit + per_second / 50, self.goal + self.refused - offered)
+            credit = min(credit + per_second * pause, self.goal + self.refused - offered)
             while credit >= 1:
                 offered, credit = offered + 1, credit - 1
                 self.process.stdin.write(b"job-%07d\n" % offered)
             self.process.stdin.flush()
-            time.sleep(1 / 50)
+            time.sleep(pause)
 
     def _listen(self):
         for line in self.process.stdout:
@@ -48,6 +49,11 @@ class Producer:
                 self.acknowledged.add(line[1:].strip().decode())
             elif line.startswith(b"-"):
                 self.refused += 1
+
+    def stop(self):
+        self.goal = 0
+        end_group(self.process)
+        self.listener.join()
 
     def wait_for(self, count):
         wait(lambda: len(self.acknowledged) >= count, "the producer does not go on", 300)
@@ -77,34 +83,35 @@ def harm(servers, number):
     end()
 
 
-def stored_jobs(servers):
-    """Returns the jobs in any key. Streams are skipped: they hold only events and results."""
-    client, found = connect(named_server(servers).resp), set()
+def stored_jobs(client):
+    """Returns the keys that name each job. Streams hold only events, and are skipped."""
+    found = {}
     for key in client.scan_iter(count=1_000):
         if reader := READERS.get(client.type(key)):
             content = client.execute_command(reader[0], key, *reader[1:])
-            found.update(re.findall(r"job-\d{7}", repr(content)))
+            for job in re.findall(r"job-\d{7}", repr(content)):
+                found.setdefault(job, set()).add(key.decode())
     return found
 
 
-def drain(program, servers, acknowledged):
-    """Returns the jobs that are lost, and those that are stored but do not run."""
+def drain(program, client, acknowledged):
+    """Returns the jobs that are lost, and the keys of each job that is stored but does not run."""
     missing, since = None, None
     while now_missing := acknowledged - program.runs().keys():
         if now_missing != missing:
             missing, since = now_missing, time.monotonic()
         quiet = time.monotonic() - since
         if quiet > LOST_AFTER:
-            stuck = missing & stored_jobs(servers)
-            if not stuck or quiet > STUCK_AFTER:
+            stored = stored_jobs(client)
+            if missing.isdisjoint(stored) or quiet > STUCK_AFTER:
                 missing -= program.runs().keys()
-                return missing - stuck, missing & stuck
+                return missing - {*stored}, {job: stored[job] for job in missing & {*stored}}
         time.sleep(5 if quiet > LOST_AFTER else 1)
-    return set(), set()
+    return set(), {}
 
 
 def run(command, servers, directory, jobs, faults):
-    with Program(command, directory, BY_SENTINEL="yes") as program:
+    with Program(["nice", *command], directory, BY_SENTINEL="yes") as program:
         for _ in range(WORKERS):
             program.supervise_worker(servers.sentinels)
         producer = Producer(program, servers.sentinels, jobs / faults / FEEDING_SECONDS)
@@ -116,6 +123,6 @@ def run(command, servers, directory, jobs, faults):
             harm(servers, number)
             producer.wait_for(producer.goal)
             servers.wait_whole()
-        lost, stuck = drain(program, servers, producer.acknowledged)
+        lost, stuck = drain(program, connect(named_server(servers).resp), producer.acknowledged)
         twice = [name for name, count in program.runs().items() if count > 1]
         return Outcome(producer.acknowledged, lost, stuck, twice, program.restarts())

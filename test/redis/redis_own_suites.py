@@ -15,7 +15,7 @@ import sys
 from xml.etree import ElementTree
 
 from redis_flows import SOURCES, cached, interpreter
-from redis_servers import Nodes, OneRedis
+from redis_servers import Nodes, OneRedis, redis_7_4
 
 SUITE_WITHIN = 3_600
 ASYNQ = "github.com/hibiken/asynq"
@@ -78,6 +78,10 @@ SUITES = {
                         "huey.tests.test_wrappers", "-k", "not Sqlite and not File"),
     "asynq": AsynqSuite(),
     "rq": PytestSuite("tests", sources="rq", requirements="requirements-rq.txt"),
+    "redis-py": PytestSuite(
+        *(f"tests/test_{name}.py" for name in
+          "commands pipeline pubsub scripting function lock monitor encoding hash".split()),
+        "-m", "not onlycluster and not redismod", "-o", "filterwarnings=", sources="redis"),
 }
 
 
@@ -88,7 +92,8 @@ def explained(name):
 
 
 def verdicts_on(server, name, scratch):
-    SUITES[name].prepare()  # before the network is isolated
+    SUITES[name].prepare()  # both download, so they run before the network is isolated
+    redis_7_4()
     folder = scratch / server
     folder.mkdir()
     subprocess.run(["setpriv", "--pdeathsig", "KILL", "unshare", "--map-root-user", "--net",

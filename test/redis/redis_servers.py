@@ -1,19 +1,26 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Server setups for applications: three nodes, one Redis, or Redis with a replica and Sentinel.
+"""Server setups for applications: three nodes, one Redis, or Valkey with replicas and Sentinel.
 
 Each is a context manager. `ports` are for plain clients, and `sentinels` for Sentinel clients. The
 `servers` can be killed, started, paused and resumed.
 """
 import contextlib
+import functools
 import pathlib
 import signal
+import socket
+import ssl
 import subprocess
 import time
 
 import redis
 
-from cluster import STEADY, WITH_SENTINEL, Cluster, free_port
+from client import Client
+from cluster import BINARY, STEADY, WITH_SENTINEL, Cluster, free_port
+from redis_flows import conda
 
+HAPROXY_FILE = pathlib.Path(__file__).resolve().parents[2] / "deploy/haproxy/haproxy.cfg"
+ROOT_TOKEN = "r" * 48
 # One partition, as by default, so that a script can use any keys. The rest saves processor time.
 SETTINGS = {"cluster.partitions": 1, "storage.segment_bytes": "4MiB", "loop.spin": "0s"}
 
@@ -56,6 +63,77 @@ class Nodes(Cluster):
         self.wait_caught_up()
 
 
+def private(path, text):
+    path.write_text(text)
+    path.chmod(0o600)
+    return str(path)
+
+
+class RootClient(Client):
+    """Uses TLS and the root token."""
+
+    def __init__(self, port, authority, timeout=5.0):
+        context = ssl.create_default_context(cafile=authority)
+        super().__init__(port, timeout, lambda *address: context.wrap_socket(
+            socket.create_connection(*address), server_hostname="localhost"))
+
+    def call(self, method, path, body=None, headers=None):
+        return super().call(method, path, body,
+                            {"Authorization": f"Bearer {ROOT_TOKEN}", **(headers or {})})
+
+
+class BalancedNodes(Nodes):
+    """Three nodes with TLS and access control, behind the HAProxy configuration of deploy/."""
+
+    def __init__(self, directory, declarations):
+        certificates = directory / "certs"
+        for number in "123":
+            subprocess.run([BINARY, "certs", "node", number, "--hosts", "localhost,127.0.0.1",
+                            "--dir", certificates], check=True, capture_output=True)
+        super().__init__(directory, {
+            **STEADY, "tls.directory": str(certificates), "access.control": True,
+            "access.root_token_file": private(directory / "root.token", ROOT_TOKEN),
+            "declarations": private(directory / "declarations.conf", declarations)})
+        self.authority, self.port = str(certificates / "ca.pem"), free_port()
+        replacements = {"/etc/haproxy/quorate-ca.pem": self.authority,
+                        "maxconn 8000": "maxconn 400",  # for the usual limit of 1,024 descriptors
+                        "parse-resolv-conf": "nameserver unused 127.0.0.1:9",
+                        "bind :7001": f"bind 127.0.0.1:{self.port}",
+                        "bind :8001": f"bind 127.0.0.1:{free_port()}"}
+        for node in self.servers:
+            node.client = functools.partial(RootClient, node.http, self.authority)
+            replacements[f"db{node.number}:7001"] = f"127.0.0.1:{node.resp}"
+            replacements[f"db{node.number}:8001"] = f"127.0.0.1:{node.http}"
+        text = HAPROXY_FILE.read_text()
+        for old, new in replacements.items():
+            text = text.replace(old, new)
+        (self.directory / "haproxy.cfg").write_text(text)
+
+    def __enter__(self):
+        for node in self.servers:
+            node.start()
+        wait(lambda: all("declared" in node.log_text() for node in self.servers), "no users", 300)
+        self.wait_whole()
+        with open(self.directory / "haproxy.log", "w") as log:
+            self.proxy = subprocess.Popen(
+                ["setpriv", "--pdeathsig", "KILL", "haproxy", "-db", "-f", "haproxy.cfg"],
+                cwd=self.directory, stdout=log, stderr=log)
+        wait(self.connect("", ROOT_TOKEN).ping, "HAProxy reaches no node")
+        return self
+
+    def __exit__(self, *error):
+        self.proxy.kill()
+        self.proxy.wait()
+        super().__exit__(*error)
+
+    def url(self, user, password):
+        return f"rediss://{user}:{password}@localhost:{self.port}/0"
+
+    def connect(self, user, password):
+        return redis.from_url(self.url(user, password), ssl_ca_certs=self.authority, protocol=2,
+                              socket_timeout=10, retry=None)
+
+
 class RedisProcess:
     def __init__(self, directory, lines, *options, port=None, program="redis-server"):
         self.resp, self.options, self.program = port or free_port(), options, program
@@ -85,11 +163,15 @@ class RedisProcess:
         self.process.send_signal(signal.SIGCONT)
 
 
+def redis_7_4():
+    return conda("redis-server=7.4.7") / "bin/redis-server"
+
+
 class OneRedis:
     name = "Redis"
 
     def __init__(self, directory, first_port=None):
-        self.servers = [RedisProcess(directory, ['save ""'], port=first_port)]
+        self.servers = [RedisProcess(directory, ['save ""'], port=first_port, program=redis_7_4())]
         self.ports = [self.servers[0].resp] * 3
 
     def __enter__(self):
@@ -99,20 +181,25 @@ class OneRedis:
         self.servers[0].kill()
 
 
-class ReplicatedRedis:
-    """Both servers sync every write to disk. The Sentinels are never killed or paused."""
-    name = "Redis"
+class ReplicatedValkey:
+    """A primary and two replicas, tuned for safety. All sync every write to disk. A primary refuses
+    writes if no replica has responded for a second, which is before the Sentinels replace it. The
+    Sentinels are never killed or paused."""
+    name = "Valkey"
 
     def __init__(self, directory):
-        durable = ['save ""', "appendonly yes", "appendfsync always", "repl-diskless-sync-delay 0"]
-        first = RedisProcess(directory, durable)
-        self.servers = [first, RedisProcess(directory,
-                                            [*durable, f"replicaof 127.0.0.1 {first.resp}"])]
-        wait(lambda: connect(first.resp).info()["connected_slaves"], "there is no replica")
+        start = functools.partial(RedisProcess, directory,
+                                  program=conda("valkey-server=9.1.0") / "bin/valkey-server")
+        safe = ['save ""', "appendonly yes", "appendfsync always", "repl-diskless-sync-delay 0",
+                "min-replicas-to-write 1", "min-replicas-max-lag 1"]
+        first = start(safe)
+        self.servers = [first, *(start([*safe, f"replicaof 127.0.0.1 {first.resp}"])
+                                 for _ in range(2))]
+        wait(lambda: connect(first.resp).info()["connected_slaves"] == 2, "a replica is missing")
         watching = [f"sentinel monitor mymaster 127.0.0.1 {first.resp} 2",
                     "sentinel down-after-milliseconds mymaster 2000",
                     "sentinel failover-timeout mymaster 10000"]
-        self.watchers = [RedisProcess(directory, watching, "--sentinel") for _ in range(3)]
+        self.watchers = [start(watching, "--sentinel") for _ in range(3)]
         self.sentinels = [watcher.resp for watcher in self.watchers]
 
     def __enter__(self):
@@ -126,10 +213,10 @@ class ReplicatedRedis:
     def is_whole(self):
         roles = {server.resp: connect(server.resp).info("replication") for server in self.servers}
         views = [connect(port).sentinel_master("mymaster") for port in self.sentinels]
-        return (any(role.get("master_link_status") == "up" for role in roles.values())
+        return (sum(role.get("master_link_status") == "up" for role in roles.values()) == 2
                 and all(view["flags"] == roles[view["port"]]["role"] == "master"
-                        and view["num-slaves"] == 1 and view["num-other-sentinels"] == 2
+                        and view["num-slaves"] == 2 and view["num-other-sentinels"] == 2
                         for view in views))
 
     def wait_whole(self):
-        wait(self.is_whole, "Redis has no master with a replica")
+        wait(self.is_whole, "Valkey has no primary with two replicas")

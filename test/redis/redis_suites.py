@@ -3,8 +3,9 @@
 """Runs programs that were written for Redis, unchanged, and prints a table for each part:
 
     flows      a small flow of each program, on Redis and on three nodes
-    failover   each job framework while servers are killed and paused: three nodes, and Redis with
-               a replica and Sentinel
+    failover   each job framework while servers are killed and paused: three nodes, and Valkey
+               with two replicas and Sentinel
+    together   ten applications on one cluster behind HAProxy, with TLS, while nodes are killed
     tests      the programs' own test suites, whose verdicts must be the same on both
 
     ./dev suites redis                               all of it, which takes more than an hour
@@ -24,8 +25,9 @@ import redis
 
 import redis_failover
 import redis_own_suites
-from redis_flows import FRAMEWORKS, LIBRARIES, flow_complaint
-from redis_servers import Nodes, OneRedis, ReplicatedRedis
+import redis_together
+from redis_flows import FRAMEWORKS, LIBRARIES, STORES, flow_complaint
+from redis_servers import Nodes, OneRedis, ReplicatedValkey
 
 PROGRAMS = {**FRAMEWORKS, **LIBRARIES}
 
@@ -47,18 +49,31 @@ def flow(name, scratch, _):
 
 def failover(name, scratch, arguments):
     command, complaint = PROGRAMS[name](), ""
-    for server in arguments.server or ("Quorate", "Redis"):
+    for server in arguments.server or ("Quorate", "Valkey"):
         folder = scratch / server
         folder.mkdir()
-        with Nodes(folder, settings={}) if server == "Quorate" else ReplicatedRedis(folder) as made:
+        with Nodes(folder, {}) if server == "Quorate" else ReplicatedValkey(folder) as made:
             outcome = redis_failover.run(command, made, folder, arguments.jobs, arguments.faults)
         lost = outcome.lost
         row(name, server, arguments.faults, len(outcome.acknowledged), len(lost),
             len(outcome.stuck), len(outcome.twice), outcome.restarts)
+        if server == "Quorate":
+            for job, keys in sorted(outcome.stuck.items()):
+                print(f"{name}: {job} is in {', '.join(sorted(keys))}", file=sys.stderr)
         # At each fault, a worker may abandon the few jobs that it has just taken.
         if server == "Quorate" and (lost or len(outcome.stuck) > 10 * arguments.faults):
             complaint = f"lost: {sorted(lost)[:20]}, stuck: {sorted(outcome.stuck)[:20]}"
     return complaint
+
+
+def together(names, scratch, arguments):
+    complaints = []
+    for name, outcome in redis_together.run(names.split(), scratch, arguments.faults).items():
+        row(name, arguments.faults, outcome.acknowledged, outcome.refused, len(outcome.missing),
+            "FAILED" if outcome.complaint else "passed")
+        if outcome.complaint:
+            complaints.append(f"{name}: {outcome.complaint}")
+    return "\n".join(complaints)
 
 
 def tests(name, scratch, _):
@@ -80,6 +95,8 @@ PARTS = {
     "flows": Part(flow, PROGRAMS, ["flow on Redis", "on Quorate"]),
     "failover": Part(failover, FRAMEWORKS, ["server", "faults", "acknowledged", "lost",
                                             "stored but not run", "ran twice", "worker restarts"]),
+    "together": Part(together, redis_together.APPLICATIONS,
+                     ["kills", "acknowledged", "refused", "missing", "verdict"]),
     "tests": Part(tests, redis_own_suites.SUITES, ["tests", "pass on Redis", "on Quorate",
                                                    "explained differences", "unexplained"]),
 }
@@ -88,12 +105,12 @@ PARTS = {
 def parse():
     parser = argparse.ArgumentParser(prog="./dev suites", description=__doc__,
                                      formatter_class=argparse.RawDescriptionHelpFormatter)
-    names = ["redis", *(f"redis-{name}" for name in PROGRAMS)]
+    names = ["redis", *(f"redis-{name}" for name in {**PROGRAMS, **STORES})]
     parser.add_argument("names", nargs="+", choices=names, metavar="NAME", help=", ".join(names))
     parser.add_argument("--part", action="append", choices=PARTS, help="only this part")
     parser.add_argument("--jobs", type=int, default=10_000, help="of a failover run (10,000)")
-    parser.add_argument("--faults", type=int, default=20, help="of a failover run (20)")
-    parser.add_argument("--server", action="append", choices=["Quorate", "Redis"],
+    parser.add_argument("--faults", type=int, default=20, help="of a run with faults (20)")
+    parser.add_argument("--server", action="append", choices=["Quorate", "Valkey"],
                         help="the failover run on only this one")
     arguments = parser.parse_args()
     if not 0 < arguments.faults <= arguments.jobs:
@@ -111,14 +128,15 @@ def main():
             print()
             row("program", *part.columns)
             print("|---" * (1 + len(part.columns)) + "|")
-        for name in names:
-            scratch = pathlib.Path(tempfile.mkdtemp(prefix=f"quorate-{name}-"))
+        for name in [" ".join(names)] if names and part.run is together else names:
+            scratch = pathlib.Path(tempfile.mkdtemp(prefix=f"quorate-{title}-"))
             try:
                 complaint = part.run(name, scratch, arguments)
             except (AssertionError, OSError, redis.RedisError, subprocess.SubprocessError) as error:
                 complaint = repr(error)
             if complaint:
-                failures.append(f"\nFAILED redis-{name} --part {title}\n{complaint}\n"
+                label = "redis" if part.run is together else f"redis-{name}"
+                failures.append(f"\nFAILED {label} --part {title}\n{complaint}\n"
                                 f"the logs are kept in {scratch}")
             else:
                 shutil.rmtree(scratch)

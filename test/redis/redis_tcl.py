@@ -72,8 +72,9 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("units", nargs="*", metavar="UNIT", help=f"default: {' '.join(UNITS)}")
     parser.add_argument("--all", action="store_true", help="also run the known differences")
+    parser.add_argument("--source", help="take the tests from this source tree of Redis or Valkey")
     arguments = parser.parse_args()
-    source = fetch_tests()
+    source = arguments.source or fetch_tests()
     skipped = [] if arguments.all else known_differences()
     passed = listed = failed = 0
     with tempfile.TemporaryDirectory(dir="/dev/shm") as folder, \

@@ -3,13 +3,16 @@
 respect those keyspaces."""
 import pathlib
 import re
+import shutil
 import subprocess
+import time
 
+import httpx
 import pytest
 import redis
 
-from cluster import BINARY, STEADY, Cluster
-from redis_servers import wait
+from cluster import BINARY, STEADY, Cluster, free_port
+from redis_servers import private, wait
 from test_redis_messages import Link, until
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
@@ -36,12 +39,6 @@ password = "{name}-password"
 keyspace = "{name}"
 grants = ["{role}"]
 """ for name, role in (("cache", "writer"), ("jobs", "writer"), ("shop", "admin")))
-
-
-def private(path, text):
-    path.write_text(text)
-    path.chmod(0o600)
-    return str(path)
 
 
 def guarded(directory, declarations, count):
@@ -181,6 +178,10 @@ def test_scripts_and_functions_stay_in_their_keyspace(log_in):
         assert log_in("root").ask(command).startswith("-NOTBUSY")
 
 
+def test_a_script_may_use_valkeys_name_of_the_api(log_in):
+    assert log_in("jobs").ask("""eval "return server.call('incr', 'n')" 0""") == 1
+
+
 def test_messages_notifications_invalidations_and_pops_stay_in_their_keyspace(log_in):
     def listeners(user):
         popper = log_in(user, "select 1", node=2)
@@ -246,6 +247,7 @@ def test_the_declarations_of_the_guide_need_no_commands_and_follow_the_file(tmp_
     ('[user.a]\npassword = "short"\ngrants = []', "from 8 to 1024"),
     ('[user.a]\npassword = unquoted\ngrants = []', "in quotes"),
     ('[user.a]\npassword = "long enough"\ngrants = ["boss"]', "not a role"),
+    ('[user.a]\npassword = "long enough"\ngrants = ["admin"]\nkeyspace = ""', "must not be empty"),
     ('[user.a]\npassword_file = "/etc/passwd"\ngrants = []', "accessible to all users")])
 def test_a_wrong_declaration_stops_the_start(tmp_path, text, error):
     flags = ["--declarations", private(tmp_path / "file", text), "--data", tmp_path / "data",
@@ -285,8 +287,16 @@ def test_the_slow_log_shows_a_keyspace_to_its_administrator(log_in):
     assert entries[0][5] == "till" and shop.ask("slowlog get 1") == entries[:1]
     assert log_in("jobs").ask("slowlog get").startswith("-NOPERM")
     assert shop.ask("slowlog reset") == "OK" and shop.ask("slowlog len") == 0
-    assert [entry[3] for entry in root.ask("slowlog get")] == [["set", "secret", "treasure"]]
+    assert [entry[3] for entry in root.ask("slowlog get")] == [["set", "secret", "treasure"],
+                                                               ["slowlog", "reset"]]
     assert root.ask("config set slowlog-max-len 0") == "OK" and root.ask("slowlog len") == 0
+
+
+def test_only_an_administrator_of_the_cluster_reads_all_slow_logs(shared):
+    url = f"http://127.0.0.1:{shared.nodes[1].http}/cluster/slowlog"
+    assert httpx.get(url, auth=("shop", "shop-password"), timeout=60).status_code == 403
+    logs = httpx.get(url, headers={"Authorization": f"Bearer {TOKEN}"}, timeout=60).json()
+    assert logs["nodes"][0].keys() == {"node", "commands"}
 
 
 def test_a_monitor_sees_its_keyspace_and_no_password(shared, log_in):
@@ -320,6 +330,45 @@ def test_a_pause_holds_the_writers_of_all_nodes(log_in):
     assert root.ask("client pause 100") == "OK" and reader.ask("get a") == "1"
 
 
+def test_a_pause_drops_the_command_of_a_client_that_has_left(log_in):
+    root, writer = log_in("root", "kv.use jobs"), log_in("jobs", "client setname impatient")
+    assert root.ask("client pause 600000 write") == "OK"
+    try:
+        writer.send("incr n")
+        writer.close()
+        wait(lambda: "impatient" not in root.ask("client list"), "it stays", 30)
+    finally:
+        root.ask("client unpause")
+    assert root.ask("incr n") == 1
+
+
+@pytest.mark.parametrize("command", ["set a 1", "monitor"])
+def test_a_user_that_is_deleted_while_it_waits_gets_nothing(shared, log_in, command):
+    root = log_in("root", "kv.use shop", "acl setuser eve on >eve-password ~* +@all")
+    quorate(shared, "user", "add", "eve", "--grant", "admin", "--keyspace", "shop")
+    eve = log_in("eve", *["monitor"] * (command == "monitor"))
+    assert root.ask("client pause 600000 write") == "OK"
+    eve.send(*[command] * (command != "monitor"))
+    assert root.ask("acl deluser eve") == 1
+    time.sleep(2)  # rights are cached for a second
+    assert root.ask("client unpause") == "OK" and root.ask("get secret") is None
+    eve.send("get a")
+    assert eve.read().startswith("-NOAUTH")
+
+
+def test_a_login_does_not_carry_watched_keys_into_another_keyspace(log_in):
+    link = log_in("shop", "watch secret")
+    assert "watches keys" in link.ask("auth jobs jobs-password")
+    assert "watches keys" in link.ask("hello 2 auth jobs jobs-password")
+
+
+def test_the_users_behind_one_address_can_log_in_at_once(shared):
+    links = [Link(shared.nodes[2]) for _ in range(24)]
+    for number, link in enumerate(links):  # the first half guesses the password of one user
+        link.send(f"auth user{max(number, 11)} guess{number}")
+    assert all(said.startswith("-WRONGPASS") for said in [link.read() for link in links][12:])
+
+
 def test_acl_commands_manage_users_or_refuse(shared, log_in):
     root = log_in("root", "kv.use jobs")
     assert root.ask("acl setuser ada on >password-1 ~app:* &app:* +@all -@dangerous") == "OK"
@@ -336,6 +385,15 @@ def test_acl_commands_manage_users_or_refuse(shared, log_in):
     assert root.ask("acl setuser ada resetpass >password-2") == "OK"
     until(shared, ada, "get app:a", "-NOAUTH Authentication required.")
     assert Link(shared.nodes[1], "auth ada password-2").ask("get app:a") == "1"
+
+
+def test_any_user_can_list_categories_and_generate_a_password(log_in):
+    jobs = log_in("jobs")
+    assert all(jobs.ask(f"acl cat {name}") for name in jobs.ask("acl cat"))
+    assert "flushall" in jobs.ask("acl cat dangerous") and "get" not in jobs.ask("acl cat write")
+    assert re.fullmatch("[0-9a-f]{1024}", jobs.ask("acl genpass 4093"))
+    assert jobs.ask("acl genpass") != jobs.ask("acl genpass")
+    assert jobs.ask("acl genpass 0").startswith("-ERR") and jobs.ask("acl cat x").startswith("-ERR")
 
 
 def test_redis_cli_finds_the_hot_key_at_any_node(shared, log_in):
@@ -365,3 +423,26 @@ def test_info_has_what_the_dashboard_and_the_alerts_of_redis_exporter_read(share
     assert after["total_net_output_bytes"] - before["total_net_output_bytes"] > 20_000
     assert after["errorstat_WRONGTYPE"]["count"] >= 1
     assert client.memory_stats()["keys.count"] == 1 and client.memory_usage("text") > 0
+
+
+@pytest.mark.soak
+@pytest.mark.skipif(not shutil.which("prometheus-redis-exporter"), reason="it is not installed")
+def test_redis_exporter_has_the_metrics_of_its_dashboard_and_alerts(shared, log_in):
+    log_in("root", "set a 1", "set b 1 ex 600")
+    port = free_port()
+    with subprocess.Popen(["prometheus-redis-exporter", "-redis.password", TOKEN, "-redis.addr",
+                           f"127.0.0.1:{shared.nodes[1].resp}", "-include-system-metrics",
+                           "-web.listen-address", f"127.0.0.1:{port}"]) as exporter:
+        try:
+            with httpx.Client(transport=httpx.HTTPTransport(retries=8), timeout=60) as http:
+                text = http.get(f"http://127.0.0.1:{port}/metrics").text
+        finally:
+            exporter.kill()
+    assert {"redis_up 1", 'redis_exporter_last_scrape_error{err=""} 0', 'redis_db_keys{db="db0"} 2',
+            'redis_db_keys_expiring{db="db0"} 1'} <= set(text.splitlines())
+    assert not set("""uptime_in_seconds connected_clients blocked_clients config_maxclients
+        memory_used_bytes memory_max_bytes total_system_memory_bytes mem_fragmentation_ratio
+        commands_total commands_processed_total commands_duration_seconds_total keyspace_hits_total
+        keyspace_misses_total net_input_bytes_total net_output_bytes_total expired_keys_total
+        evicted_keys_total rejected_connections_total connected_slaves instance_info slowlog_length
+        rdb_last_save_timestamp_seconds""".split()) - set(re.findall(r"^redis_(\w+)", text, re.M))

@@ -1,20 +1,15 @@
 # SPDX-License-Identifier: Apache-2.0
 """Each port describes itself like a real server of one kind, and works behind a load balancer."""
 import contextlib
-import os
-import pathlib
-import re
 import shutil
-import subprocess
 
 import pytest
 import redis
 
 from cluster import STEADY, Cluster, free_port
-from redis_servers import RedisProcess, connect, wait
+from redis_servers import BalancedNodes, RedisProcess, connect, wait
 from test_redis_messages import Link, until
 
-ROOT = pathlib.Path(__file__).resolve().parents[2]
 NAMES = ["shop", "mymaster"]
 SETTINGS = {**STEADY, "cluster.partitions": 1, "sentinel.names": NAMES}
 PROBES = ["ping", "role", "cluster info", "cluster slots", "cluster nodes", "cluster shards",
@@ -138,43 +133,24 @@ def test_a_transaction_has_the_size_that_the_guide_names(shared):
     client.flushdb()
 
 
-def haproxy_file(cluster, port):
-    """Returns the file of deploy/ with the addresses of this cluster, which has no TLS."""
-    text = (ROOT / "deploy/haproxy/haproxy.cfg").read_text()
-    for node in cluster.nodes.values():
-        text = text.replace(f"db{node.number}:8001", f"127.0.0.1:{node.http}")
-        text = text.replace(f"db{node.number}:7001", f"127.0.0.1:{node.resp}")
-    text = re.sub(r"resolvers system\n(    .*\n)+", "resolvers system\n    nameserver none "
-                  "127.0.0.1:9\n", text)
-    text = text.replace(" resolvers system resolve-prefer ipv4 init-addr none", "")
-    return text.replace("bind :8001", f"bind 127.0.0.1:{free_port()}").replace(
-        "bind :7001", f"bind 127.0.0.1:{port}").replace("maxconn 8000", "maxconn 100")
-
-
+@pytest.mark.soak
 @pytest.mark.skipif(not shutil.which("haproxy"), reason="HAProxy is not installed")
-def test_one_address_survives_the_loss_of_any_node(directory, tmp_path, keep):
-    port = free_port()
-    with Cluster(directory, settings={"cluster.partitions": 1}) as cluster:
-        (tmp_path / "haproxy.cfg").write_text(haproxy_file(cluster.start(), port))
-        with subprocess.Popen(["haproxy", "-db", "-f", tmp_path / "haproxy.cfg"],
-                              env={**os.environ, "QUORATE_COMPOSE": "1"}) as proxy:
-            try:
-                client = connect(port)
-                for node in cluster.nodes.values():
-                    wait(lambda node=node: client.set(f"before{node.number}", 1), "no write")
-                    node.kill()
-                    wait(lambda node=node: client.set(f"without{node.number}", 1), "no failover")
-                    node.start()
-                    cluster.wait_healthy()
-                cursor, keys = None, []
-                while cursor != 0:  # each page has a new connection
-                    cursor, page = wait(lambda at=cursor: connect(port).scan(at or 0, count=1),
-                                        "no page")
-                    keys += page
-                assert len(keys) == 6
-            finally:
-                proxy.kill()
-        keep(cluster)
+def test_one_address_with_tls_survives_the_loss_of_any_node(tmp_path, keep):
+    with BalancedNodes(tmp_path, '[user.ada]\npassword = "lovelace"\ngrants = ["writer"]') as nodes:
+        client = nodes.connect("ada", "lovelace")
+        for node in nodes.servers:
+            wait(lambda node=node: client.set(f"before{node.number}", 1), "no write")
+            node.kill()
+            wait(lambda node=node: client.set(f"without{node.number}", 1), "no failover")
+            node.start()
+            nodes.wait_healthy()
+        cursor, keys = None, []
+        while cursor != 0:
+            client.connection_pool.disconnect()  # each page has a new connection
+            cursor, page = wait(lambda at=cursor: client.scan(at or 0, count=1), "no page")
+            keys += page
+        assert len(keys) == 6
+        keep(nodes)
 
 
 @pytest.mark.parametrize("is_leader", [True, False])

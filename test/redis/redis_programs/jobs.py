@@ -8,6 +8,7 @@ import time
 from redis import Redis, Sentinel
 
 HOST = "127.0.0.1"
+URL = os.environ["URL"]
 PORTS = [int(port) for port in os.environ["PORTS"].split()]
 SENTINELS = [(HOST, port) for port in PORTS] if os.environ.get("BY_SENTINEL") else []
 TIMEOUT = 3 if SENTINELS else 60
@@ -15,7 +16,7 @@ TIMEOUT = 3 if SENTINELS else 60
 
 def connect():
     if not SENTINELS:
-        return Redis(HOST, PORTS[0], socket_timeout=TIMEOUT)
+        return Redis.from_url(URL, socket_timeout=TIMEOUT)
     sentinel = Sentinel(SENTINELS, sentinel_kwargs={"socket_timeout": 1, "retry": None})
     return sentinel.master_for("mymaster", socket_timeout=TIMEOUT)
 

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/hibiken/asynq"
+	"github.com/redis/go-redis/v9"
 )
 
 func must[T any](value T, err error) T {
@@ -27,7 +28,9 @@ func connection() asynq.RedisConnOpt {
 		addresses = append(addresses, "127.0.0.1:"+port)
 	}
 	if os.Getenv("BY_SENTINEL") == "" {
-		return asynq.RedisClientOpt{Addr: addresses[0], ReadTimeout: time.Minute}
+		url := must(redis.ParseURL(os.Getenv("URL"))) // asynq's own parser drops the user
+		return asynq.RedisClientOpt{Addr: url.Addr, Username: url.Username, Password: url.Password,
+			TLSConfig: url.TLSConfig, ReadTimeout: time.Minute}
 	}
 	return asynq.RedisFailoverClientOpt{MasterName: "mymaster", SentinelAddrs: addresses}
 }

@@ -4,11 +4,11 @@ const fs = require("fs");
 const readline = require("readline");
 const { FlowProducer, Queue, QueueEvents, Worker } = require("bullmq");
 
-const { PORTS, BY_SENTINEL, RAN } = process.env;
+const { PORTS, BY_SENTINEL, RAN, URL } = process.env;
 const addresses = PORTS.split(" ").map((port) => ({ host: "127.0.0.1", port: Number(port) }));
 const connection = BY_SENTINEL
   ? { sentinels: addresses, name: "mymaster", sentinelCommandTimeout: 1000 }
-  : addresses[0];
+  : { url: URL };
 const log = (error) => console.error(error.message);
 const queue = new Queue("jobs", { connection }).on("error", log);
 

@@ -7,13 +7,16 @@ import jobs
 
 app = Celery("jobs")
 app.conf.task_acks_late = True
+# By default, a job whose worker has lost its connection is delivered again only after an hour.
+app.conf.broker_transport_options = {"visibility_timeout": 15, "unacked_restore_throttle": 1}
 if jobs.SENTINELS:
     app.conf.broker_url = ";".join(f"sentinel://{host}:{port}" for host, port in jobs.SENTINELS)
-    app.conf.broker_transport_options = {
+    app.conf.broker_transport_options |= {
         "master_name": "mymaster", "sentinel_kwargs": {"socket_timeout": 1},
-        "socket_timeout": jobs.TIMEOUT, "visibility_timeout": 15, "unacked_restore_throttle": 1}
+        "socket_timeout": jobs.TIMEOUT}
 else:
-    app.conf.broker_url = app.conf.result_backend = f"redis://{jobs.HOST}:{jobs.PORTS[0]}"
+    options = "?ssl_cert_reqs=required" if jobs.URL.startswith("rediss:") else ""
+    app.conf.broker_url = app.conf.result_backend = jobs.URL + options
 
 run = app.task(jobs.run, name="run", autoretry_for=(ValueError,), max_retries=1,
                default_retry_delay=0.2)

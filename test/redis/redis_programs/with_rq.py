@@ -31,4 +31,4 @@ def flow():
 
 
 if __name__ == "__main__":
-    jobs.main(work, flow, lambda name: queue.enqueue(jobs.run, name, result_ttl=0))
+    jobs.main(work, flow, lambda name: queue.enqueue(jobs.run, name, job_id=name, result_ttl=0))

@@ -2,19 +2,20 @@
 require "sidekiq"
 require "sidekiq/api"
 
-Redis.silence_deprecations = true
-addresses = ENV["PORTS"].split.map { |port| { host: "127.0.0.1", port: port.to_i, timeout: 1 } }
-Sidekiq.redis =
-  if ENV["BY_SENTINEL"]
-    { url: "redis://mymaster", sentinels: addresses, role: :master, network_timeout: 3 }
-  else
-    { url: "redis://127.0.0.1:#{addresses[0][:port]}", network_timeout: 60 }
-  end
-Sidekiq.options[:poll_interval_average] = 1
+sentinels = ENV["PORTS"].split.map { |port| { host: "127.0.0.1", port: port.to_i } }
+redis = ENV["BY_SENTINEL"] ? { url: "redis://mymaster", sentinels: } : { url: ENV["URL"] }
+if Sidekiq::VERSION.to_i >= 7
+  Sidekiq.default_configuration.redis = redis
+  Sidekiq.default_configuration[:poll_interval_average] = 1
+else # Debian 12 has Sidekiq 6
+  Redis.silence_deprecations = true
+  Sidekiq.redis = redis
+  Sidekiq.options[:poll_interval_average] = 1
+end
 Sidekiq.logger.level = :warn
 
 class Run
-  include Sidekiq::Worker
+  include Sidekiq::Job
   sidekiq_options retry: 1
   sidekiq_retry_in { 1 }
 
