@@ -32,9 +32,9 @@ constexpr http::RouteText kSlowLogText = {
     .summary =
         "List the 20 slowest commands in the Redis SLOWLOG of each live node. A node that "
         "does not respond has no field commands. Words that are not UTF-8 are percent-encoded.",
-    .answer_example =
-        R"({"nodes":[{"node":1,"commands":[{"id":7,"at_ms":1700000000000,)"
-        R"("duration_us":12000,"keyspace_id":0,"client":"10.0.0.5:41000","words":["KEYS","*"]}]}]})",
+    .answer_example = R"({"nodes":[{"node":1,"commands":[{"id":7,"at_ms":1700000000000,)"
+                      R"("duration_us":12000,"keyspace_id":0,"client":"10.0.0.5:41000",)"
+                      R"("words":["KEYS","*"]}]}]})",
     .access = http::Access::kAdmin};
 
 }  // namespace
