@@ -12,6 +12,7 @@
 #include <vector>
 
 #include "base/codec.h"
+#include "programs/stream/connectors/clock.h"
 #include "programs/stream/connectors/options.h"
 #include "programs/stream/connectors/rotating_sink.h"
 #include "programs/stream/connectors/table_query.h"
@@ -703,6 +704,7 @@ struct Job::Image {
     std::string_view rows;
   };
   std::string_view engine;
+  std::optional<uint64_t> taken_at;  // stored as a first source without a name; may be missing
   std::vector<Source> sources;
   std::vector<Query> queries;
   std::string_view log;
@@ -797,6 +799,10 @@ Result<Job::Image> Job::Image::read(std::string_view bytes) {
       *field = reader.bytes();
     }
   }
+  if (!image.sources.empty() && image.sources.front().table.empty()) {
+    image.taken_at = Reader(image.sources.front().state).u64();
+    image.sources.erase(image.sources.begin());
+  }
   image.queries.resize(reader.count(4));
   for (Image::Query& query : image.queries) {
     for (std::string_view* const field : {&query.target, &query.sink, &query.shape, &query.rows}) {
@@ -817,7 +823,9 @@ Result<Barriers::Fill> Job::save() {
   Writer writer(bytes);
   writer.u8(kVersion);
   writer.bytes(kernel::engine_version());
-  writer.varint(feeds_.size());
+  writer.varint(feeds_.size() + 1);
+  writer.raw(std::string_view("\0\0\x08", 3));  // no name, no shape, and a state of eight bytes
+  writer.u64(static_cast<uint64_t>(clock_time()));
   for (const auto& [table, feed] : feeds_) {
     const auto state = feed.save();
     RETURN_IF_ERROR(state);
@@ -915,9 +923,11 @@ Status Job::restore_queries(const Checkpoint& checkpoint, const Image& image) {
       // checkpoint, so the saved watermarks of its operators may not fit and are not restored.
       RETURN_IF_ERROR(query.shape.empty() ? Status::success() : (*found)->graph->restore(of_query));
       RETURN_IF_ERROR((*found)->sink->resume(query.rows));
-      // The previous process may have died before it wrote these rows. Writing them again is
-      // idempotent.
-      RETURN_IF_ERROR((*found)->at_sink((*found)->sink->put_out(query.rows)));
+      // The previous process may have died before it wrote these rows.
+      const auto table = tables_.find(std::string(query.target));
+      const auto choice = table == tables_.end() ? "" : option(table->second, "if_unconfirmed");
+      const auto age = image.taken_at ? clock_time() - static_cast<int64_t>(*image.taken_at) : 0;
+      RETURN_IF_ERROR((*found)->at_sink(put_out_again(*(*found)->sink, query.rows, age, choice)));
     }
   }
   RETURN_IF_ERROR(check_new_queries(restored));

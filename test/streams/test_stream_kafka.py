@@ -13,6 +13,7 @@ from stream_kills import run_under_kills
 from test_stream_cluster import ENGINE, Workers, quorate, status, wait_until
 from test_stream_edges import CHANGING, change_events, table_after, upserts_of
 from test_stream_jobs import kill_one, submit
+from test_stream_redis import age_checkpoints
 
 pytestmark = pytest.mark.skipif(not ENGINE.exists(), reason="run ./dev build stream")
 
@@ -186,3 +187,19 @@ def test_a_topic_gets_the_upserts_and_tombstones_of_a_result(tmp_path, broker):
     assert done.returncode == 0, done.stderr
     assert dict(broker.read("counts")) == {
         b"%d" % k: b'{"k":%d,"n":39}' % k if k >= 7 else None for k in range(10)}
+
+
+@pytest.mark.soak
+def test_an_old_checkpoint_does_not_repeat_its_rows(tmp_path, broker):
+    """The brokers have no offset for the second topic, as if it had expired."""
+    def run_job(options):
+        return run(tmp_path, f"""
+          CREATE MATERIALIZED VIEW old WITH (connector = 'kafka', brokers = '{broker.address}'
+            {options}) AS FROM range(5) t(n);""", "--checkpoints", "state", "--interval", "3600000")
+    broker.create("old")
+    broker.create("expired")
+    assert run_job("").returncode == 0
+    age_checkpoints(tmp_path / "state", 8)
+    assert "if_unconfirmed" in run_job(", topic = 'expired'").stderr
+    assert run_job("").returncode == 0
+    assert len(broker.read("old")) == 5 and not broker.read("expired")

@@ -5,6 +5,7 @@ import itertools
 import json
 import re
 import signal
+import struct
 import subprocess
 import sys
 
@@ -13,6 +14,7 @@ import redis
 
 from cluster import BINARY, STEADY, Cluster
 from test_dangerous import ROOT, token_of
+from test_formats import crc32c
 from test_stream_cluster import Workers, pytestmark, quorate, status, wait_for, wait_until
 from test_stream_failures import processes_of, send
 from test_stream_jobs import submit
@@ -123,6 +125,30 @@ def test_a_restart_without_its_counter_is_refused(tmp_path, cluster, client, cho
     assert done.returncode == 1 and client.xlen("out") == 6, done.stderr
     client.execute_command(*re.findall("`(HSET .*?)`", done.stderr)[choice].split())
     assert run_job().returncode == 0 and client.xlen("out") == 1 + entries
+
+
+def age_checkpoints(directory, days):
+    """Moves back the time in each checkpoint, which follows the version of DuckDB."""
+    for path in directory.glob("checkpoint*"):
+        body = bytearray(path.read_bytes()[4:])
+        at = body.index(b"\0\0\x08") + 3
+        struct.pack_into("<q", body, at, struct.unpack_from("<q", body, at)[0] - days * 864 * 10**8)
+        path.write_bytes(crc32c(body) + body)
+
+
+@pytest.mark.parametrize("choice, count", [("write", 5), ("skip", 0)])
+def test_a_queue_gets_no_rows_that_it_may_have_forgotten(tmp_path, cluster, client, choice, count):
+    """Another queue stands for one that has forgotten the job."""
+    def run_job(options):
+        return run(cluster, tmp_path, f"""
+          CREATE MATERIALIZED VIEW out WITH (connector = 'queue'{options}) AS FROM range(5) t(n);""",
+                   "--checkpoints", "state", "--interval", "3600000")
+    assert run_job("").returncode == 0
+    age_checkpoints(tmp_path / "state", 8)
+    assert "cannot tell whether its last rows were written" in run_job("").stderr
+    client.execute_command("QUEUE.PRODUCE", choice, "first")
+    assert run_job(f", queue = '{choice}', if_unconfirmed = '{choice}'").returncode == 0
+    assert str(client.execute_command("QUEUE.PEEK", choice)).count('{"n":') == count
 
 
 @pytest.mark.parametrize("remove, is_lost", [

@@ -58,6 +58,7 @@ const std::vector<Option>& known_options() {
       {"idle", kSource, {"kafka"}, {}, true},
       {"settings", kBoth, {"kafka"}},
       {"delivery", kSink, {"kafka"}, {"exactly_once", "at_least_once"}},
+      {"if_unconfirmed", kSink, {"kafka", "queue"}, {"fail", "write", "skip"}},
       {"key", kSink, {"keys", "hash", "sorted_set", "kafka"}},
       {"value", kSink, {"keys", "kafka"}},
       {"member", kSink, {"sorted_set"}},

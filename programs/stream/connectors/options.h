@@ -66,7 +66,8 @@ namespace quorate::stream {
 [[nodiscard]] inline bool may_change(std::string_view option) {
   return option == "brokers" || option == "settings" || option == "ahead" || option == "on_error" ||
          option == "idle" || option == "keep" || option == "watermark" ||
-         option == "rows_per_second" || option == "state_ttl" || option == "maxlen";
+         option == "rows_per_second" || option == "state_ttl" || option == "maxlen" ||
+         option == "if_unconfirmed";
 }
 
 // Returns true if the option `timestamps` applies to the column or to a value nested in it.

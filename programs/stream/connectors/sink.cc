@@ -262,6 +262,12 @@ class LineSink final : public Sink {
     return text.empty() ? Status::success() : output_.write(text);
   }
 
+  Result<bool> can_deduplicate(std::string_view sealed, kernel::Time age) override {
+    Reader reader(sealed);
+    (void)reader.varint();
+    return reader.left() == 0 || age < output_.retention;
+  }
+
   Status absorb(std::string_view sealed) override {
     Reader reader(sealed);
     (void)reader.varint();
@@ -290,6 +296,22 @@ class LineSink final : public Sink {
 };
 
 }  // namespace
+
+Status put_out_again(Sink& sink, std::string_view sealed, kernel::Time age,
+                     std::string_view if_unconfirmed) {
+  const auto is_safe = sink.can_deduplicate(sealed, age);
+  RETURN_IF_ERROR(is_safe);
+  if (*is_safe || if_unconfirmed == "write") {
+    return sink.put_out(sealed);
+  }
+  return if_unconfirmed == "skip"
+             ? Status::success()
+             : Status(
+                   Code::kPreconditionFailed,
+                   "the checkpoint is so old that the job cannot tell whether its last rows were "
+                   "written. Add the option if_unconfirmed = 'write', which may repeat these "
+                   "rows, or if_unconfirmed = 'skip', which may lose them");
+}
 
 std::string json_value(const kernel::Column& column) {
   const std::string value = stream::quoted(column.name) + "::" + column.type;

@@ -65,6 +65,8 @@ struct Output {
   std::optional<uint64_t> begin = {};
   // Returns how many positions a text occupies. The default is one per byte.
   std::function<uint64_t(std::string_view)> count = {};
+  // The output deduplicates a row for at least this long after its checkpoint.
+  kernel::Time retention = kernel::kEndOfTime;
 };
 
 class Sink : public Operator {
@@ -90,6 +92,11 @@ class Sink : public Operator {
   // Writes rows that seal() returned to the output, once their checkpoint is complete. It must be
   // idempotent, because it is called again for the same rows after a restart.
   [[nodiscard]] virtual Status put_out(std::string_view) { return Status::success(); }
+  // Returns false if put_out() is no longer idempotent for the rows of a checkpoint of this age,
+  // because the output has discarded its record of them.
+  [[nodiscard]] virtual Result<bool> can_deduplicate(std::string_view, kernel::Time) {
+    return true;
+  }
   // Adds rows to this sink's buffer that seal() returned in a reader thread's copy of the sink.
   [[nodiscard]] virtual Status absorb(std::string_view) { return Status::success(); }
   // Called when a job resumes, with what seal() returned for its checkpoint. The sink then
@@ -102,6 +109,11 @@ class Sink : public Operator {
   virtual void begin_preview() {}
   virtual void end_preview() {}
 };
+
+// Writes the rows of a restored checkpoint, unless that could duplicate them. Then
+// `if_unconfirmed`, the table's option of that name, decides.
+[[nodiscard]] Status put_out_again(Sink& sink, std::string_view sealed, kernel::Time age,
+                                   std::string_view if_unconfirmed);
 
 // Discards all rows. Used for benchmarks.
 class NullSink final : public Sink {

@@ -50,13 +50,14 @@ class Transactions {
   void give_up() { is_given_up_ = true; }
 
   [[nodiscard]] const std::string& id() const { return id_; }
+  // Returns the number of committed records. It is 0 again once the offset has expired.
+  [[nodiscard]] Result<uint64_t> committed() const;
 
  private:
   [[nodiscard]] Status try_to_put(const Part& part);
   // Creates the producer. This fences other producers with the same id, so that their transactions
   // can no longer commit.
   [[nodiscard]] Status open();
-  [[nodiscard]] Result<uint64_t> committed() const;
   [[nodiscard]] Status commit(const Part& part);
   template <class Call>
   [[nodiscard]] Status repeat(const Call& call) const;
@@ -197,6 +198,8 @@ Status Transactions::commit(const Part& part) {
 namespace {
 
 constexpr size_t kGatheredBytesMax = 16 << 20;
+// The brokers must keep an offset for at least this long. Their default is a week.
+constexpr kernel::Time kOffsetRetentionMin = kernel::Time{3'600} * 1'000'000;
 
 // Returns a random transactional ID. Each process needs its own, because it counts its records from
 // zero and the committed count is stored under this ID.
@@ -285,6 +288,18 @@ class KafkaSink final : public Sink {
       (void)records.bytes();
     }
     return Status::success();
+  }
+
+  Result<bool> can_deduplicate(std::string_view sealed, kernel::Time age) override {
+    Reader reader(sealed);
+    const std::string id(reader.bytes());
+    (void)reader.varint();
+    if (reader.left() == 0 || age < kOffsetRetentionMin) {
+      return true;
+    }
+    const auto count = Transactions(table_, id).committed();
+    RETURN_IF_ERROR(count);
+    return *count > 0;
   }
 
   Status put_out(std::string_view sealed) override {

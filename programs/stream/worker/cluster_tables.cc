@@ -327,6 +327,8 @@ Result<std::unique_ptr<Sink>> open_keys(Client& client, const Fence& fence, kern
 constexpr uint64_t kPlacesPerWriter = 1 << 24;
 constexpr uint64_t kPlacesAtOnce = 4'096;
 constexpr size_t kBatchBytes = 1 << 20;
+// A queue remembers a writer for a week. One day of that allows for differences between clocks.
+constexpr kernel::Time kQueueRetention = kernel::Time{6} * 86'400 * 1'000'000;
 
 // Returns a random first sequence number ("place") for this process. Writer names are derived from
 // it, so this process's rows are not mistaken for duplicates of another process's rows.
@@ -432,7 +434,8 @@ Result<std::unique_ptr<Sink>> open_queue(Client& client, kernel::Engine& engine,
       {.write = [writer](std::string_view text) { return writer.send(text); },
        .put = [writer](uint64_t place, std::string_view text) { return writer.put(place, text); },
        .begin = begin_of_places(),
-       .count = [is_csv](std::string_view text) { return count_rows(text, is_csv); }});
+       .count = [is_csv](std::string_view text) { return count_rows(text, is_csv); },
+       .retention = kQueueRetention});
 }
 
 // The scripts for a stream keep a counter for each writer in the hash KEYS[2]. Its value is the
