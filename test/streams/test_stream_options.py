@@ -116,3 +116,9 @@ def test_the_placeholder_of_debezium_does_not_replace_a_value(tmp_path):
     assert "REPLICA IDENTITY FULL" in refusal(
         tmp_path, script.format("id INT PRIMARY KEY, text VARCHAR"), event)
     assert rows(run(tmp_path, script.format("id INT PRIMARY KEY"), event)) == [(1,)]
+
+
+def test_a_setting_of_the_parser_applies_to_its_own_script(tmp_path):
+    setting, query = "SET integer_division = true;", "SELECT n / 2 AS half FROM e;"
+    assert json.loads(run(tmp_path, setting + STDIN + query, '{"n": 7}').stdout) == {"half": 3}
+    assert "before the first stream" in refusal(tmp_path, STDIN + setting + query)

@@ -309,6 +309,24 @@ std::string optimizers_off(duckdb::Connection& connection) {
   return rows->Collection().GetValue(0, 0).ToString();
 }
 
+auto parse_script(duckdb::Connection& connection, const std::string& text) {
+  duckdb::Parser parser(*connection.context);
+  parser.ParseQuery(text);
+  return std::move(parser.statements);
+}
+
+// Returns the values of the settings that take effect when a statement is parsed.
+std::string dialect_of(duckdb::Connection& connection) {
+  std::string values;
+  for (const char* const name :
+       {"integer_division", "regex_match_operator_semantics", "preserve_identifier_case"}) {
+    duckdb::Value value;
+    (void)connection.context->TryGetCurrentSetting(name, value);
+    values += value.ToString() + " ";
+  }
+  return values;
+}
+
 // Formats a DuckDB error with its place in the script. If the error has no position, it points to
 // `begin`, the offset of the failing statement.
 std::string describe(const duckdb::ErrorData& error, std::string_view name, std::string_view script,
@@ -462,6 +480,7 @@ struct Engine::Body {
   void keep(const duckdb::CatalogEntry& table);
   void keep_tables_of(const duckdb::LogicalOperator& plan);
   void check_kept();
+  void check_new_dialect() const;
   void add_companion(const std::string& name, const std::string& definition);
   std::shared_ptr<Query> make_query(const duckdb::vector<duckdb::LogicalType>& columns,
                                     const std::string& sql);
@@ -835,6 +854,15 @@ void Engine::Body::check_kept() {
   });
 }
 
+// The options and computed columns of a stream are parsed when the job starts. A later setting
+// would therefore change their meaning.
+void Engine::Body::check_new_dialect() const {
+  if (!tables.empty()) {
+    throw duckdb::BinderException(
+        "this setting changes the meaning of SQL, so it must come before the first stream");
+  }
+}
+
 void Engine::Body::execute(duckdb::unique_ptr<duckdb::SQLStatement> statement) {
   // A statement that returns rows is an error below, because nobody would see them. CALL is exempt,
   // since it is run for its side effects.
@@ -1010,9 +1038,9 @@ Result<std::vector<Statement>> Engine::read(std::string_view name, std::string_v
     auto functions = body_->outside ? take_functions(name, text) : std::deque<FunctionText>();
     mark_materialized_views(text);
     mark_temporal_joins(text);
-    duckdb::Parser parser(*body_->connection.context);
-    parser.ParseQuery(text);
-    for (auto& statement : parser.statements) {
+    auto parsed = parse_script(body_->connection, text);
+    for (size_t i = 0; i < parsed.size(); ++i) {
+      auto statement = std::move(parsed[i]);
       const bool is_function = !functions.empty() && is_placeholder(*statement);
       body_->is_blind |= body_->only_checks && !is_function && !stays_inside(*statement);
       if (body_->is_blind) {
@@ -1032,7 +1060,12 @@ Result<std::vector<Statement>> Engine::read(std::string_view name, std::string_v
       } else if (is_view) {
         std::ranges::move(body_->create_view(std::move(statement)), std::back_inserter(statements));
       } else {
+        const std::string dialect = dialect_of(body_->connection);
         statements.push_back(body_->read(std::move(statement)));
+        if (dialect != dialect_of(body_->connection)) {
+          body_->check_new_dialect();
+          parsed = parse_script(body_->connection, text);
+        }
       }
       statements.back().text = own;
       const std::string shown = show_error("", name, script, begin);
