@@ -111,3 +111,17 @@ def test_functions_that_look_up_the_catalogue(tmp_path):
     assert done.returncode == 0, done.stderr
     assert [list(json.loads(line).values()) for line in done.stdout.splitlines()] == [
         [[1, 2, 3], [3, 2, 1], [3, 1, 2]], ["{2=1}"]]
+
+
+def test_gaps_are_filled_with_the_previous_row_of_their_key(tmp_path):
+    events = [("a", 1, 0), ("b", 2, 1), ("a", None, 3), ("b", 4, 2), ("a", 5, 4.5)]
+    text = "".join(json.dumps(dict(zip("knt", event))) + "\n" for event in events)
+    script = """CREATE TABLE e (k VARCHAR, n INT, t TIMESTAMP)
+      WITH (connector = 'stdin', timestamps = 's', watermark = 't - INTERVAL 2 SECOND');
+      SELECT k, n, epoch(fill_time), is_filled FROM gap_fill(e, t, INTERVAL 1 SECOND, k);"""
+    done = run(tmp_path, script, text)
+    found = [tuple(json.loads(line).values()) for line in done.stdout.splitlines()]
+    assert len(found) == 8 and set(found) == {
+        ("a", 1, 1, True), ("a", 1, 2, True), ("a", None, 4, True),
+        *((*event, False) for event in events)}, done.stderr
+    assert "must be positive" in run(tmp_path, script.replace("1 SECOND", "0 SECOND"), text).stderr

@@ -294,6 +294,24 @@ namespace {
 
 constexpr const char* kConnectorTable = "edge";
 
+// Each row fills the gap before itself with copies of its predecessor, so the result is final.
+constexpr const char* kGapFill = R"sql(
+CREATE MACRO gap_fill(source, event_time, step, key := 0) AS TABLE
+WITH stream_pairs AS (
+  SELECT stream_row, event_time AS stream_time,
+         lag(stream_row) OVER (PARTITION BY key ORDER BY event_time) AS stream_before,
+         lag(event_time) OVER (PARTITION BY key ORDER BY event_time) AS stream_since,
+         if(step > INTERVAL '0s', step, error('the step of gap_fill must be positive'))
+           AS stream_step
+  FROM query_table(source) AS stream_row),
+stream_lists AS (
+  SELECT *, range(stream_since + stream_step, stream_time, stream_step) AS stream_gaps
+  FROM stream_pairs),
+stream_times AS (SELECT *, unnest(list_append(stream_gaps, NULL)) AS stream_gap FROM stream_lists)
+SELECT unnest(if(stream_gap IS NULL, stream_row, stream_before)),
+       coalesce(stream_gap, stream_time) AS fill_time, stream_gap IS NOT NULL AS is_filled
+FROM stream_times)sql";
+
 void run(duckdb::Connection& connection, const std::string& sql) {
   connection.Query(sql)->ThrowIfError();
 }
@@ -527,6 +545,7 @@ Result<std::unique_ptr<Engine>> Engine::open() {
     body->optimizers_off = optimizers_off(body->connection);
     let_the_clock_run(body->connection);
     add_window_functions(body->connection);
+    run(body->connection, kGapFill);
     PlanCheck::add_to(body->database,
                       [&owner = *body](const auto& plan) { owner.check_ordinary(plan); });
   }));
