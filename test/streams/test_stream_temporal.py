@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Joins with the row that a changing table had at the time of an event."""
+import collections
 import datetime
 import json
 import random
@@ -62,6 +63,29 @@ def test_an_event_gets_the_row_of_its_time(tmp_path, form, join, is_kept):
         (order, price) for order, price in expected.items() if is_kept(price)]
 
 
+@pytest.mark.parametrize("left, key, first", [
+    ("(FROM orders ORDER BY id DESC LIMIT 900)", "p.item", 2100), ("orders", "abs(p.item)", 0)])
+def test_changing_rows_and_other_conditions_give_an_updating_result(tmp_path, left, key, first):
+    expected, found = make_changes(tmp_path), collections.Counter()
+    right = AS_OF.replace("p.item", key)
+    done = run(tmp_path, PRICES.format(DEBEZIUM) + ORDERS.format(10_000) +
+               f"SELECT id, price FROM {left} o LEFT JOIN {right};")
+    assert done.returncode == 0, done.stderr
+    for row in map(json.loads, done.stdout.splitlines()):
+        found[row["id"], row["price"]] += -1 if row.get("_deleted") else 1
+    assert found == collections.Counter(list(expected.items())[first:])
+
+
+def test_several_keys_can_match_as_of_a_time(tmp_path):
+    write(tmp_path, [{"item": item, "price": price, "since": since}
+                     for item, price, since in [(0, 1, 0), (1, 1, 50), (0, 9, 100), (1, 9, 200)]])
+    query = (PRICES.format("changes = 'upsert', timestamps = 'ms'") + ORDERS.format(0)
+             + "SELECT id FROM orders o {} o.item = price;")
+    found = rows(run(tmp_path, query.format("JOIN prices FOR SYSTEM_TIME AS OF t ON")))
+    assert sorted(found) == [(1,), (8,), (8,), (15,)]
+    assert "PRIMARY KEY" in run(tmp_path, query.format("ASOF JOIN prices ON t >= since AND")).stderr
+
+
 @pytest.mark.parametrize("parallel", ["1", "2"])
 def test_versions_survive_kills_and_the_option_keep(tmp_path, parallel):
     expected = make_changes(tmp_path)
@@ -106,7 +130,7 @@ def test_a_deletion_has_the_time_of_its_arrival(tmp_path):
     ("", {"item": 0, "_deleted": True}, AS_OF, "no time of its own"),
     ("", {"item": 0, "since": 5, "_deleted": True}, AS_OF, "no time of its own"),
     ("", {"item": 1}, AS_OF, "no time of its own"),
-    ("", {"item": 1}, AS_OF.replace("p.item", "p.price"), "each column of the PRIMARY KEY"),
+    ("", {"item": 1}, AS_OF + " AND random() < price", "each column of the PRIMARY KEY"),
     ("", {"item": 1}, AS_OF.replace("o.t", "now()"), "the event time of the left table"),
     ("", {"item": 1}, AS_OF.replace("prices", "orders"), "needs a changing table"),
     ("watermark = 'since', ", {"item": 1}, AS_OF, "needs a changing table")])

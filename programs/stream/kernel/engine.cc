@@ -787,12 +787,12 @@ void Engine::Body::rewrite_temporal_join(duckdb::JoinRef& join) {
         "time of each change. %s is not such a table",
         table->name);
   }
+  auto since = duckdb::make_uniq<duckdb::ColumnRefExpression>(
+      duckdb::Identifier(table->event_time), right.alias.empty() ? right.Table() : right.alias);
+  since->SetAlias(duckdb::Identifier(kSystemTime));
   auto is_valid = duckdb::make_uniq<duckdb::ComparisonExpression>(
       duckdb::ExpressionType::COMPARE_GREATERTHANOREQUALTO,
-      std::move(right.at_clause->ExpressionMutable()),
-      duckdb::make_uniq<duckdb::ColumnRefExpression>(
-          duckdb::Identifier(table->event_time),
-          right.alias.empty() ? right.Table() : right.alias));
+      std::move(right.at_clause->ExpressionMutable()), std::move(since));
   right.at_clause.reset();
   hide_inequalities(join.condition);
   join.ref_type = duckdb::JoinRefType::ASOF;

@@ -73,6 +73,19 @@ bool counts_timeless_rows(const LogicalOperator& clause,
          });
 }
 
+// Returns the columns of the PRIMARY KEY that the query does not use.
+std::vector<size_t> unread_key_columns(duckdb::LogicalGet& scan, const Table& table) {
+  std::vector<size_t> columns;
+  for (size_t column = 0; column < table.columns.size(); ++column) {
+    columns.insert(columns.end(),
+                   std::ranges::count(table.key, table.columns[column].name) > 0 ? 1 : 0, column);
+  }
+  for (const duckdb::ColumnBinding& read : scan.GetColumnBindings()) {
+    std::erase(columns, scan.GetColumnIndex(read).GetPrimaryIndex());
+  }
+  return columns;
+}
+
 }  // namespace
 
 // Some functions, such as list_sort(), look up the catalogue whenever their call is copied. That
@@ -196,6 +209,9 @@ void Planner::cut_inputs(LogicalOperator& clause) {
   }
   for (LogicalOperator* const input : inputs_of(clause)) {
     cut(*input);
+  }
+  if (const Table* const table = versioned_table(clause)) {
+    join_periods(clause.Cast<duckdb::LogicalComparisonJoin>(), *table);
   }
 }
 
@@ -323,14 +339,7 @@ Planner::Flow Planner::source(duckdb::LogicalGet& scan, bool as_versions) {
     }
   }
   if (as_versions) {
-    used_[versions_table(table.name)] = {true};
-    const auto time = std::ranges::find(table.columns, table.event_time, &Column::name);
-    columns.push_back(reference(duckdb::LogicalType::TIMESTAMP,
-                                static_cast<size_t>(time - table.columns.begin())));
-    columns.push_back(reference(duckdb::LogicalType::BOOLEAN, table.columns.size() - 1));
-    flow.add(version_time(), duckdb::LogicalType::TIMESTAMP);
-    flow.add(version_deletes(), duckdb::LogicalType::BOOLEAN);
-    times_.set(version_time(), {TimeColumn::Kind::kEvent, table.keep, 0});
+    add_version_columns(scan, flow, columns);
   }
   if (!table.is_changing || as_versions) {
     flow.node = map(source, {}, std::move(columns), "columns");
@@ -365,6 +374,23 @@ Planner::Flow Planner::source(duckdb::LogicalGet& scan, bool as_versions) {
   }
   flow.node = map(rows.node, {}, std::move(columns), "columns");
   return flow;
+}
+
+void Planner::add_version_columns(duckdb::LogicalGet& scan, Flow& flow, Expressions& columns) {
+  const Table& table = *stream_of(scan, tables_);
+  used_[versions_table(table.name)] = {true};
+  for (const size_t column : unread_key_columns(scan, table)) {
+    used_[table.name][column] = true;
+    flow.add(own_column(2'000'000 + column), scan.returned_types[column]);
+    columns.push_back(reference(flow.types.back(), column));
+  }
+  const auto time = std::ranges::find(table.columns, table.event_time, &Column::name);
+  columns.push_back(
+      reference(duckdb::LogicalType::TIMESTAMP, static_cast<size_t>(time - table.columns.begin())));
+  columns.push_back(reference(duckdb::LogicalType::BOOLEAN, table.columns.size() - 1));
+  flow.add(version_time(), duckdb::LogicalType::TIMESTAMP);
+  flow.add(version_deletes(), duckdb::LogicalType::BOOLEAN);
+  times_.set(version_time(), {TimeColumn::Kind::kEvent, table.keep, 0});
 }
 
 Planner::Flow Planner::filter(duckdb::LogicalFilter& clause, Flow& input) {

@@ -73,6 +73,10 @@ void refuse_row_ids(const duckdb::LogicalOperator& clause,
 // effect, and whether it is a deletion.
 [[nodiscard]] inline duckdb::ColumnBinding version_time() { return own_column(1'000'000); }
 [[nodiscard]] inline duckdb::ColumnBinding version_deletes() { return own_column(1'000'001); }
+// In the periods of versions, the time of the next change replaces the second of these columns.
+[[nodiscard]] inline duckdb::ColumnBinding version_end() { return own_column(1'000'002); }
+// This alias of the right time marks an ASOF join that was written as FOR SYSTEM_TIME AS OF.
+inline constexpr const char* kSystemTime = "$system_time";
 
 // Obstacle: thrown if a query cannot emit rows before its input ends. The text says why, and how to
 // rewrite the query.
@@ -155,6 +159,7 @@ class Planner {
   std::optional<Flow> make_waiting(duckdb::LogicalOperator& clause);
   // With `as_versions`, a changing table yields its changes as they are, for join_versions().
   Flow source(duckdb::LogicalGet& scan, bool as_versions = false);
+  void add_version_columns(duckdb::LogicalGet& scan, Flow& flow, Expressions& columns);
   Flow filter(duckdb::LogicalFilter& clause, Flow& input);
   Flow timed(Flow input, const duckdb::ColumnBinding& time);
   Flow project(duckdb::LogicalProjection& clause, Flow& input);
@@ -256,8 +261,8 @@ class Planner {
   [[nodiscard]] const Table* versioned_table(const duckdb::LogicalOperator& join) const;
   void cut_versioned(duckdb::LogicalComparisonJoin& join);
   [[nodiscard]] Node join_versions(duckdb::LogicalComparisonJoin& join, const Table& table);
-  [[nodiscard]] std::shared_ptr<Query> versions_query(const Table& table, const Flow& changes,
-                                                      const std::set<size_t>& keys) const;
+  void join_periods(duckdb::LogicalComparisonJoin& join, const Table& table);
+  [[nodiscard]] Flow periods(duckdb::LogicalGet& scan, const Table& table);
   Flow interval_join(duckdb::LogicalComparisonJoin& join, const Interval& interval);
   Node interval_node(duckdb::LogicalComparisonJoin& join, Interval interval, duckdb::JoinType type,
                      bool is_swapped);

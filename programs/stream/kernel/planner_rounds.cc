@@ -50,6 +50,60 @@ std::optional<size_t> key_column(const duckdb::JoinCondition& condition, duckdb:
   return std::nullopt;
 }
 
+std::string partition_of(const std::set<size_t>& keys) {
+  std::string text;
+  for (const size_t column : keys) {
+    text += (text.empty() ? "PARTITION BY c" : ", c") + std::to_string(column);
+  }
+  return text;
+}
+
+// A change never takes effect before the previous change of its key, so the last version is always
+// the table's current row. A deletion that is read as a plain row often repeats the time of the row
+// that it deletes. That would erase the row from the past, so it is an error.
+// The rows of `from` have `count` columns and then their number. The result also has `more`.
+std::string versions_sql(const Table& table, size_t count, const std::set<size_t>& keys,
+                         const std::string& from = "(SELECT * FROM edge)",
+                         const std::string& more = "") {
+  const auto name = [](size_t column) { return "c" + std::to_string(column); };
+  const std::string time = name(count - 2);
+  const std::string deletes = name(count - 1);
+  const std::string key = partition_of(keys);
+  std::string columns;
+  for (size_t column = 0; column + 2 < count; ++column) {
+    columns += name(column) + ", ";
+  }
+  const bool is_plain = table.options.contains("changes") && table.arrival != table.event_time &&
+                        std::ranges::count(table.computed, table.event_time, &Computed::name) == 0;
+  const std::string error =
+      duckdb::Value(
+          "a change of " + table.name + " has no time of its own in the column " +
+          table.event_time +
+          ", which a join as of a time needs. For a topic, declare that column AS (_timestamp)")
+          .ToSQLString();
+  return "SELECT " + columns + "since, " + deletes + more + " FROM (SELECT *, max(" + time +
+         ") OVER w AS since, lag(" + time + ") OVER w AS earlier, " + deletes + " AND lag(" +
+         deletes + ", 1, true) OVER w AS is_void FROM " + from + " WINDOW w AS (" + key +
+         " ORDER BY " + name(count) + ")) WHERE CASE WHEN is_void THEN false WHEN " + time +
+         " IS NULL" + (is_plain ? " OR " + deletes + " AND " + time + " <= earlier" : "") +
+         " THEN error(" + error + ") ELSE true END QUALIFY row_number() OVER (" + key +
+         ", since ORDER BY " + name(count) + " DESC) = 1 ORDER BY " + name(count);
+}
+
+// The input has the changes of each key in their order, with the hash of the key as an extra
+// column.
+std::string periods_sql(const Table& table, size_t count, const std::set<size_t>& keys) {
+  const std::string deletes = "c" + std::to_string(count - 1);
+  const std::string last = "c" + std::to_string(count);
+  const std::string numbered = "(SELECT * RENAME (" + last +
+                               " AS key_hash), row_number() OVER () AS " + last +
+                               " FROM (SELECT * FROM edge))";
+  return "SELECT * EXCLUDE (" + deletes +
+         ", key_hash), lead(since, 1, TIMESTAMP 'infinity') OVER (" + partition_of(keys) +
+         " ORDER BY since), key_hash FROM (" +
+         versions_sql(table, count, keys, numbered, ", key_hash") + ") QUALIFY NOT " + deletes;
+}
+
 }  // namespace
 
 JoinType type_of_join(const duckdb::LogicalOperator& join) {
@@ -248,46 +302,76 @@ Node Planner::join_versions(duckdb::LogicalComparisonJoin& join, const Table& ta
     draft.plan = std::move(filter);
   }
   Node node = join_node(std::move(draft), std::move(columns), text);
-  node.versions = versions_query(table, changes, keys);
+  auto types = changes.types;
+  types.push_back(duckdb::LogicalType::BIGINT);
+  node.versions = make_query_(types, versions_sql(table, changes.types.size(), keys));
   return node;
 }
 
-// A change never takes effect before the previous change of its key, so the last version is always
-// the table's current row. A deletion that is read as a plain row often repeats the time of the row
-// that it deletes. That would erase the row from the past, so it is an error.
-std::shared_ptr<Query> Planner::versions_query(const Table& table, const Flow& changes,
-                                               const std::set<size_t>& keys) const {
-  const auto name = [](size_t column) { return "c" + std::to_string(column); };
-  const size_t count = changes.types.size();
-  const std::string time = name(count - 2);
-  const std::string deletes = name(count - 1);
-  std::string key;
-  for (const size_t column : keys) {
-    key += (key.empty() ? "PARTITION BY " : ", ") + name(column);
+// FOR SYSTEM_TIME AS OF cannot be an ASOF join if the left rows change, or if several keys can
+// match. It then becomes an ordinary, updating join with the periods in which each version is
+// valid.
+void Planner::join_periods(duckdb::LogicalComparisonJoin& join, const Table& table) {
+  auto& scan = join.children[1]->Cast<duckdb::LogicalGet>();
+  duckdb::JoinCondition* time = nullptr;
+  std::set<size_t> keys;
+  for (duckdb::JoinCondition& condition : join.conditions) {
+    if (const auto key = key_column(condition, scan, table)) {
+      keys.insert(*key);
+    } else if (condition.IsComparison() && condition.GetRHS().GetAlias() == kSystemTime) {
+      condition.RightReference()->SetAlias(duckdb::Identifier(table.event_time));
+      time = &condition;
+    }
   }
-  std::string columns;
-  for (size_t column = 0; column + 2 < count; ++column) {
-    columns += name(column) + ", ";
+  const bool changes = std::ranges::any_of(flows_below(*join.children[0]), &Flow::is_updating);
+  if (time == nullptr || (!changes && keys.size() == table.key.size()) ||
+      time->GetLHS().GetReturnType() != duckdb::LogicalType::TIMESTAMP ||
+      (join.join_type != JoinType::INNER && join.join_type != JoinType::LEFT)) {
+    return;
   }
-  const bool is_plain = table.options.contains("changes") && table.arrival != table.event_time &&
-                        std::ranges::count(table.computed, table.event_time, &Computed::name) == 0;
-  const std::string error =
-      duckdb::Value(
-          "a change of " + table.name + " has no time of its own in the column " +
-          table.event_time +
-          ", which a join as of a time needs. For a topic, declare that column AS (_timestamp)")
-          .ToSQLString();
-  auto types = changes.types;
-  types.push_back(duckdb::LogicalType::BIGINT);
-  return make_query_(
-      types, "SELECT " + columns + "since, " + deletes + " FROM (SELECT *, max(" + time +
-                 ") OVER w AS since, lag(" + time + ") OVER w AS earlier, " + deletes +
-                 " AND lag(" + deletes +
-                 ", 1, true) OVER w AS is_void FROM (SELECT * FROM edge) WINDOW w AS (" + key +
-                 " ORDER BY " + name(count) + ")) WHERE CASE WHEN is_void THEN false WHEN " + time +
-                 " IS NULL" + (is_plain ? " OR " + deletes + " AND " + time + " <= earlier" : "") +
-                 " THEN error(" + error + ") ELSE true END QUALIFY row_number() OVER (" + key +
-                 ", since ORDER BY " + name(count) + " DESC) = 1 ORDER BY " + name(count));
+  const Flow versions = flows_[&scan] = periods(scan, table);
+  Expressions names = names_of(versions);
+  time->RightReference() = std::move(names.end()[-3]);
+  duckdb::JoinCondition until(time->GetLHS().Copy(), std::move(names.end()[-2]),
+                              duckdb::ExpressionType::COMPARE_LESSTHAN);
+  join.conditions.insert(join.conditions.begin(), std::move(until));
+  join.type = duckdb::LogicalOperatorType::LOGICAL_COMPARISON_JOIN;
+}
+
+// Returns the versions of a table without its deletions. The last two columns before the retraction
+// flag are the start and the end of each version's period.
+Planner::Flow Planner::periods(duckdb::LogicalGet& scan, const Table& table) {
+  Flow flow = flows_.at(&scan);
+  const size_t count = flow.types.size();
+  std::set<size_t> keys;
+  Expressions values;
+  for (size_t i = 0; i + 2 < count; ++i) {
+    if (i >= scan.types.size() ||
+        std::ranges::count(
+            table.key, table.columns[scan.GetColumnIndex(flow.columns[i]).GetPrimaryIndex()].name) >
+            0) {
+      keys.insert(i);
+      values.push_back(std::move(names_of(flow)[i]));
+    }
+  }
+  Node node;
+  node.kind = Node::Kind::kPartitions;
+  node.text = "periods of the versions of " + table.name;
+  node.is_updating = true;
+  add_keyed_input(scan, values, node);
+  never_expire(node, false);
+  auto types = flows_.at(&scan).types;
+  node.query = make_query_(types, periods_sql(table, count, keys));
+  flow.columns.back() = version_end();
+  flow.types.back() = types[count - 1] = duckdb::LogicalType::TIMESTAMP;
+  node.result = format_of(types);
+  node.result_key = count;
+  nodes_.push_back(std::move(node));
+  Expressions columns = columns_of(flow);
+  columns.push_back(reference(duckdb::LogicalType::BOOLEAN, count + 1));
+  flow.node = map(nodes_.size() - 1, {}, std::move(columns), "columns");
+  forget_times(flow);
+  return as_updating(flow);
 }
 
 // Plans a join whose condition limits the distance between two event times. An inner join emits
@@ -795,8 +879,11 @@ void Planner::add_keyed_input(duckdb::LogicalOperator& clause, const Expressions
   // again, the subquery would emit its rows for that value a second time.
   const bool may_expire = !is_updating && clause.type != ClauseType::LOGICAL_DELIM_GET;
   node.ttls.push_back(may_expire ? ttl_of(input.node) : 0);
-  input = {map(input.node, {}, std::move(columns), "hash of the key"), clause.GetColumnBindings(),
-           clause.types};
+  input.node = map(input.node, {}, std::move(columns), "hash of the key");
+  if (is_updating) {
+    input.columns.pop_back();
+    input.types.pop_back();
+  }
   input.add(hash_column(node.inputs.size()), duckdb::LogicalType::UBIGINT);
   node.inputs.push_back(input.node);
   node.formats.push_back(format_of(input.types));
