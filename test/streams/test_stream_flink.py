@@ -199,9 +199,27 @@ VALUES = """n + 1, n * id, -n, n / 2, n // 2, n % 3, abs(n), x / n, x * 2 - 1, r
   year(t), month(t), day(t), hour(t), minute(t), second(t), t::DATE, date_trunc('hour', t),
   epoch_ms(t), epoch_ms(id), t + INTERVAL 36 HOUR, t - INTERVAL 1500 MILLISECOND,
   t > TIMESTAMP '2026-01-01 10:00:09.0005'"""
+VIEWS = """CREATE VIEW whole AS FROM e WHERE id % 3 > 0;
+  CREATE VIEW twice AS FROM e UNION ALL SELECT * REPLACE (-id AS id) FROM e;
+  CREATE TABLE names AS SELECT i::INT AS n, 'name ' || i AS name FROM range(32) r(i);"""
 # Each query has the options of its sink.
 QUERIES = {
     "values": ("", f"SELECT {VALUES} FROM e WHERE id < 50"),
+    "history": ("", "SELECT u, year(u), day(u), hour(u), second(u), u::DATE, epoch_ms(u), "
+                    "date_trunc('hour', u) FROM (SELECT epoch_ms(id * -987654321987) AS u FROM e)"),
+    "zeros": ("", "SELECT x * 0, count(*) FROM e GROUP BY ALL"),
+    "named": ("", "SELECT id, name, n NOT IN (SELECT n FROM names WHERE n < 2) "
+                  "FROM e LEFT JOIN names USING (n)"),
+    "ties": ("", "SELECT id, lag(id, 2, 99) OVER w, lag(t) OVER w, dense_rank() OVER v, rank() "
+                 "OVER v FROM twice WINDOW w AS (PARTITION BY k ORDER BY t, id), "
+                 "v AS (ORDER BY t)"),
+    "as_of": ("", "SELECT a.id, b.* FROM e a ASOF LEFT JOIN e b ON a.n = b.n AND a.t > b.t"),
+    "matches": ("", "SELECT id, v FROM e LEFT JOIN (VALUES (1, 'x'), (1, 'y'), (2, NULL)) f(n, v) "
+                    "USING (n) UNION ALL VALUES (-1, 'z')"),
+    "earlier": ("", "SELECT id, avg(m) OVER (PARTITION BY k ORDER BY t "
+                    "ROWS BETWEEN 3 PRECEDING AND 1 PRECEDING) FROM e"),
+    "next": ("", "SELECT k, lead(k) OVER (ORDER BY sum(id), k) FROM e GROUP BY k"),
+    "joined": ("", "SELECT k, string_agg(k, '-') FROM e GROUP BY k"),
     "totals": (", key = 'k'", "SELECT k, sum(n) AS total, avg(n), sum(m), max(t), "
                               "bool_or(n > 2) FROM e WHERE k > '' GROUP BY ALL "
                               "HAVING count(*) < 4 OR k > 'a'"),
@@ -211,7 +229,7 @@ QUERIES = {
     "sliding": ("", "SELECT k, window_start, count(DISTINCT n) FROM hop(e, t, INTERVAL 5 SECOND, "
                     "INTERVAL 10 SECOND) GROUP BY ALL"),
     "sessions": ("", "SELECT k, date_trunc('second', window_end), count(*) "
-                     "FROM session(e, t, INTERVAL 7 SECOND, k) GROUP BY k, window_end"),
+                     "FROM session(whole, t, INTERVAL 7 SECOND, k) GROUP BY k, window_end"),
     "best": ("", "WITH c AS (SELECT k, window_end, sum(id) AS s "
                  "FROM tumble(e, t, INTERVAL 10 SECOND) GROUP BY ALL) FROM c "
                  "QUALIFY row_number() OVER (PARTITION BY window_end ORDER BY s DESC, k) = 1"),
@@ -221,7 +239,7 @@ QUERIES = {
                    "FROM tumble(e, t, INTERVAL 5 SECOND) GROUP BY ALL) SELECT window_end, max(s), "
                    "count(*) FROM tumble(c, u, INTERVAL 10 SECOND) GROUP BY ALL"),
     "running": ("", "SELECT id, sum(n) OVER (PARTITION BY k ORDER BY t "
-                    "RANGE INTERVAL 12 SECOND PRECEDING) FROM e"),
+                    "RANGE INTERVAL 12 SECOND PRECEDING) FROM whole"),
     "first": ("", "SELECT id FROM e QUALIFY row_number() OVER (PARTITION BY k ORDER BY t) = 1"),
     "kept": ("", "SELECT a.id, b.id, a.t, b.t FROM e a JOIN e b ON a.id = b.id + 1"),
     "unpaid": ("", "SELECT id FROM e a WHERE NOT EXISTS (FROM e b WHERE b.n = a.n AND b.id > a.id "
@@ -243,6 +261,7 @@ def test_functions_and_options_mean_the_same_over_tls(site):
     def script(prefix):
         text = f"""CREATE TABLE e ({COLUMNS}) WITH ({secure}, stop = 'latest', idle = 3600,
                      keep = '1 minute', watermark = 't - INTERVAL 1 SECOND');"""
+        text += VIEWS
         for name, (options, query) in QUERIES.items():
             site.broker.create(prefix + name)
             text += f"CREATE MATERIALIZED VIEW {prefix}{name} WITH ({secure}{options}) "
@@ -265,6 +284,31 @@ def test_functions_and_options_mean_the_same_over_tls(site):
     with redis.Redis(port=port, decode_responses=True) as client:
         assert {key: int(client.get(key)) for key in client.keys("total:*")} == {
             f"total:{key}": row[1] for key, row in site.rows("local_totals").items()}
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("row, value, said", [
+    ({"id": 1 << 62}, "id * 2", "9223372036854775808"),
+    ({"id": 1 << 31}, "id::INT", "2147483648"),
+    ({"m": 99.96}, "m::DECIMAL(3, 1)", "overflow of DECIMAL(3,1)"),
+    ({"id": 1 << 62}, "id::HUGEINT * id * id", "overflow of DECIMAL(38, 0)"),
+    ({"x": "NaN"}, "x > 0", "cannot compare NaN"),
+    ({"n": 1.5}, "n", "has the fraction .5"),
+    ({"m": 1.005}, "m", "does not fit"),
+    ({"t": -5}, "count(*) OVER (ORDER BY t)", "after the start of 1970"),
+    ({"t": 1.0005}, "count(*) OVER (ORDER BY t)", "has the fraction .000500")])
+def test_a_value_that_flink_would_get_wrong_fails_the_job(site, row, value, said):
+    name = f"bad{time.time_ns()}"
+    site.broker.create(name, 2)
+    site.send(name, [{"t": 1, **row}])
+    job = site.submit(name, f"""
+      CREATE TABLE {name} ({COLUMNS}) WITH ({site.topic}, timestamps = 's', watermark = 't');
+      CREATE MATERIALIZED VIEW result WITH (connector = 'file', path = '{site.directory}/{name}')
+        AS SELECT {value} AS v FROM {name};""")
+    errors = site.wait(
+        name, lambda: site.flink.ask(job + "/exceptions")["exceptionHistory"]["entries"], 60)
+    site.cancel(name)
+    assert said in str(errors)
 
 
 def main(first, jobs):

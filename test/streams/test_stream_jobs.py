@@ -314,7 +314,7 @@ def test_flink_gets_all_of_a_job_or_nothing(tmp_path, directory, keep):
                ("sum(price)", "median(price)", "the aggregate function"),
                ("sum(price)", "max(length(md5(page)))", "the function md5(VARCHAR)"),
                ("page, window_end;", "ALL ORDER BY page;", "ORDER BY without LIMIT"),
-               ("count(*)", "rank() OVER (PARTITION BY window_end ORDER BY page)",
+               ("count(*)", "ntile(2) OVER (PARTITION BY window_end ORDER BY page)",
                 "the window function"),
                ("key = 'page'", "key = 'upper(page)'", "the key of table pages"),
                ("-- The", "CREATE TABLE t AS FROM 'x.csv'; --", "statements that use the files")]

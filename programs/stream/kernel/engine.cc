@@ -658,10 +658,15 @@ FlinkQuery Engine::Body::plan_for_flink(duckdb::unique_ptr<duckdb::SQLStatement>
   if (plan->type == duckdb::LogicalOperatorType::LOGICAL_INSERT) {
     plan = std::move(plan->children[0]);
   }
-  FlinkQuery query;
-  connection.context->RunFunctionInTransaction(
-      [&] { query = flink_query(std::move(plan), tables); });
-  return query;
+  connection.BeginTransaction();
+  try {
+    FlinkQuery query = flink_query(connection, std::move(plan), tables);
+    connection.Commit();
+    return query;
+  } catch (...) {
+    connection.Rollback();
+    throw;
+  }
 }
 
 std::optional<Time> Engine::Body::watermark_delay(const Table& table) {

@@ -3,6 +3,7 @@
 
 #include <duckdb/planner/expression/bound_between_expression.hpp>
 
+#include <algorithm>
 #include <cmath>
 #include <map>
 
@@ -17,20 +18,28 @@ struct FlinkFunction {
   std::string_view form;  // $1 and $2 stand for the arguments
 };
 
-// Flink has no function for the whole milliseconds since 1970. The session's time zone is UTC.
+// Flink's own functions for the parts of a time are wrong before 1970, so all parts are taken from
+// its text. The letter A stands for the milliseconds of the day.
 constexpr std::string_view kFlinkMillis =
-    "UNIX_TIMESTAMP(DATE_FORMAT($1, 'yyyy-MM-dd HH:mm:ss')) * 1000 + "
-    "CAST(DATE_FORMAT($1, 'SSS') AS BIGINT)";
+    "(CAST(TIMESTAMPDIFF(DAY, DATE '1970-01-01', CAST(DATE_FORMAT($1, 'uuuu-MM-dd') AS DATE)) "
+    "AS BIGINT) * 86400000 + CAST(DATE_FORMAT($1, 'A') AS BIGINT))";
 
+// Integers wrap around in Flink. So they are computed as decimals and converted through their text,
+// because only that cast fails if the value does not fit. TRIM keeps Flink from merging the casts.
 constexpr FlinkFunction kFlinkFunctions[] = {
-    {"+", "ii nn dd tv", "$1 + $2"},
-    {"-", "ii nn dd tv", "$1 - $2"},
-    {"-", "i n d", "- $1"},
-    {"*", "ii nn dd", "$1 * $2"},
+    {"+", "ii", "TRIM(CAST(CAST($1 AS DECIMAL(19, 0)) + $2 AS STRING))"},
+    {"-", "ii", "TRIM(CAST(CAST($1 AS DECIMAL(19, 0)) - $2 AS STRING))"},
+    {"-", "i", "TRIM(CAST(- CAST($1 AS DECIMAL(19, 0)) AS STRING))"},
+    {"*", "ii", "TRIM(CAST(CAST($1 AS DECIMAL(19, 0)) * $2 AS STRING))"},
+    {"//", "ii", "TRIM(CAST(TRUNCATE(CAST($1 AS DECIMAL(19, 0)) / $2, 0) AS STRING))"},
+    {"abs", "i", "TRIM(CAST(ABS(CAST($1 AS DECIMAL(19, 0))) AS STRING))"},
+    {"+", "nn dd tv", "$1 + $2"},
+    {"-", "nn dd tv", "$1 - $2"},
+    {"-", "n d", "- $1"},
+    {"*", "nn dd", "$1 * $2"},
     {"/", "dd", "$1 / $2"},
-    {"//", "ii", "$1 / $2"},
     {"%", "ii", "MOD($1, $2)"},
-    {"abs", "i n d", "ABS($1)"},
+    {"abs", "n d", "ABS($1)"},
     {"floor", "n d", "FLOOR($1)"},
     {"ceil", "n d", "CEIL($1)"},
     {"round", "n d", "ROUND($1, 0)"},
@@ -42,16 +51,16 @@ constexpr FlinkFunction kFlinkFunctions[] = {
     {"starts_with", "ss", "STARTSWITH($1, $2)"},
     {"suffix", "ss", "ENDSWITH($1, $2)"},
     {"contains", "ss", "POSITION($2 IN $1) > 0"},
-    {"year", "t", "YEAR($1)"},
-    {"month", "t", "MONTH($1)"},
-    {"day", "t", "DAYOFMONTH($1)"},
-    {"hour", "t", "HOUR($1)"},
-    {"minute", "t", "MINUTE($1)"},
-    {"second", "t", "SECOND($1)"},
+    {"year", "t", "DATE_FORMAT($1, 'u')"},
+    {"month", "t", "DATE_FORMAT($1, 'M')"},
+    {"day", "t", "DATE_FORMAT($1, 'd')"},
+    {"hour", "t", "DATE_FORMAT($1, 'H')"},
+    {"minute", "t", "DATE_FORMAT($1, 'm')"},
+    {"second", "t", "DATE_FORMAT($1, 's')"},
     {"epoch_ms", "t",
-     "ROUND(CAST(UNIX_TIMESTAMP(DATE_FORMAT($1, 'yyyy-MM-dd HH:mm:ss')) * 1000000 + "
-     "CAST(DATE_FORMAT($1, 'SSSSSS') AS BIGINT) AS DECIMAL(19, 0)) * 0.001, 0)"},
-    {"epoch_ms", "i", "TO_TIMESTAMP_LTZ($1, 3)"},
+     "ROUND(CAST(TIMESTAMPDIFF(DAY, DATE '1970-01-01', CAST(DATE_FORMAT($1, 'uuuu-MM-dd') AS "
+     "DATE)) "
+     "AS BIGINT) * 86400000 + CAST(DATE_FORMAT($1, 'N') AS BIGINT) * 0.000001, 0)"},
     {"stream_is_time", "t", "$1 IS NOT NULL"},
     {"stream_window_end", "tv", "$1 + $2"}};
 
@@ -91,18 +100,28 @@ std::string cast_in_flink(const std::string& value, const duckdb::LogicalType& t
   return "CAST(" + value + " AS " + flink_type_of(type) + ")";
 }
 
-std::string flink_constant(const duckdb::Value& value) {
-  const char letter = letter_of(value.type());
-  if (value.IsNull() || letter == 'i' || letter == '?') {
-    return cast_in_flink(value.ToString(), value.type());
-  }
-  const std::string text = value.ToString();
-  const bool is_time = letter == 't' || letter == 'a';
-  if ((is_time && (text.find('-') != 4 || text.ends_with(')'))) ||
-      (letter == 'd' && !std::isfinite(value.GetValue<double>()))) {
-    refuse_for_flink("the value " + text);
-  }
-  return cast_in_flink(flink_string(text), value.type());
+// Returns the number of digits before the decimal point of an integer or a DECIMAL.
+int whole_digits(const duckdb::LogicalType& type) {
+  uint8_t width = 0;
+  uint8_t scale = 0;
+  (void)type.GetDecimalProperties(width, scale);
+  return std::min<int>(width, 38) - scale;
+}
+
+// DuckDB widens the result of decimal arithmetic so that it fits, but stops at 64 and at 128 bits.
+bool may_overflow(const duckdb::LogicalType& result) {
+  const int width = result.IsIntegral() ? 38 : duckdb::DecimalType::GetWidth(result);
+  return width == 18 || width == 38;
+}
+
+// A cast to a DECIMAL that is too small gives NULL in Flink. This one fails instead. The limit
+// allows for rounding up, and for the error of the estimate.
+std::string checked_decimal(const std::string& value, const std::string& estimate,
+                            const duckdb::LogicalType& type) {
+  const int scale = type.IsIntegral() ? 0 : duckdb::DecimalType::GetScale(type);
+  const double limit = std::pow(10.0, whole_digits(type)) - std::pow(10.0, -scale) / 2;
+  return flink_below(limit * (1 - 1e-15), estimate, cast_in_flink(value, type),
+                     flink_type_of(type));
 }
 
 std::string flink_cast(const duckdb::BoundFunctionExpression& cast, const FlinkNames& names) {
@@ -115,22 +134,39 @@ std::string flink_cast(const duckdb::BoundFunctionExpression& cast, const FlinkN
     refuse_for_flink(std::string(is_known ? "TRY_CAST" : "a cast") + " from " +
                      child.GetReturnType().ToString() + " to " + type.ToString());
   }
+  std::string value = flink_value(child, names);
   // Flink truncates a fraction. DuckDB rounds it, and rounds half of a DOUBLE to the even integer.
-  const std::string_view form =
-      letters == "ni" ? "ROUND($1, 0)"
-      : letters == "di"
-          ? "CASE WHEN $1 - FLOOR($1) = 0.5 THEN 2 * ROUND($1 / 2, 0) ELSE ROUND($1, 0) END"
-          : "$1";
-  return cast_in_flink(filled(form, {flink_value(child, names)}), type);
+  if (letters == "di") {
+    value = flink_below(0x1p63, value,
+                        filled("CAST(CASE WHEN $1 - FLOOR($1) = 0.5 THEN 2 * ROUND($1 / 2, 0) "
+                               "ELSE ROUND($1, 0) END AS BIGINT)",
+                               {value}),
+                        "BIGINT");
+  } else if (letters == "ni") {
+    value = "ROUND(" + value + ", 0)";
+  } else if (letters == "ta") {
+    value = "DATE_FORMAT(" + value + ", 'uuuu-MM-dd')";
+  }
+  const bool is_exact = letters[1] == 'i' || letters[1] == 'n';
+  if (!is_exact || (letters != "di" && whole_digits(child.GetReturnType()) < whole_digits(type))) {
+    return cast_in_flink(value, type);
+  }
+  return letters[1] == 'i' ? cast_in_flink("TRIM(CAST(" + value + " AS STRING))", type)
+                           : checked_decimal(value, "CAST(" + value + " AS DOUBLE)", type);
+}
+
+std::string flink_operand(const duckdb::Expression& operand, const FlinkNames& names) {
+  const std::string value = flink_value(operand, names);
+  return letter_of(operand.GetReturnType()) == 'd' ? flink_comparable(value) : value;
 }
 
 std::string flink_comparison(duckdb::ExpressionType type, const duckdb::Expression& left,
                              const duckdb::Expression& right, const FlinkNames& names) {
-  return "(" + flink_value(left, names) + " " +
+  return "(" + flink_operand(left, names) + " " +
          (type == duckdb::ExpressionType::COMPARE_NOTEQUAL
               ? "<>"
               : duckdb::ExpressionTypeToOperator(type)) +
-         " " + flink_value(right, names) + ")";
+         " " + flink_operand(right, names) + ")";
 }
 
 // Returns the length to which a call of date_trunc() or of a window rounds down, or 0.
@@ -159,6 +195,9 @@ std::string flink_call(const duckdb::BoundFunctionExpression& call, const FlinkN
     letters += letter_of(child->GetReturnType());
     types += (types.empty() ? "" : ", ") + child->GetReturnType().ToString();
   }
+  if (name == "epoch_ms" && letters == "i") {
+    return flink_time_of(flink_value(*children[0], names));
+  }
   const duckdb::LogicalType& type = call.GetReturnType();
   const bool is_exact = type.id() != duckdb::LogicalTypeId::DECIMAL ||
                         duckdb::DecimalType::GetScale(type) <= kFlinkScaleMax;
@@ -173,7 +212,12 @@ std::string flink_call(const duckdb::BoundFunctionExpression& call, const FlinkN
                               ? flink_interval(flink_length(*child))
                               : flink_value(*child, names));
     }
-    return cast_in_flink(filled(known.form, arguments), type);
+    const std::string value = filled(known.form, arguments);
+    if (letters == "nn" && may_overflow(type)) {
+      return checked_decimal(
+          value, filled("CAST($1 AS DOUBLE) " + name + " CAST($2 AS DOUBLE)", arguments), type);
+    }
+    return cast_in_flink(value, type);
   }
   refuse_for_flink("the function " + name + "(" + types + ")" +
                    (name == "error"
@@ -205,9 +249,11 @@ std::string flink_function(const duckdb::BoundFunctionExpression& call, const Fl
 
 std::string flink_operator(const duckdb::Expression& expression, const FlinkNames& names) {
   using enum duckdb::ExpressionType;
+  const bool compares = expression.GetExpressionType() == COMPARE_IN ||
+                        expression.GetExpressionType() == COMPARE_NOT_IN;
   std::vector<std::string> values;
   duckdb::ExpressionIterator::EnumerateChildren(expression, [&](const duckdb::Expression& child) {
-    values.push_back(flink_value(child, names));
+    values.push_back(compares ? flink_operand(child, names) : flink_value(child, names));
   });
   const auto joined = [&values](size_t first, const std::string& between) {
     std::string text = values.at(first);
@@ -260,6 +306,31 @@ std::string flink_value(const duckdb::Expression& expression, const FlinkNames& 
   }
 }
 
+std::string flink_constant(const duckdb::Value& value) {
+  const char letter = letter_of(value.type());
+  if (value.IsNull() || letter == 'i' || letter == '?') {
+    return cast_in_flink(value.ToString(), value.type());
+  }
+  const std::string text = value.ToString();
+  const bool is_time = letter == 't' || letter == 'a';
+  if ((is_time && (text.find('-') != 4 || text.ends_with(')'))) ||
+      (letter == 'd' && !std::isfinite(value.GetValue<double>()))) {
+    refuse_for_flink("the value " + text);
+  }
+  return cast_in_flink(flink_string(text), value.type());
+}
+
+std::string flink_comparable(const std::string& number) {
+  return "CAST(REGEXP_REPLACE(REPLACE(CAST(" + number +
+         " AS STRING), 'NaN', 'Flink cannot compare NaN'), '^-0[.]0$', '0') AS DOUBLE)";
+}
+
+std::string flink_below(double limit, const std::string& estimate, const std::string& value,
+                        const std::string& type) {
+  return "(CASE WHEN ABS(" + estimate + ") >= " + flink_constant(duckdb::Value::DOUBLE(limit)) +
+         " THEN " + flink_error("overflow of " + type, estimate, type) + " ELSE " + value + " END)";
+}
+
 std::string flink_type_of(const duckdb::LogicalType& type) {
   const std::string name = flink_type(type.ToString());
   if (name.empty()) {
@@ -283,7 +354,7 @@ Time flink_length(const duckdb::Expression& interval) {
 }
 
 std::string flink_floor(const std::string& time, Time length) {
-  const std::string millis = "(" + filled(kFlinkMillis, {time}) + ")";
+  const std::string millis = filled(kFlinkMillis, {time});
   return filled("CAST(TO_TIMESTAMP_LTZ($1 - MOD(MOD($1, $2) + $2, $2), 3) AS TIMESTAMP(6))",
                 {millis, "CAST(" + std::to_string(length / kFlinkTimeUnit) + " AS BIGINT)"});
 }

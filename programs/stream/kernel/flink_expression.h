@@ -21,6 +21,14 @@ namespace quorate::stream::kernel {
 using FlinkNames = std::function<std::string(const duckdb::ColumnBinding&)>;
 [[nodiscard]] std::string flink_value(const duckdb::Expression& expression,
                                       const FlinkNames& names);
+[[nodiscard]] std::string flink_constant(const duckdb::Value& value);
+// Prepares a DOUBLE for comparisons and keys. Flink has no order for NaN, which therefore fails the
+// job, and would put 0 and -0 into different groups.
+[[nodiscard]] std::string flink_comparable(const std::string& number);
+// Returns `value`, but fails the job unless the magnitude of the DOUBLE `estimate` is below
+// `limit`.
+[[nodiscard]] std::string flink_below(double limit, const std::string& estimate,
+                                      const std::string& value, const std::string& type);
 [[nodiscard]] std::string flink_type_of(const duckdb::LogicalType& type);
 // Returns the length of a constant interval, which must be a whole number of milliseconds.
 [[nodiscard]] Time flink_length(const duckdb::Expression& interval);

@@ -2,10 +2,12 @@
 #include "programs/stream/kernel/flink_plan.h"
 
 #include <algorithm>
+#include <cmath>
 
 #include "programs/stream/kernel/flink_expression.h"
 #include "programs/stream/kernel/flink_relation.h"
 #include "programs/stream/kernel/planner.h"
+#include "programs/stream/kernel/program_body.h"
 #include "programs/stream/kernel/rewrite.h"
 
 namespace quorate::stream::kernel {
@@ -15,6 +17,15 @@ using FlinkExpressions = duckdb::vector<duckdb::unique_ptr<duckdb::Expression>>;
 
 // A window over a time that is not a rowtime becomes a UNION ALL with an input for each slide.
 constexpr Time kFlinkSlidesMax = 60;
+// The rows of a fixed table become constants, and Flink plans many of them very slowly.
+constexpr size_t kFlinkFixedRowsMax = 32;
+// A join with a fixed table becomes a UNION ALL with an input for each match that a row can have.
+constexpr size_t kFlinkMatchesMax = 16;
+// A top-n with this limit numbers all rows.
+constexpr int64_t kFlinkAllRows = INT32_MAX;
+// A sum fails on a value that leaves fewer digits than this for the number of rows. Flink's own sum
+// would silently start again after an overflow.
+constexpr int kFlinkRowDigits = 12;
 
 size_t index_in(const FlinkFields& fields, const duckdb::ColumnBinding& column) {
   const auto found = std::ranges::find(fields, column, &FlinkField::binding);
@@ -50,6 +61,24 @@ FlinkField field_in(FlinkRelation& rows, const duckdb::Expression& expression) {
   return rows.fields[index];
 }
 
+// Replaces a DOUBLE field by one that Flink can sort and group. Returns the index.
+size_t make_comparable(FlinkRelation& rows, size_t index) {
+  if (rows.fields[index].type == "DOUBLE" && !rows.fields[index].is_comparable) {
+    rows.flush();
+    const std::string name = rows.add(flink_comparable(rows.fields[index].name), "DOUBLE").name;
+    rows.flush();
+    rows.fields.pop_back();
+    rows.fields[index].name = name;
+    rows.fields[index].is_comparable = true;
+  }
+  return index;
+}
+
+FlinkField key_in(FlinkRelation& rows, const duckdb::Expression& expression) {
+  const size_t index = make_comparable(rows, compute_in(rows, expression));
+  return rows.fields[index];
+}
+
 FlinkFields fields_at(const FlinkRelation& rows, const std::vector<size_t>& indexes) {
   FlinkFields fields;
   for (const size_t index : indexes) {
@@ -58,10 +87,10 @@ FlinkFields fields_at(const FlinkRelation& rows, const std::vector<size_t>& inde
   return fields;
 }
 
-FlinkFields fields_in(FlinkRelation& rows, const FlinkExpressions& expressions) {
+FlinkFields keys_in(FlinkRelation& rows, const FlinkExpressions& expressions) {
   std::vector<size_t> indexes;
   for (const auto& expression : expressions) {
-    indexes.push_back(compute_in(rows, *expression));
+    indexes.push_back(make_comparable(rows, compute_in(rows, *expression)));
   }
   return fields_at(rows, indexes);
 }
@@ -70,49 +99,92 @@ std::vector<FlinkRelation::Order> orders_in(
     FlinkRelation& rows, const duckdb::vector<duckdb::BoundOrderByNode>& orders) {
   std::vector<FlinkRelation::Order> result;
   for (const duckdb::BoundOrderByNode& order : orders) {
-    result.push_back({field_in(rows, *order.expression),
-                      order.type == duckdb::OrderType::DESCENDING,
+    result.push_back({key_in(rows, *order.expression), order.type == duckdb::OrderType::DESCENDING,
                       order.null_order == duckdb::OrderByNullType::NULLS_FIRST});
   }
   return result;
 }
 
+// Converts an integer or a DECIMAL to the type in which it is summed.
+FlinkField summand_of(const std::string& value, const duckdb::LogicalType& type) {
+  uint8_t width = 0;
+  uint8_t scale = 0;
+  (void)type.GetDecimalProperties(width, scale);
+  const std::string wide = "DECIMAL(38, " + std::to_string(scale) + ")";
+  const std::string cast = "CAST(" + value + " AS " + wide + ")";
+  return {width + kFlinkRowDigits <= 38 ? cast
+                                        : flink_below(std::pow(10.0, 38 - kFlinkRowDigits - scale),
+                                                      "CAST(" + value + " AS DOUBLE)", cast, wide),
+          wide};
+}
+
+// The parts of an aggregate function, in a GROUP BY or with OVER.
+struct FlinkAggregate {
+  std::string name;
+  const FlinkExpressions& arguments;
+  const duckdb::Expression* filter = nullptr;
+  duckdb::LogicalType result;
+  bool is_distinct = false;
+  bool is_sliding = false;  // rows leave its frame
+};
+
 // A FILTER clause replaces the argument by NULL, which all of these functions ignore.
-FlinkRelation::Call call_in(FlinkRelation& rows, const std::string& name,
-                            const FlinkExpressions& arguments, const duckdb::Expression* filter,
-                            const duckdb::LogicalType& result) {
+FlinkRelation::Call call_in(FlinkRelation& rows, const FlinkAggregate& call) {
   static const std::map<std::string, std::string> kFunctions = {
       {"count_star", "COUNT("}, {"count", "COUNT("}, {"sum", "SUM("},      {"avg", "AVG("},
       {"min", "MIN("},          {"max", "MAX("},     {"bool_and", "MIN("}, {"bool_or", "MAX("}};
-  const bool adds = name == "sum" || name == "avg";
-  if (!kFunctions.contains(name) || arguments.size() > 1 ||
-      (adds && !arguments[0]->GetReturnType().IsNumeric())) {
-    refuse_for_flink("the aggregate function " + name + "()");
+  const bool adds = call.name == "sum" || call.name == "avg";
+  const duckdb::Expression* const value =
+      call.arguments.empty() ? nullptr : call.arguments[0].get();
+  if (!kFunctions.contains(call.name) || call.arguments.size() > 1 ||
+      (adds && !value->GetReturnType().IsNumeric())) {
+    refuse_for_flink("the aggregate function " + call.name + "()");
   }
-  if (adds && rows.is_updating() && arguments[0]->GetReturnType().IsFloating()) {
-    refuse_for_flink(name +
-                     "(DOUBLE) over rows that change, because Flink would accumulate "
-                     "rounding errors. Use DECIMAL");
+  if (adds && (rows.is_updating() || call.is_sliding) && value->GetReturnType().IsFloating()) {
+    refuse_for_flink(call.name +
+                     "(DOUBLE) over rows that change or leave a frame, because Flink would "
+                     "accumulate rounding errors. Use DECIMAL");
   }
-  FlinkField argument = arguments.empty() ? FlinkField{"1", "INT"} : field_in(rows, *arguments[0]);
+  FlinkField argument = value == nullptr ? FlinkField{"1", "INT"} : field_in(rows, *value);
   if (argument.is_bound()) {
     rows.forget_session();
   }
-  const std::string condition = filter ? field_in(rows, *filter).name : "TRUE";
-  const std::string type = adds ? flink_type_of(result) : argument.type;
+  const std::string& function = kFunctions.at(call.name);
+  const bool is_extreme = function == "MIN(" || function == "MAX(";
+  if (argument.type == "DOUBLE" && (is_extreme || call.is_distinct)) {
+    argument.name = flink_comparable(argument.name);
+  } else if (argument.type != "DOUBLE" && adds) {
+    argument = summand_of(argument.name, value->GetReturnType());
+  }
+  const std::string condition = call.filter ? field_in(rows, *call.filter).name : "TRUE";
   rows.flush();
-  argument = rows.add(
-      "CAST(CASE WHEN " + condition + " THEN " + argument.name + " END AS " + type + ")", type);
-  return {kFunctions.at(name), argument, flink_type_of(result)};
+  argument = rows.add("CASE WHEN " + condition + " THEN " + argument.name + " END", argument.type);
+  return {function + (call.is_distinct && !is_extreme ? "DISTINCT " : ""), argument,
+          flink_type_of(call.result)};
 }
 
-// Returns the frame of a window function that ends with the current row, or "".
-std::string frame_of(const duckdb::BoundWindowExpression& call) {
-  using enum duckdb::WindowBoundary;
-  const bool is_of_rows = call.WindowEnd() == CURRENT_ROW_ROWS;
-  if (call.GetExpressionType() == duckdb::ExpressionType::WINDOW_ROW_NUMBER) {
-    return "ROWS UNBOUNDED PRECEDING";
+// Translates string_agg() without an order, whose values may therefore be joined in any order.
+FlinkRelation::Call concatenation_in(FlinkRelation& rows,
+                                     const duckdb::BoundAggregateExpression& call) {
+  const FlinkExpressions& arguments = call.GetChildren();
+  const auto* const separator =
+      arguments.size() == 2 &&
+              arguments[1]->GetExpressionClass() == duckdb::ExpressionClass::BOUND_CONSTANT
+          ? &arguments[1]->Cast<duckdb::BoundConstantExpression>().GetValue()
+          : nullptr;
+  if (separator == nullptr || separator->IsNull() || call.IsDistinct() || call.GetOrderBys() ||
+      call.GetFilter()) {
+    refuse_for_flink("string_agg() without a separator, or with DISTINCT, ORDER BY or FILTER");
   }
+  return {"LISTAGG(", field_in(rows, *arguments[0]), "STRING",
+          ", " + flink_string(separator->ToString())};
+}
+
+// Returns the frame of a window function, moved forward by `shift` rows. Returns "" unless it then
+// ends with the current row.
+std::string frame_of(const duckdb::BoundWindowExpression& call, int64_t shift) {
+  using enum duckdb::WindowBoundary;
+  const bool is_of_rows = call.WindowEnd() == CURRENT_ROW_ROWS || shift > 0;
   if ((!is_of_rows && call.WindowEnd() != CURRENT_ROW_RANGE) ||
       call.WindowExclude() != duckdb::WindowExcludeMode::NO_OTHER) {
     return "";
@@ -120,7 +192,7 @@ std::string frame_of(const duckdb::BoundWindowExpression& call) {
   const std::string unit = is_of_rows ? "ROWS " : "RANGE ";
   if (call.WindowStart() == EXPR_PRECEDING_ROWS && is_of_rows) {
     const auto rows = count_in(*call.StartExpr());
-    return rows ? unit + std::to_string(*rows) + " PRECEDING" : "";
+    return rows && *rows >= shift ? unit + std::to_string(*rows - shift) + " PRECEDING" : "";
   }
   if (call.WindowStart() == EXPR_PRECEDING_RANGE && !is_of_rows) {
     const auto range = shift_of(*call.StartExpr());
@@ -172,9 +244,186 @@ void add_rank(FlinkRelation& rows, const FlinkFields& partitions,
   join_groups(rows, keys, std::move(values));
 }
 
+// Encodes a value as text that is never NULL, for functions that ignore NULL or lack its type.
+std::string boxed(const FlinkField& value) {
+  return "COALESCE('=' || CAST(" + value.name + " AS STRING), '')";
+}
+
+std::string unboxed(const std::string& text, const std::string& type) {
+  return "CAST(SUBSTRING(NULLIF(" + text + ", ''), 2) AS " + type + ")";
+}
+
+// FlinkOver: appends fields to a relation, of which the last has the value of a window function.
+class FlinkOver {
+ public:
+  FlinkOver(FlinkRelation& rows, const duckdb::BoundWindowExpression& call)
+      : rows_(rows),
+        call_(call),
+        partitions_(keys_in(rows, call.Partitions())),
+        orders_(orders_in(rows, call.OrderBy())) {}
+
+  // Rows whose rank is above `rank_max` may be dropped.
+  void add(int64_t rank_max) {
+    using enum duckdb::ExpressionType;
+    const duckdb::ExpressionType type = call_.GetExpressionType();
+    require(!call_.Distinct() && call_.ArgOrders().empty() && !call_.IgnoreNulls());
+    if (call_.AggregateFunction()) {
+      return add_aggregate();
+    }
+    require(!orders_.empty());
+    if (type == WINDOW_LAG || type == WINDOW_LEAD) {
+      return add_neighbour(type == WINDOW_LAG);
+    }
+    require(type == WINDOW_ROW_NUMBER || type == WINDOW_RANK || type == WINDOW_RANK_DENSE);
+    if (is_timed() && !rows_.is_by_window(partitions_)) {
+      add_timed_rank(type);
+    } else if (type == WINDOW_ROW_NUMBER) {
+      rows_.top(partitions_, orders_, rank_max);
+    } else {
+      add_rank(rows_, partitions_, orders_, rank_max, type == WINDOW_RANK_DENSE);
+    }
+  }
+
+ private:
+  void require(bool is_supported) const {
+    if (!is_supported) {
+      refuse_for_flink("the window function " + call_.ToString());
+    }
+  }
+
+  [[nodiscard]] bool is_timed() const {
+    return !orders_.empty() && !orders_[0].is_descending && !orders_[0].field.rowtime.empty();
+  }
+
+  std::string over(const FlinkRelation::Call& call,
+                   const std::string& frame = "ROWS UNBOUNDED PRECEDING") {
+    rows_.over({call}, partitions_, orders_[0].field, frame);
+    return rows_.fields.back().name;
+  }
+
+  // Returns the boxed value of an earlier row, or NULL if there is no such row. Flink's LAG would
+  // give all rows with the same time the same value.
+  std::string earlier(const FlinkField& value, int64_t distance) {
+    const std::string rows = std::to_string(distance);
+    const std::string list =
+        over({"ARRAY_AGG(", rows_.add(boxed(value), "STRING"), "ARRAY<STRING>"},
+             "ROWS " + rows + " PRECEDING");
+    return "(CASE WHEN CARDINALITY(" + list + ") > " + rows + " THEN " + list + "[1] END)";
+  }
+
+  void add_timed_rank(duckdb::ExpressionType type) {
+    rows_.sort(partitions_, orders_);
+    if (type == duckdb::ExpressionType::WINDOW_ROW_NUMBER) {
+      (void)over({"COUNT(", {"*"}, "BIGINT"});
+      return;
+    }
+    std::string is_peer = "TRUE";
+    for (const FlinkRelation::Order& order : orders_) {
+      is_peer += " AND " + earlier(order.field, 1) + " = " + boxed(order.field);
+    }
+    const bool is_dense = type == duckdb::ExpressionType::WINDOW_RANK_DENSE;
+    const std::string number = is_dense ? "1" : over({"COUNT(", {"*"}, "BIGINT"});
+    const FlinkField first =
+        rows_.add("CASE WHEN " + is_peer + " THEN NULL ELSE " + number + " END", "BIGINT");
+    (void)over({is_dense ? "COUNT(" : "MAX(", first, "BIGINT"});
+  }
+
+  void add_neighbour(bool is_lag) {
+    const FlinkExpressions& arguments = call_.GetChildren();
+    const int64_t distance = arguments.size() > 1 ? count_in(*arguments[1]).value_or(0) : 1;
+    require(distance > 0 && distance < kFlinkAllRows);
+    const FlinkField value = field_in(rows_, *arguments[0]);
+    std::string found;
+    if (is_lag && is_timed()) {
+      rows_.sort(partitions_, orders_);
+      found = earlier(value, distance);
+    } else {
+      found = join_neighbour(value, is_lag ? distance : -distance);
+    }
+    const std::string fallback =
+        arguments.size() > 2 ? value_in(rows_.fields, *arguments[2]) : "NULL";
+    (void)rows_.add("CASE WHEN " + found + " IS NULL THEN " + fallback + " ELSE " +
+                        unboxed(found, value.type) + " END",
+                    value.type);
+  }
+
+  // Works like earlier() for any order, by joining the numbered rows with themselves. Both sides
+  // must agree on the value for each number, so the value breaks ties.
+  std::string join_neighbour(const FlinkField& value, int64_t distance) {
+    rows_.flush();
+    const FlinkField box = rows_.add(boxed(value), "STRING");
+    orders_.push_back({box});
+    rows_.top(partitions_, orders_, kFlinkAllRows);
+    FlinkFields keys;
+    for (const FlinkField& key : partitions_) {  // top() has changed their roles
+      keys.push_back(*std::ranges::find(rows_.fields, key.name, &FlinkField::name));
+    }
+    FlinkRelation others = rows_;
+    others.fields = keys;
+    keys.push_back(rows_.fields.back());
+    (void)others.add(keys.back().name + " + " + std::to_string(distance), "BIGINT");
+    others.fields.push_back(box);
+    join_groups(rows_, keys, std::move(others), {.type = "LEFT"});
+    return rows_.fields.back().name;
+  }
+
+  void add_aggregate() {
+    using enum duckdb::WindowBoundary;
+    FlinkRelation::Call call =
+        call_in(rows_, {call_.AggregateFunction()->GetName().GetIdentifierName(),
+                        call_.GetChildren(), call_.Filter().get(), call_.GetReturnType(), false,
+                        call_.WindowStart() != UNBOUNDED_PRECEDING});
+    // A frame that ends before the current row becomes one over the values of earlier rows.
+    const int64_t shift =
+        call_.WindowEnd() == EXPR_PRECEDING_ROWS ? count_in(*call_.EndExpr()).value_or(0) : 0;
+    const std::string frame = frame_of(call_, shift);
+    if (orders_.empty() && frame == "RANGE UNBOUNDED PRECEDING") {
+      FlinkRelation groups = rows_;
+      groups.group(partitions_, {call});
+      return join_groups(rows_, partitions_, std::move(groups));
+    }
+    require(is_timed() && !frame.empty());
+    if (frame.starts_with("ROWS")) {
+      rows_.sort(partitions_, orders_);
+    } else {
+      require(orders_.size() == 1);
+      rows_.require_millis(orders_[0].field);
+    }
+    if (shift > 0) {
+      const std::string type = call.argument.type;
+      call.argument = rows_.add(unboxed(earlier(call.argument, shift), type), type);
+    }
+    (void)over(call, frame);
+  }
+
+  FlinkRelation& rows_;
+  const duckdb::BoundWindowExpression& call_;
+  const FlinkFields partitions_;
+  std::vector<FlinkRelation::Order> orders_;
+};
+
+// FlinkTable: the rows of a clause that reads no stream. The names of its fields are constants.
+struct FlinkTable {
+  FlinkFields nulls;
+  std::vector<FlinkFields> rows;
+
+  // Appends the values of the row with this number, from 1. After the last row, they are NULL.
+  void add_row(FlinkRelation& target, const std::string& number) const {
+    for (size_t i = 0; i < nulls.size(); ++i) {
+      std::string values = "ARRAY[";
+      for (const FlinkFields& row : rows) {
+        values += row[i].name + ", ";
+      }
+      (void)target.add(values + nulls[i].name + "][" + number + "]", nulls[i].type);
+      target.fields.back().binding = nulls[i].binding;
+    }
+  }
+};
+
 class FlinkPlanner {
  public:
-  explicit FlinkPlanner(const std::map<std::string, Table>& tables) : tables_(tables) {}
+  FlinkPlanner(duckdb::Connection& connection, const std::map<std::string, Table>& tables)
+      : connection_(connection), tables_(tables) {}
 
   FlinkQuery run(duckdb::LogicalOperator& plan) {
     FlinkRelation rows = translate(plan);
@@ -199,7 +448,14 @@ class FlinkPlanner {
   FlinkRelation set_operation(duckdb::LogicalSetOperation& clause);
   FlinkRelation outer_values();
   FlinkRelation join(duckdb::LogicalOperator& clause);
+  FlinkRelation as_of_join(duckdb::LogicalComparisonJoin& clause);
+  [[nodiscard]] bool is_fixed(const duckdb::LogicalOperator& clause) const;
+  // Runs a fixed clause. Each row has its columns, followed by the values of `keys`.
+  FlinkTable evaluate(duckdb::LogicalOperator& clause, FlinkExpressions keys);
+  FlinkRelation values(duckdb::LogicalOperator& clause);
+  FlinkRelation look_up(duckdb::LogicalOperator& clause, size_t side);
 
+  duckdb::Connection& connection_;
   const std::map<std::string, Table>& tables_;
   FlinkScope scope_;
   std::vector<duckdb::LogicalOperator*> path_;  // the ancestors of the current clause
@@ -215,7 +471,7 @@ FlinkRelation FlinkPlanner::input_of(duckdb::LogicalOperator& clause, size_t num
 }
 
 FlinkRelation FlinkPlanner::translate(duckdb::LogicalOperator& clause) {
-  FlinkRelation rows = choose(clause);
+  FlinkRelation rows = is_fixed(clause) ? values(clause) : choose(clause);
   const auto columns = clause.GetColumnBindings();
   if (clause.HasProjectionMap()) {
     std::vector<size_t> indexes;
@@ -262,9 +518,7 @@ FlinkRelation FlinkPlanner::choose(duckdb::LogicalOperator& clause) {
     case LOGICAL_COMPARISON_JOIN:
     case LOGICAL_ANY_JOIN:
     case LOGICAL_CROSS_PRODUCT: return join(clause);
-    case LOGICAL_ASOF_JOIN: refuse_for_flink("ASOF JOIN and FOR SYSTEM_TIME AS OF");
-    case LOGICAL_DUMMY_SCAN:
-    case LOGICAL_EXPRESSION_GET: refuse_for_flink("VALUES, or a SELECT without FROM");
+    case LOGICAL_ASOF_JOIN: return as_of_join(clause.Cast<duckdb::LogicalComparisonJoin>());
     default: refuse_for_flink("the clause " + clause.GetName());
   }
 }
@@ -286,8 +540,7 @@ FlinkRelation FlinkPlanner::scan(duckdb::LogicalGet& clause) {
       continue;
     }
     const Column& column = table->columns[index.GetPrimaryIndex()];
-    (void)rows.add(flink_name(column.name + (column.type == "TIMESTAMP" ? kFlinkTimeSuffix : "")),
-                   flink_type_of(clause.types[i]));
+    (void)rows.add(flink_name(column.name + kFlinkValueSuffix), flink_type_of(clause.types[i]));
     if (column.name == table->event_time && !table->is_changing) {
       rows.fields.back().rowtime = flink_name(kFlinkRowtime);
       rows.fields.back().keep = table->keep;
@@ -314,11 +567,12 @@ FlinkRelation FlinkPlanner::project(duckdb::LogicalOperator& clause) {
         begin || end ? field_in(rows, *(begin ? begin : end)->GetChildren()[0]) : FlinkField();
     if (const auto session = session_of(*expression)) {
       if (!std::exchange(has_session, true)) {
-        const FlinkField key = field_in(rows, session->key);
+        const FlinkField key = key_in(rows, session->key);
         const FlinkField event = field_in(rows, session->time);
         if (event.rowtime.empty() || event.offset != 0 || session->gap % kFlinkTimeUnit != 0) {
           refuse_for_flink("a session over rows that an earlier step has held back");
         }
+        rows.require_millis(event);
         rows.add_window(event, session->gap, 0, &key);
       }
       indexes.push_back(bound(session->kind == TimeColumn::Kind::kEnd ? Role::kEnd : Role::kBegin));
@@ -385,15 +639,16 @@ FlinkRelation FlinkPlanner::aggregate(duckdb::LogicalAggregate& clause) {
   std::vector<FlinkRelation::Call> calls;
   for (const auto& expression : clause.expressions) {
     const auto& call = expression->Cast<duckdb::BoundAggregateExpression>();
-    calls.push_back(call_in(rows, call.Function().GetName().GetIdentifierName(), call.GetChildren(),
-                            call.GetFilter().get(), call.GetReturnType()));
-    std::string& function = calls.back().function;
-    function += call.IsDistinct() && function != "MIN(" && function != "MAX(" ? "DISTINCT " : "";
+    const std::string name = call.Function().GetName().GetIdentifierName();
+    calls.push_back(name == "string_agg"
+                        ? concatenation_in(rows, call)
+                        : call_in(rows, {name, call.GetChildren(), call.GetFilter().get(),
+                                         call.GetReturnType(), call.IsDistinct()}));
   }
   if (calls.empty() && clause.groups.empty()) {
     refuse_for_flink("an aggregation whose result is not used");
   }
-  const FlinkFields groups = fields_in(rows, clause.groups);
+  const FlinkFields groups = keys_in(rows, clause.groups);
   std::vector<FlinkRelation> sets(std::max<size_t>(clause.grouping_sets.size(), 1), rows);
   for (size_t set = 0; set < sets.size(); ++set) {
     const auto has = [&](size_t group) {
@@ -420,7 +675,7 @@ FlinkRelation FlinkPlanner::aggregate(duckdb::LogicalAggregate& clause) {
 FlinkRelation FlinkPlanner::distinct(duckdb::LogicalDistinct& clause) {
   FlinkRelation rows = input_of(clause);
   const size_t count = rows.fields.size();
-  const FlinkFields keys = fields_in(rows, clause.distinct_targets);
+  const FlinkFields keys = keys_in(rows, clause.distinct_targets);
   const bool is_whole =
       rows.fields.size() == count && std::ranges::all_of(rows.fields, [&keys](const auto& one) {
         return std::ranges::count(keys, one.name, &FlinkField::name) > 0;
@@ -439,46 +694,16 @@ FlinkRelation FlinkPlanner::distinct(duckdb::LogicalDistinct& clause) {
 }
 
 FlinkRelation FlinkPlanner::window_function(duckdb::LogicalOperator& clause) {
-  using enum duckdb::ExpressionType;
   FlinkRelation rows = input_of(clause);
-  const auto count = static_cast<ptrdiff_t>(rows.fields.size());
-  const auto& first = clause.expressions[0]->Cast<duckdb::BoundWindowExpression>();
   rows.forget_session();
-  const FlinkFields partitions = fields_in(rows, first.Partitions());
-  const auto orders = orders_in(rows, first.OrderBy());
-  const int64_t rank_max = orders.empty() ? 0 : rank_limit(clause, path_).value_or(0);
-  const bool is_timed =
-      orders.size() == 1 && !orders[0].is_descending && !orders[0].field.rowtime.empty();
-  if (rank_max > 0 && first.GetExpressionType() != WINDOW_ROW_NUMBER) {
-    add_rank(rows, partitions, orders, rank_max, first.GetExpressionType() == WINDOW_RANK_DENSE);
-  } else if (rank_max == 1 || (rank_max > 0 && !is_timed)) {
-    rows.top(partitions, orders, rank_max);
-  } else {
-    const std::string frame = frame_of(first);
-    const bool is_whole = orders.empty() && frame == "RANGE UNBOUNDED PRECEDING";
-    std::vector<FlinkRelation::Call> calls;
-    for (const auto& expression : clause.expressions) {
-      const auto& call = expression->Cast<duckdb::BoundWindowExpression>();
-      const bool is_number = call.GetExpressionType() == WINDOW_ROW_NUMBER;
-      if (!(is_timed || is_whole) || !(is_number || call.AggregateFunction()) ||
-          !call.KeysAreCompatible(first) || frame.empty() || frame_of(call) != frame ||
-          call.Distinct() || !call.ArgOrders().empty()) {
-        refuse_for_flink("the window function " + call.ToString());
-      }
-      calls.push_back(call_in(
-          rows, is_number ? "count_star" : call.AggregateFunction()->GetName().GetIdentifierName(),
-          call.GetChildren(), call.Filter().get(), call.GetReturnType()));
-    }
-    if (is_whole) {
-      FlinkRelation groups = rows;
-      groups.group(partitions, calls);
-      join_groups(rows, partitions, std::move(groups));
-    } else {
-      rows.over(calls, partitions, orders[0].field, frame);
-    }
+  const int64_t rank_max = rank_limit(clause, path_).value_or(kFlinkAllRows);
+  for (const auto& call : clause.expressions) {
+    const ptrdiff_t count = std::ssize(rows.fields);
+    FlinkOver(rows, call->Cast<duckdb::BoundWindowExpression>())
+        .add(std::clamp<int64_t>(rank_max, 1, kFlinkAllRows));
+    rows.fields.erase(rows.fields.begin() + count, rows.fields.end() - 1);
+    rows.flush();
   }
-  rows.fields.erase(rows.fields.begin() + count,
-                    rows.fields.end() - std::ssize(clause.expressions));
   return rows;
 }
 
@@ -548,6 +773,9 @@ FlinkRelation FlinkPlanner::set_operation(duckdb::LogicalSetOperation& clause) {
   const FlinkField side = rows.fields.back();
   rows.fields.pop_back();
   const size_t count = rows.fields.size();
+  for (size_t i = 0; i < count && !clause.setop_all; ++i) {
+    (void)make_comparable(rows, i);
+  }
   if (!is_union) {
     rows.group(FlinkFields(rows.fields), {{"MIN(", side, "INT"}, {"MAX(", side, "INT"}});
     rows.filter(rows.fields[count].name + " = 0 AND " + rows.fields[count + 1].name +
@@ -557,6 +785,11 @@ FlinkRelation FlinkPlanner::set_operation(duckdb::LogicalSetOperation& clause) {
     rows.distinct();
   }
   return rows;
+}
+
+bool asks_existence(duckdb::JoinType type) {
+  using enum duckdb::JoinType;
+  return type == MARK || type == SEMI || type == ANTI;
 }
 
 // The values of the outer query may repeat as long as only the existence of a result matters.
@@ -620,7 +853,8 @@ FlinkRelation::Join conditions_of(duckdb::LogicalOperator& clause, FlinkRelation
     for (const duckdb::JoinCondition& condition : compared.conditions) {
       if (is_equality(condition)) {
         join.keys.push_back(
-            {compute_in(left, condition.GetLHS()), compute_in(right, condition.GetRHS()),
+            {make_comparable(left, compute_in(left, condition.GetLHS())),
+             make_comparable(right, compute_in(right, condition.GetRHS())),
              condition.GetComparisonType() != duckdb::ExpressionType::COMPARE_EQUAL});
       } else {
         rest->push_back(duckdb::JoinCondition::CreateExpression(condition.Copy()));
@@ -666,6 +900,201 @@ void join_existing(duckdb::JoinType type, FlinkRelation& left, FlinkRelation rig
   (void)left.add(has_match, "BOOLEAN");
 }
 
+bool FlinkPlanner::is_fixed(const duckdb::LogicalOperator& clause) const {
+  return stream_of(clause, tables_) == nullptr &&
+         clause.type != duckdb::LogicalOperatorType::LOGICAL_DELIM_GET &&
+         std::ranges::all_of(clause.children, [this](const auto& one) { return is_fixed(*one); });
+}
+
+FlinkTable FlinkPlanner::evaluate(duckdb::LogicalOperator& clause, FlinkExpressions keys) {
+  FlinkTable table;
+  FlinkExpressions columns;
+  for (const duckdb::ColumnBinding& column : clause.GetColumnBindings()) {
+    const duckdb::LogicalType& type = clause.types[columns.size()];
+    table.nulls.push_back({flink_constant(duckdb::Value(type)), flink_type_of(type), column});
+    columns.push_back(duckdb::make_uniq<duckdb::BoundColumnRefExpression>(type, column));
+  }
+  std::ranges::move(keys, std::back_inserter(columns));
+  const size_t count = columns.size();
+  // The index must be larger than any that DuckDB has assigned.
+  auto plan = duckdb::make_uniq<duckdb::LogicalProjection>(duckdb::TableIndex(3'000'000),
+                                                           std::move(columns));
+  plan->children.push_back(clause.Copy(*connection_.context));
+  plan->ResolveOperatorTypes();
+  std::vector<std::string> unrepeatable;
+  find_unrepeatable(*plan, unrepeatable);
+  if (!unrepeatable.empty()) {
+    refuse_for_flink("the expression " + unrepeatable.front());
+  }
+  const auto result =
+      connection_.Query(duckdb::make_uniq<duckdb::LogicalPlanStatement>(std::move(plan)));
+  result->ThrowIfError();
+  if (result->RowCount() > kFlinkFixedRowsMax) {
+    refuse_for_flink("a fixed table with more than " + std::to_string(kFlinkFixedRowsMax) +
+                     " rows. Read it with the connector file");
+  }
+  const auto rows = result->Collection().GetRows();
+  for (size_t row = 0; row < rows.size(); ++row) {
+    table.rows.emplace_back(table.nulls).resize(count);
+    for (size_t i = 0; i < count; ++i) {
+      table.rows.back()[i].name = flink_constant(rows.GetValue(i, row));
+    }
+  }
+  return table;
+}
+
+FlinkRelation FlinkPlanner::values(duckdb::LogicalOperator& clause) {
+  const FlinkTable table = evaluate(clause, {});
+  std::string numbers = "(1)";
+  for (size_t number = 2; number <= table.rows.size(); ++number) {
+    numbers += ", (" + std::to_string(number) + ")";
+  }
+  FlinkRelation rows(scope_, "SELECT n FROM (VALUES " + numbers + ") AS t(n)", false);
+  rows.filter(table.rows.empty() ? "FALSE" : "TRUE");
+  table.add_row(rows, "n");
+  rows.rename();
+  scope_.query.has_lasting_state = true;
+  return rows;
+}
+
+// Returns the whole condition of a join, and collects one side's operands of its equalities.
+duckdb::unique_ptr<duckdb::Expression> condition_of(const duckdb::LogicalOperator& join,
+                                                    size_t side, FlinkExpressions& keys) {
+  if (join.type == duckdb::LogicalOperatorType::LOGICAL_ANY_JOIN) {
+    return join.Cast<duckdb::LogicalAnyJoin>().condition->Copy();
+  }
+  if (join.type == duckdb::LogicalOperatorType::LOGICAL_CROSS_PRODUCT) {
+    return constant(duckdb::Value(true));
+  }
+  duckdb::vector<duckdb::JoinCondition> all;
+  for (const auto& condition : join.Cast<duckdb::LogicalComparisonJoin>().conditions) {
+    all.push_back(condition.Copy());
+    if (is_equality(condition) && !condition.GetLHS().GetReturnType().IsFloating()) {
+      keys.push_back((side == 0 ? condition.GetLHS() : condition.GetRHS()).Copy());
+    }
+  }
+  return duckdb::JoinCondition::CreateExpression(std::move(all));
+}
+
+// Joins the stream on this side with a fixed table, without any state. The table is split into
+// parts with unique keys, so that a CASE finds the only match in each part.
+FlinkRelation FlinkPlanner::look_up(duckdb::LogicalOperator& clause, size_t side) {
+  FlinkRelation rows = input_of(clause, side);
+  rows.forget_session();
+  FlinkExpressions keys;
+  const auto condition = condition_of(clause, 1 - side, keys);
+  const FlinkTable table = evaluate(*clause.children[1 - side], std::move(keys));
+  const std::string none = std::to_string(table.rows.size() + 1);
+  std::vector<std::string> parts = {" WHEN FALSE THEN " + none};
+  std::map<std::string, size_t> counts;
+  std::string any = "(FALSE";
+  for (size_t i = 0; i < table.rows.size(); ++i) {
+    FlinkFields both = table.rows[i];
+    std::string key;
+    for (size_t column = table.nulls.size(); column < both.size(); ++column) {
+      key += both[column].name;
+    }
+    both.insert(both.end(), rows.fields.begin(), rows.fields.end());
+    const std::string matches = value_in(both, *condition);
+    const size_t part = counts[key]++;
+    parts.resize(std::max(parts.size(), part + 1));
+    parts[part] += " WHEN " + matches + " THEN " + std::to_string(i + 1);
+    any += " OR " + matches;
+  }
+  any += ")";
+  const duckdb::JoinType type = type_of_join(clause);
+  if (type == duckdb::JoinType::MARK) {
+    (void)rows.add(any, "BOOLEAN");
+    rows.fields.back().binding = clause.GetColumnBindings().back();
+    return rows;
+  }
+  if (asks_existence(type)) {
+    rows.filter(any + (type == duckdb::JoinType::ANTI ? " IS NOT TRUE" : ""));
+    return rows;
+  }
+  if (parts.size() > kFlinkMatchesMax) {
+    refuse_for_flink("a join with more than " + std::to_string(kFlinkMatchesMax) +
+                     " rows of a fixed table for one key");
+  }
+  std::vector<FlinkRelation> copies(parts.size(), rows);
+  for (size_t i = 0; i < parts.size(); ++i) {
+    FlinkRelation& copy = copies[i];
+    const std::string number = copy.add("CASE" + parts[i] + " ELSE " + none + " END", "INT").name;
+    const bool pads = i == 0 && type != duckdb::JoinType::INNER;
+    copy.filter(pads && parts.size() == 1
+                    ? "TRUE"
+                    : number + " < " + none + (pads ? " OR " + any + " IS NOT TRUE" : ""));
+    copy.fields.pop_back();
+    table.add_row(copy, number);
+    std::ranges::rotate(copy.fields,
+                        copy.fields.begin() + (side == 0 ? 0 : std::ssize(rows.fields)));
+  }
+  return copies.size() == 1 ? copies.front() : FlinkRelation::unite(std::move(copies));
+}
+
+// Sorts the rows of both sides together, and gives each left row the last right values before it.
+// The united fields are the left columns, the keys, the boxed right columns, and the side.
+FlinkRelation FlinkPlanner::as_of_join(duckdb::LogicalComparisonJoin& clause) {
+  using enum duckdb::ExpressionType;
+  FlinkRelation left = input_of(clause, 0);
+  FlinkRelation right = input_of(clause, 1);
+  const size_t count = left.fields.size();
+  const FlinkFields columns = right.fields;
+  const auto order = std::ranges::find_if_not(clause.conditions, is_equality);
+  const FlinkRelation::Join join = conditions_of(clause, left, right);
+  const bool is_inner = clause.join_type == duckdb::JoinType::INNER;
+  if (join.keys.size() + 1 != clause.conditions.size() ||
+      (!is_inner && clause.join_type != duckdb::JoinType::LEFT)) {
+    refuse_for_flink("an ASOF JOIN other than an inner or left one by keys and time");
+  }
+  const size_t time = compute_in(left, order->GetLHS());
+  const FlinkField times[] = {left.fields[time], field_in(right, order->GetRHS())};
+  const bool is_strict = order->GetComparisonType() == COMPARE_GREATERTHAN;
+  if (times[0].rowtime.empty() || times[1].rowtime.empty() || times[0].offset != times[1].offset ||
+      (!is_strict && order->GetComparisonType() != COMPARE_GREATERTHANOREQUALTO)) {
+    refuse_for_flink(
+        "FOR SYSTEM_TIME AS OF, or an ASOF JOIN that does not look back in event time");
+  }
+  const FlinkFields before[] = {left.fields, std::exchange(right.fields, {})};
+  left.fields.resize(count);
+  for (const FlinkField& field : left.fields) {
+    (void)right.add("CAST(NULL AS " + field.type + ")", field.type);
+  }
+  right.fields[time] = times[1];
+  for (const FlinkRelation::Equality& key : join.keys) {
+    left.fields.push_back(before[0][key.left]);
+    right.fields.push_back(before[1][key.right]);
+    right.filter(key.matches_null ? "TRUE" : right.fields.back().name + " IS NOT NULL");
+  }
+  for (const FlinkField& column : columns) {
+    (void)left.add("CAST(NULL AS STRING)", "STRING");
+    (void)right.add(boxed(column), "STRING");
+  }
+  (void)left.add("1", "INT");
+  (void)right.add("0", "INT");
+  FlinkRelation rows = FlinkRelation::unite({left, right});
+  const FlinkFields all = rows.fields;
+  const auto boxes = all.end() - 1 - std::ssize(columns);
+  const FlinkFields keys(boxes - std::ssize(join.keys), boxes);
+  std::vector<FlinkRelation::Call> calls;
+  for (auto box = boxes; box + 1 != all.end(); ++box) {
+    calls.push_back({"LAST_VALUE(", *box, "STRING"});
+  }
+  rows.sort(keys, {{all[time]}, {all.back(), is_strict}});
+  rows.over(calls, keys, all[time], "ROWS UNBOUNDED PRECEDING");
+  const FlinkFields found(rows.fields.end() - std::ssize(columns), rows.fields.end());
+  rows.filter(all.back().name + " = 1" +
+              (is_inner ? " AND " + found[0].name + " IS NOT NULL" : ""));
+  rows.fields.resize(count);
+  rows.fields[time].keep = times[0].keep;
+  for (size_t i = 0; i < columns.size(); ++i) {
+    (void)rows.add(unboxed(found[i].name, columns[i].type), columns[i].type);
+    rows.fields.back().binding = columns[i].binding;
+  }
+  scope_.query.has_lasting_state = true;
+  return rows;
+}
+
 FlinkRelation FlinkPlanner::join(duckdb::LogicalOperator& clause) {
   using duckdb::JoinType;
   static const std::map<JoinType, std::string> kTypes = {{JoinType::INNER, "INNER"},
@@ -677,16 +1106,24 @@ FlinkRelation FlinkPlanner::join(duckdb::LogicalOperator& clause) {
   const bool is_mark = type == JoinType::MARK &&
                        clause.type != duckdb::LogicalOperatorType::LOGICAL_ANY_JOIN &&
                        is_null_safe(clause.Cast<duckdb::LogicalComparisonJoin>());
-  const bool asks_existence = is_mark || type == JoinType::SEMI || type == JoinType::ANTI;
-  if (!asks_existence && (is_correlated || !kTypes.contains(type))) {
-    refuse_for_flink(type == JoinType::MARK
-                         ? "NOT IN with a subquery, or IN as a value. Write EXISTS"
-                         : "a correlated subquery other than EXISTS and IN");
+  for (const size_t side : {0, 1}) {
+    const bool follows_side =
+        type == JoinType::INNER ||
+        (side == 0 ? type == JoinType::LEFT || asks_existence(type) : type == JoinType::RIGHT);
+    if (!is_correlated && follows_side && is_fixed(*clause.children[1 - side])) {
+      return look_up(clause, side);
+    }
+  }
+  if (type == JoinType::MARK && !is_mark) {
+    refuse_for_flink("NOT IN with a subquery, or IN as a value. Write EXISTS");
+  }
+  if (!asks_existence(type) && (is_correlated || !kTypes.contains(type))) {
+    refuse_for_flink("a correlated subquery other than EXISTS and IN");
   }
   FlinkRelation left = input_of(clause, 0);
   if (is_correlated) {
     outer_.push_back(left);
-    outer_.back().fields = fields_in(
+    outer_.back().fields = keys_in(
         outer_.back(), clause.Cast<duckdb::LogicalComparisonJoin>().duplicate_eliminated_columns);
   }
   FlinkRelation right = input_of(clause, 1);
@@ -696,7 +1133,7 @@ FlinkRelation FlinkPlanner::join(duckdb::LogicalOperator& clause) {
   const ptrdiff_t counts[] = {std::ssize(left.fields), std::ssize(right.fields)};
   FlinkRelation::Join conditions = conditions_of(clause, left, right);
   const ptrdiff_t with_keys = std::ssize(left.fields);
-  if (asks_existence) {
+  if (asks_existence(type)) {
     join_existing(type, left, std::move(right), std::move(conditions));
     left.fields.back().binding = clause.GetColumnBindings().back();
     left.fields.erase(left.fields.begin() + counts[0], left.fields.end() - (is_mark ? 1 : 0));
@@ -711,11 +1148,17 @@ FlinkRelation FlinkPlanner::join(duckdb::LogicalOperator& clause) {
 
 }  // namespace
 
-FlinkQuery flink_query(duckdb::unique_ptr<duckdb::LogicalOperator> plan,
+FlinkQuery flink_query(duckdb::Connection& connection,
+                       duckdb::unique_ptr<duckdb::LogicalOperator> plan,
                        const std::map<std::string, Table>& tables) {
+  duckdb::Value is_ieee;
+  (void)connection.context->TryGetCurrentSetting("ieee_floating_point_ops", is_ieee);
+  if (is_ieee.ToString() == "false") {
+    refuse_for_flink("the setting ieee_floating_point_ops = false");
+  }
   move_conditions_into_joins(plan);
   plan->ResolveOperatorTypes();
-  return FlinkPlanner(tables).run(*plan);
+  return FlinkPlanner(connection, tables).run(*plan);
 }
 
 }  // namespace quorate::stream::kernel

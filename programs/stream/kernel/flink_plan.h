@@ -13,7 +13,8 @@ namespace quorate::stream::kernel {
 
 // Throws a BinderException for a plan that it cannot translate. `tables` are the streams.
 // REQUIRES: a transaction is active.
-[[nodiscard]] FlinkQuery flink_query(duckdb::unique_ptr<duckdb::LogicalOperator> plan,
+[[nodiscard]] FlinkQuery flink_query(duckdb::Connection& connection,
+                                     duckdb::unique_ptr<duckdb::LogicalOperator> plan,
                                      const std::map<std::string, Table>& tables);
 
 }  // namespace quorate::stream::kernel

@@ -34,6 +34,14 @@ std::string partition_by(const std::string& list) {
   return list.empty() ? "" : "PARTITION BY " + list;
 }
 
+// Flink would round an average to the type of its argument.
+std::string flink_result(const FlinkRelation::Call& call, const std::string& window = "") {
+  const std::string text = call.function + call.argument.name + call.rest + ")" + window;
+  return text.starts_with("AVG")
+             ? "CAST(SUM" + text.substr(3) + " AS DOUBLE) / COUNT" + text.substr(3)
+             : "CAST(" + text + " AS " + call.type + ")";
+}
+
 Time floor_millis(Time time) {
   return time - (time % kFlinkTimeUnit + kFlinkTimeUnit) % kFlinkTimeUnit;
 }
@@ -179,12 +187,12 @@ void FlinkRelation::group(const FlinkFields& keys, const std::vector<Call>& call
   std::string list = groups;
   fields = keys;
   for (const Call& call : calls) {
-    if (is_final && call.function == "SUM(DISTINCT ") {  // Flink cannot merge its state
-      refuse_for_flink("sum(DISTINCT ...) in a window");
+    // Flink cannot merge the state of such a sum.
+    if (is_final && (call.function == "SUM(DISTINCT " || call.function == "AVG(DISTINCT ")) {
+      refuse_for_flink("a sum or an average with DISTINCT in a window");
     }
     fields.push_back({new_name(), call.type});
-    add_item(list, "CAST(" + call.function + call.argument.name + ") AS " + call.type + ") AS " +
-                       fields.back().name);
+    add_item(list, flink_result(call) + " AS " + fields.back().name);
   }
   select_ = "SELECT " + list + from() + (groups.empty() ? "" : " GROUP BY " + groups);
   const std::optional<Window> window = window_;
@@ -244,14 +252,6 @@ void FlinkRelation::top(const FlinkFields& partitions, const std::vector<Order>&
                         int64_t count) {
   forget_session();
   const bool is_final = is_by_window(partitions);
-  const Order& first = orders.front();
-  if (!is_final && count == 1 && orders.size() == 1 && !first.is_descending &&
-      !first.field.rowtime.empty()) {
-    keep_first(flink_list(partitions), first.field.rowtime, 1);
-    forget_window();
-    forget_rowtimes();
-    return;
-  }
   std::string keys = flink_list(partitions, is_final);
   add_item(keys, is_final ? window_->begin + ", " + window_->end : "");
   std::string order;
@@ -274,6 +274,39 @@ void FlinkRelation::top(const FlinkFields& partitions, const std::vector<Order>&
   filter(add(number, "BIGINT").name + " <= " + std::to_string(count));
 }
 
+// Only MATCH_RECOGNIZE accepts more sort keys after the rowtime. Its pattern here matches each row.
+void FlinkRelation::sort(const FlinkFields& partitions, const std::vector<Order>& orders) {
+  const std::string& rowtime = orders.front().field.rowtime;
+  forget_window();
+  flush();
+  std::string measures = "MATCH_ROWTIME() AS " + rowtime;
+  for (FlinkField& field : fields) {
+    field.rowtime = field.rowtime == rowtime ? rowtime : "";
+    if (&*std::ranges::find(fields, field.name, &FlinkField::name) == &field &&
+        std::ranges::count(partitions, field.name, &FlinkField::name) == 0) {
+      add_item(measures, "A." + field.name + " AS " + field.name);
+    }
+  }
+  const size_t count = fields.size();
+  std::string order = rowtime;
+  for (const Order& one : orders) {
+    const std::string test = one.has_nulls_first ? " IS NOT NULL" : " IS NULL";
+    add_item(order, add(one.field.name + test, "BOOLEAN").name);
+    add_item(order, one.field.name + (one.is_descending ? " DESC" : ""));
+  }
+  select_ = "SELECT * FROM (SELECT " + rowtime + ", " + flink_list(fields) + from() +
+            ") MATCH_RECOGNIZE (" + partition_by(flink_list(partitions)) + " ORDER BY " + order +
+            " MEASURES " + measures + " PATTERN (A) DEFINE A AS TRUE)";
+  fields.resize(count);
+}
+
+void FlinkRelation::require_millis(const FlinkField& time) {
+  filter("CAST(REGEXP_REPLACE(DATE_FORMAT(" + time.name +
+         ", 'SSSSSS'), '^(?!...000)', "
+         "'a session or a RANGE needs whole milliseconds, but a time has the fraction .') AS INT) "
+         ">= 0");
+}
+
 void FlinkRelation::over(const std::vector<Call>& calls, const FlinkFields& partitions,
                          const FlinkField& time, const std::string& frame) {
   const std::string window = " OVER (" + partition_by(flink_list(partitions)) + " ORDER BY " +
@@ -284,9 +317,7 @@ void FlinkRelation::over(const std::vector<Call>& calls, const FlinkFields& part
     field.rowtime = field.rowtime == time.rowtime ? field.rowtime : "";
   }
   for (const Call& call : calls) {
-    (void)add(
-        "CAST(" + call.function + call.argument.name + ")" + window + " AS " + call.type + ")",
-        call.type);
+    (void)add(flink_result(call, window), call.type);
   }
   flush();
   scope_->query.has_lasting_state |= partitions.empty();
@@ -405,6 +436,7 @@ FlinkRelation FlinkRelation::unite(std::vector<FlinkRelation> inputs) {
       FlinkField& field = all.fields[i];
       const FlinkField& other = input.fields[i];
       field.role = field.role == other.role ? field.role : FlinkRole::kPlain;
+      field.is_comparable &= other.is_comparable;
       const bool is_same = !other.rowtime.empty() && field.offset == other.offset;
       field.rowtime = is_same ? field.rowtime : "";
       field.keep = is_same && field.keep == other.keep ? field.keep : 0;

@@ -29,7 +29,8 @@ struct FlinkField {
   // `offset`, apart from a fraction of a millisecond.
   std::string rowtime = {};
   Time offset = 0;
-  Time keep = 0;  // the option `keep` of the table whose event time this is
+  Time keep = 0;               // the option `keep` of the table whose event time this is
+  bool is_comparable = false;  // it is the result of flink_comparable()
 
   [[nodiscard]] bool is_bound() const { return role == Role::kBegin || role == Role::kEnd; }
 };
@@ -47,6 +48,7 @@ class FlinkRelation {
     std::string function;  // the text before the argument, such as "SUM(DISTINCT "
     FlinkField argument;
     std::string type;
+    std::string rest = {};  // the text after the argument
   };
   struct Order {
     FlinkField field;
@@ -99,6 +101,11 @@ class FlinkRelation {
   void keep_any(const FlinkFields& keys);
   // Keeps the first rows of each partition, and appends their row number.
   void top(const FlinkFields& partitions, const std::vector<Order>& orders, int64_t count);
+  // Sorts each partition, so that over() sees rows with the same rowtime in this order.
+  // REQUIRES: the first order is ascending, and has a rowtime.
+  void sort(const FlinkFields& partitions, const std::vector<Order>& orders);
+  // Fails the job if a time has a fraction of a millisecond, which its rowtime would lack.
+  void require_millis(const FlinkField& time);
   // Appends the results of window functions that are ordered by the rowtime of `time`.
   void over(const std::vector<Call>& calls, const FlinkFields& partitions, const FlinkField& time,
             const std::string& frame);
@@ -111,6 +118,8 @@ class FlinkRelation {
   // Returns the query, whose columns are the fields.
   [[nodiscard]] std::string result();
   [[nodiscard]] bool is_updating() const { return is_updating_; }
+  // Returns true if each group of these keys is complete when its window closes.
+  [[nodiscard]] bool is_by_window(const FlinkFields& keys) const;
 
   // The caller may drop, repeat and reorder the fields, and set their bindings.
   FlinkFields fields;
@@ -133,7 +142,6 @@ class FlinkRelation {
   [[nodiscard]] std::string from();
   void forget_window();
   void forget_rowtimes();
-  [[nodiscard]] bool is_by_window(const FlinkFields& keys) const;
   void add_neutral_row(const std::vector<Call>& calls);
   void keep_first(const std::string& partitions, const std::string& order, int64_t count);
   [[nodiscard]] std::optional<Interval> retention(const FlinkRelation& right) const;

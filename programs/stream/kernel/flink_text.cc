@@ -37,6 +37,20 @@ std::string flink_interval(Time length) {
                             " + " + text + ")";
 }
 
+// Flink has no function that raises an error, but a failed cast quotes its input.
+std::string flink_error(const std::string& message, const std::string& shown,
+                        const std::string& type) {
+  return "CAST(TRIM(CAST(CAST(" + flink_string(message + ": ") + " || CAST(" + shown +
+         " AS STRING) AS INT) AS STRING)) AS " + type + ")";
+}
+
+std::string flink_time_of(const std::string& millis) {
+  return "CAST(TO_TIMESTAMP_LTZ(CASE WHEN " + millis +
+         " NOT BETWEEN -62135596800000 AND 253402300799999 THEN " +
+         flink_error("the time is out of range", millis, "BIGINT") + " ELSE " + millis +
+         " END, 3) AS TIMESTAMP(6))";
+}
+
 std::string flink_type(const std::string& type) {
   static const std::map<std::string, std::string> kTypes = {
       {"BOOLEAN", "BOOLEAN"},       {"TINYINT", "TINYINT"}, {"SMALLINT", "SMALLINT"},

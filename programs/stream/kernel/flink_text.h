@@ -10,8 +10,8 @@
 namespace quorate::stream::kernel {
 
 // A query reads a source as a table of Flink with the same name and columns, and some more. For
-// each TIMESTAMP column, a column with this suffix has the parsed time.
-inline constexpr const char* kFlinkTimeSuffix = "$time";
+// each column, a column with this suffix has the parsed value.
+inline constexpr const char* kFlinkValueSuffix = "$value";
 // This column of a source has the event time in milliseconds. It is Flink's rowtime attribute.
 inline constexpr const char* kFlinkRowtime = "$rowtime";
 inline constexpr Time kFlinkTimeUnit = 1'000;
@@ -31,6 +31,14 @@ struct FlinkQuery {
 [[nodiscard]] std::string flink_interval(Time length);
 // Returns the type of Flink for a type of DuckDB, or "" if it has none with the same values.
 [[nodiscard]] std::string flink_type(const std::string& type);
+
+// Returns an expression of this type that fails the job with the message and the value `shown`.
+// REQUIRES: `shown` is not NULL when the expression is evaluated.
+[[nodiscard]] std::string flink_error(const std::string& message, const std::string& shown,
+                                      const std::string& type);
+
+// Converts milliseconds since 1970 to a time. The job fails outside of the years 1 to 9999.
+[[nodiscard]] std::string flink_time_of(const std::string& millis);
 
 // Returns the message for a feature that cannot be translated.
 [[nodiscard]] inline std::string flink_lacks(const std::string& feature) {

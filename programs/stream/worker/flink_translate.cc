@@ -3,6 +3,7 @@
 
 #include <algorithm>
 #include <fstream>
+#include <limits>
 #include <map>
 #include <set>
 #include <sstream>
@@ -163,32 +164,56 @@ std::string primary_key(const std::vector<std::string>& key) {
   return ", PRIMARY KEY (" + list + ") NOT ENFORCED";
 }
 
-// Returns the definitions for a TIMESTAMP column of a source: its field, and the parsed time.
-std::string time_columns(const kernel::Table& table, const std::string& column) {
-  const std::string name = flink_name(column);
-  const bool is_text = timestamps_of(table) == "zoned";
-  const std::string factor = timestamps_of(table) == "s" ? "1000" : "1";
-  const std::string time =
-      is_text ? "REGEXP_REPLACE(REPLACE(" + name + ", 'T', ' '), '(Z|[+]00(:00)?)$', '')"
-              : "TO_TIMESTAMP_LTZ(CAST(ROUND(" + name + " * " + factor + ", 0) AS BIGINT), 3)";
-  std::string text = ", " + name + (is_text ? " STRING, " : " DOUBLE, ") +
-                     flink_name(column + kernel::kFlinkTimeSuffix) + " AS CAST(" + time +
-                     " AS TIMESTAMP(6))";
-  if (column == table.event_time && !table.is_changing) {
-    text += ", " + flink_name(kernel::kFlinkRowtime) + " AS CAST(" + time + " AS TIMESTAMP(3))";
+// Returns an expression for the text of the time in a field.
+std::string time_in_field(const kernel::Table& table, const std::string& field) {
+  if (timestamps_of(table) == "zoned") {
+    return "REGEXP_REPLACE(REPLACE(" + field + ", 'T', ' '), '(Z|[+]00(:00)?)$', '')";
   }
-  return text;
+  const std::string micros = "CAST(ROUND(CAST(" + field + " AS DOUBLE) * " +
+                             (timestamps_of(table) == "s" ? "1000000" : "1000") + ", 0) AS BIGINT)";
+  return "DATE_FORMAT(" + kernel::flink_time_of("CAST(FLOOR(" + micros + " * 0.001) AS BIGINT)") +
+         ", 'uuuu-MM-dd HH:mm:ss.SSS') || LPAD(CAST(MOD(MOD(" + micros +
+         ", 1000) + 1000, 1000) AS STRING), 3, '0')";
+}
+
+// Returns the definitions for a column of a source: the text of its field, and the parsed value.
+// Flink's JSON format would cut off a value that does not fit, so casts do the parsing.
+std::string source_columns(const kernel::Table& table, const kernel::Column& column) {
+  const std::string field = flink_name(column.name);
+  const std::string type = kernel::flink_type(column.type);
+  const std::string text = column.type == "TIMESTAMP" ? time_in_field(table, field) : field;
+  std::string value = "CAST(" + text + " AS " + type + ")";
+  if (type.ends_with("INT")) {  // the cast would ignore a fraction, but fails on other text
+    value =
+        "CAST(REGEXP_REPLACE(" + field + ", '[.](?!0*$)', ' has the fraction .') AS " + type + ")";
+  } else if (type.starts_with("DECIMAL")) {
+    value = "CASE WHEN CAST(IFNULL(CAST(" + value + " AS STRING), '0') AS DOUBLE) <> CAST(" +
+            field + " AS DOUBLE) THEN " +
+            kernel::flink_error("the value does not fit " + type, field, type) + " ELSE " + value +
+            " END";
+  }
+  std::string columns = ", " + field + (type == "DATE" ? " DATE, " : " STRING, ") +
+                        flink_name(column.name + kernel::kFlinkValueSuffix) + " AS " + value;
+  if (column.name == table.event_time && !table.is_changing) {
+    columns += ", " + flink_name(kernel::kFlinkRowtime) + " AS CAST(" + text + " AS TIMESTAMP(3))";
+  }
+  return columns;
 }
 
 // In Flink, a row that is exactly at the watermark is late, and a window closes a millisecond
 // before its end. A session must also wait for a row that comes exactly at its end.
+// Several operators start with a watermark of 0, and would silently drop the rows before 1970.
 Result<std::string> watermark_of(const kernel::Table& table, bool has_session) {
   if (!table.delay || *table.delay % kernel::kFlinkTimeUnit != 0) {
     return unsupported("the watermark of table " + table.name +
                        ", which must be a column minus a constant number of milliseconds");
   }
   const std::string time = flink_name(kernel::kFlinkRowtime);
-  return ", WATERMARK FOR " + time + " AS CASE WHEN " + time + " <= LOCALTIMESTAMP + " +
+  return ", WATERMARK FOR " + time + " AS CASE WHEN " + time +
+         " <= TIMESTAMP '1970-01-01 00:00:00' THEN " +
+         kernel::flink_error("an event time must be after the start of 1970", time,
+                             "TIMESTAMP(3)") +
+         " WHEN " + time + " <= LOCALTIMESTAMP + " +
          flink_interval(*table.delay + (table.ahead > 0 ? table.ahead : kDefaultAhead)) + " THEN " +
          time + " - " +
          flink_interval(*table.delay + (has_session ? 2 : 1) * kernel::kFlinkTimeUnit) + " END";
@@ -207,9 +232,12 @@ Result<std::string> source_of(const kernel::Table& table, const std::string& job
         (type.empty() || column.type == "TIMESTAMP")) {
       return unsupported("the type " + column.type + " in the PRIMARY KEY of table " + table.name);
     }
-    columns += column.type == "TIMESTAMP" ? time_columns(table, column.name)
-               : type.empty()             ? ""
-                                          : ", " + flink_name(column.name) + " " + type;
+    // Flink's format for Debezium reads a fraction as a DOUBLE before it becomes text.
+    if (table.is_changing && column.type.starts_with("DECIMAL") && !type.ends_with(",0)") &&
+        std::stoi(type.substr(type.find('(') + 1)) > std::numeric_limits<double>::digits10) {
+      return unsupported("a DECIMAL with more than 15 digits in the changing table " + table.name);
+    }
+    columns += type.empty() ? "" : source_columns(table, column);
   }
   if (columns.empty()) {
     return unsupported("the types of table " + table.name);
@@ -384,7 +412,7 @@ class Translation {
     for (const std::string& name : sources_) {
       ttls.insert(tables_.at(name)->state_ttl);
     }
-    if (*ttls.rbegin() == 0) {
+    if (ttls.empty() || *ttls.rbegin() == 0) {
       return Status::success();
     }
     if (ttls.contains(0)) {
