@@ -3,8 +3,9 @@
 """Runs queries that are drawn at random from the tests of RisingWave and ksqlDB.
 
 Each case is converted by the rules below, which change only connectors and dialect, and is compared
-with the rows that its own project expects. Nothing is adapted by hand, so a function that merely
-has another name counts as refused. Rows can differ because the dialects do: read those cases.
+with the rows that its own project expects. A function that has another name or other
+arguments counts as refused unless a rule or a macro maps it. The rules were written for the cases
+of seed 1, so use another seed to see how unknown queries fare.
 Both projects have their own licences: clone them elsewhere.
 """
 import argparse
@@ -23,11 +24,23 @@ BINARY = os.environ.get("QUORATE_BINARY") or ROOT / "build/release/quorate"
 ENGINE = pathlib.Path(BINARY).with_name("quorate-stream")
 RISINGWAVE = "e2e_test/streaming"
 KSQL = "ksqldb-functional-tests/src/test/resources/query-validation-tests"
+DIALECT = "SET integer_division = true; SET error_on_division_by_zero = false;\n"
 EPOCH = datetime.datetime(1970, 1, 1)
 FLAGS = re.IGNORECASE | re.DOTALL
 NAME = r"([\w\"`.]+)"
 # `make` writes the input files into a directory, and returns the script. `is_right` gets its rows.
 Case = collections.namedtuple("Case", "name make is_right")
+# The reasons why cases of seed 1 have other rows, by the start of their names.
+EMPTY_GROUP = "ksqlDB keeps a group without rows, with the count 0"
+DIFFERENCES = {
+    "watermark_ttl.slt: ttl_mv": "the table ignores old changes, which the conversion does not do",
+    "bug_fixes/panic_on_interval": "24 hours equal 1 day, so DISTINCT may return either",
+    "timestamp-extractor.json: source bigint": "ksqlDB drops a message with a time before 1970",
+    "group-by.json: field with re-key (table": EMPTY_GROUP,
+    "group-by.json: function (table": EMPTY_GROUP,
+    "suppress.json: should include out of order":
+        "the test expects only the second of three windows, and the end of our input closes all",
+    "time.json: not equal": "a comparison with NULL is false in ksqlDB, and NULL in SQL"}
 
 
 class Refused(Exception):
@@ -36,10 +49,8 @@ class Refused(Exception):
 
 def run(directory, script):
     """Returns the current rows of the script's result."""
-    # The parser reads this setting, so it only applies to the scripts after its own.
-    (directory / "dialect.sql").write_text("SET integer_division = true;")
-    (directory / "job.sql").write_text(script)
-    done = subprocess.run([ENGINE, "run", "dialect.sql", "job.sql"], cwd=directory,
+    (directory / "job.sql").write_text(DIALECT + script)
+    done = subprocess.run([ENGINE, "run", "job.sql"], cwd=directory,
                           capture_output=True, text=True, timeout=120, check=False)
     assert done.returncode in (0, 1), f"the engine has crashed: {script}"
     if done.returncode:
@@ -86,10 +97,29 @@ def normal(value):
 
 # ---- RisingWave: a case is the last query of a test on each materialized view
 
+def gap_fill(call):
+    """Our function repeats the previous row. RisingWave's has a strategy for each column."""
+    table, time, step, *rest = split(call[1])
+    rest = [re.fullmatch(r"(\w+)\((.*)\)", one).groups() for one in rest]
+    keys = next((names for kind, names in rest if kind.upper() == "PARTITION_BY"), "0")
+    null = "if(is_filled, NULL, {0})"
+    forms = {"LOCF": "{0}", "PARTITION_BY": "{0}", "KEEPNULL": f"{null} AS {{0}}",
+             "INTERPOLATE": f"fill({null}) OVER (PARTITION BY {keys} ORDER BY fill_time) AS {{0}}"}
+    named = ", ".join([time, *(names for _, names in rest)])
+    columns = [f"fill_time AS {time}", *(forms[kind.upper()].format(names) for kind, names in rest),
+               null.format(f"COLUMNS(* EXCLUDE ({named}))") + r' AS "\0"']
+    return f"(SELECT {', '.join(columns)} FROM gap_fill({table}, {time}, {step}, row({keys})))"
+
+
 # The expected rows of these tests depend on settings of a session or of a stored table.
 RISINGWAVE_OTHERS = (r"on conflict|with version column|\balter\s|set (time ?zone|\w*strict)|"
                      "create database")
 RISINGWAVE_RULES = [
+    (r"to_timestamp\(('[^']*'), 'YYYY-MM-DD HH24:MI:SS'\)", r"\1::TIMESTAMPTZ"),
+    (r"(select (\w+)\([^()]*\) within group \([^()]*\)) from", r"\1 AS \2 FROM"),
+    (r"\bgap_fill\(((?:[^()]|\([^()]*\))*)\)", gap_fill),
+    (r"(view \w+) with \(refresh[^()]*\)", r"\1"),
+    (r"\* (from \w+ \w+(?: all)?) corresponding by \(([^()]*)\) select \*", r"\2 \1 SELECT \2"),
     (r"\)\s*with\s*\(\s*appendonly.*", ")"),
     (r"\bjsonb\b", "JSON"), (r"\b(numeric|decimal)\b(?!\s*\()", "DECIMAL(28, 10)"),
     (r"\bfloat\b(?!\s*\()", "DOUBLE"), *[(r"\bstruct\s*<([^<>]*)>", r"STRUCT(\1)")] * 3,
@@ -141,17 +171,21 @@ def risingwave_table(directory, name, columns, statements, used):
         } for key, row in before.items() if key not in after]
         changes += [{**row, "_time": step} for key, row in after.items() if before.get(key) != row]
         before = after
+    for step, text in enumerate(statements):  # a new view processes the earlier rows only now
+        if text in used and f" {name}._time" in text:
+            changes = [{**row, "_time": max(row["_time"], step)} for row in changes]
     write_lines(directory / name, changes)
+    is_changing = len(changes) > len(before)
     if "._time" in used:  # processing time becomes the number of the statement
+        columns += ["_id BIGINT PRIMARY KEY"] * (is_changing and not has_key)
         return (
             f"CREATE TABLE {name} ({', '.join(columns)}, _time TIMESTAMP) "
             f"WITH (connector = 'file', path = '{name}', timestamps = 's', watermark = '_time'" +
-            ", changes = 'upsert'" * bool(has_key) + ");\n")
+            ", changes = 'upsert'" * bool(has_key or is_changing) + ");\n")
     time = re.search(r"(?:tumble|hop)\s*\(\s*\w+\s*,\s*(?:\w+\.)?(\w+)", used, FLAGS)
     columns = [rewritten(one, [(r"\b(primary key|not null|default)\b.*", "")]) for one in columns]
-    is_timed = time and any(one.split()[:1] == [time[1]] for one in columns)
+    is_timed = time and any(one.replace('"', "").split()[:1] == [time[1]] for one in columns)
     options = f", watermark = '{time[1]} - INTERVAL 36500 DAY'" if is_timed else ""
-    is_changing = len(changes) > len(before)
     return (
         f"CREATE TABLE {name}_rows (_id BIGINT {'PRIMARY KEY' * is_changing}, "
         f"{', '.join(filter(None, columns))}) WITH (connector = 'file', path = '{name}'{options}" +
@@ -206,6 +240,27 @@ def risingwave_cases(root):
 
 # ---- ksqlDB: a case is a test that has input and output messages, and declares its columns
 
+KSQL_ADD, KSQL_SUB = "(unit, n, t) AS t + n * unit", "(unit, n, t) AS t - n * unit"
+KSQL_VALUES = "list(x ORDER BY i) FILTER (x IS NOT NULL OR NOT skips)"
+# These functions of ksqlDB have another name here, or other arguments.
+KSQL_MACROS = {
+    "latest_by_offset": f"(i, x) AS arg_max(x, i), (i, x, skips BOOLEAN) AS ({KSQL_VALUES})[-1], "
+                        f"(i, x, n INT, skips := true) AS ({KSQL_VALUES})[-n:]",
+    "earliest_by_offset": f"(i, x) AS arg_min(x, i), (i, x, skips BOOLEAN) AS ({KSQL_VALUES})[1], "
+                          f"(i, x, n INT, skips := true) AS ({KSQL_VALUES})[:n]",
+    "topk": "(x, n) AS max(x, n), (x, y, n) AS arg_max({sort_col: x, col0: y}, x, n)",
+    "timeadd": KSQL_ADD, "timestampadd": KSQL_ADD, "timesub": KSQL_SUB, "timestampsub": KSQL_SUB,
+    "dateadd": "(unit, n, t) AS (t + n * unit)::DATE",
+    "datesub": "(unit, n, t) AS (t - n * unit)::DATE",
+    "substring": "(s, i) AS s[i:], (s, i, n) AS s[i:][:n]",
+    "regexp_extract": "(p, s, n := 0) AS regexp_extract_all(s, p, n)[1]",
+    "array_except": "(a, b) AS if(b IS NULL, NULL, list_filter(a, lambda x, i: "
+                    "list_position(a, x) = i AND list_position(b, x) IS NULL))",
+    "array_min": "(a) AS list_min(a)", "array_max": "(a) AS list_max(a)",
+    "map_union": "(a, b) AS map_concat(a, b)", "as_map": "(a, b) AS map(a, b)",
+    "extractjsonfield": "(s, path) AS json_extract_string(s, path)",
+    "json_array_contains": "(s, x) AS list_contains(json_extract(s, '$[*]'), to_json(x))",
+    "to_json_string": "(x) AS coalesce(to_json(x)::VARCHAR, 'null')"}
 KSQL_RULES = [
     ("`", '"'), (r"\bEMIT (CHANGES|FINAL)|,?\s*(GRACE PERIOD|RETENTION) \d+ \w+", ""),
     (r"\bPARTITION BY\b.*", ""), (r"->(?=\S)", "."), (r"\bBYTES\b", "BLOB"),
@@ -213,9 +268,10 @@ KSQL_RULES = [
     (r"\b(\w+\.)?ROWTIME\b", r"epoch_ms(\1_time)"), (r"\bCAST\(", "TRY_CAST("),
     (r"\bCOUNT_DISTINCT\(", "count(DISTINCT "), (r"\bCOLLECT_LIST\(", "list("),
     (r"\bCOLLECT_SET\(", "list(DISTINCT "), (r"\bEXPLODE\(", "unnest("), (r"\bAS_VALUE\(", "("),
-    (r"\bLATEST_BY_OFFSET\((\w+)\)", r"arg_max(\1, _number)"),
-    (r"\bTOPK\((\w+, *\d+)\)", r"max(\1)"),
-    (r"\bEARLIEST_BY_OFFSET\((\w+)\)", r"arg_min(\1, _number)"),
+    (r"\b((?:LATEST|EARLIEST)_BY_OFFSET\()", r"\1_number, "),
+    (r"\b((?:TIME|DATE|TIMESTAMP)(?:ADD|SUB)\()(\w+)", r"\1INTERVAL 1 \2"),
+    (r"(?:\(([\w, ]+)\)|(\w+)) *=>", r"lambda \1\2:"), (r"\bTRANSFORM\(", "list_transform("),
+    (rf"\b({'|'.join(KSQL_MACROS)}) ?\(", r"ksql_\1("),
     (r"\bSTRUCT\((?=\w+ *:=)", "struct_pack("),
     (r"FROM (\w+)( \w+)? WINDOW TUMBLING \( *SIZE (\d+ \w+) *\)(.*GROUP BY)",
      r"FROM tumble(\1, _time, INTERVAL \3)\2\4 window_start, window_end,"),
@@ -311,7 +367,9 @@ def ksql_script(directory, test):
                    else ksql_source(directory, test, source))
         tables |= {(found or source)[2].upper()} if (found
                                                      or source)[1].upper() == "TABLE" else set()
-    return script + f"FROM {found[2]};"
+    macros = "".join(f"CREATE MACRO ksql_{name}{body};\n" for name, body in KSQL_MACROS.items()
+                     if f"ksql_{name}(" in script.lower())
+    return macros + script + f"FROM {found[2]};"
 
 
 def as_numbers(value):
@@ -346,12 +404,18 @@ def ksql_is_right(test, found):
                                          split(",") if isinstance(value, str) else [value])
             if one not in (None, "")) for value in wanted
     ]
-    for need in sorted(needs, key=lambda one: -one.total()):
-        row = next((row for row in left if not need - row), None)
-        if row is None:
-            return False
-        left.remove(row)
-    return not left
+    owners = {}
+
+    def assign(need, tried):
+        """Finds a row for a message, and moves other messages to other rows if necessary."""
+        for number, row in enumerate(left):
+            if number not in tried and not need - row:
+                tried.add(number)
+                if number not in owners or assign(owners[number], tried):
+                    owners[number] = need
+                    return True
+        return False
+    return len(needs) == len(left) and all(assign(need, set()) for need in needs)
 
 
 def ksql_cases(root):
@@ -381,8 +445,11 @@ def verdict_of(case, keep):
         except Refused as refusal:
             return "refused", str(refusal)
         script = (directory / "job.sql").read_text() * keep
-        return ("right", "") if case.is_right(found) else ("different",
-                                                           f"{found}\n{script}".strip())
+        if case.is_right(found):
+            return "right", ""
+        reason = next((why for name, why in DIFFERENCES.items() if case.name.startswith(name)),
+                      f"not explained: {found}")
+        return "different", f"{reason}\n{script}".strip()
 
 
 def main():
