@@ -141,7 +141,8 @@ def test_a_queue_gets_no_rows_that_it_may_have_forgotten(tmp_path, cluster, clie
     """Another queue stands for one that has forgotten the job."""
     def run_job(options):
         return run(cluster, tmp_path, f"""
-          CREATE MATERIALIZED VIEW out WITH (connector = 'queue'{options}) AS FROM range(5) t(n);""",
+          CREATE MATERIALIZED VIEW out WITH (connector = 'queue'{options})
+            AS FROM range(5) t(n);""",
                    "--checkpoints", "state", "--interval", "3600000")
     assert run_job("").returncode == 0
     age_checkpoints(tmp_path / "state", 8)
