@@ -294,6 +294,24 @@ namespace {
 
 constexpr const char* kConnectorTable = "edge";
 
+// Each row fills the gap before itself with copies of its predecessor, so the result is final.
+constexpr const char* kGapFill = R"sql(
+CREATE MACRO gap_fill(source, event_time, step, key := 0) AS TABLE
+WITH stream_pairs AS (
+  SELECT stream_row, event_time AS stream_time,
+         lag(stream_row) OVER (PARTITION BY key ORDER BY event_time) AS stream_before,
+         lag(event_time) OVER (PARTITION BY key ORDER BY event_time) AS stream_since,
+         if(step > INTERVAL '0s', step, error('the step of gap_fill must be positive'))
+           AS stream_step
+  FROM query_table(source) AS stream_row),
+stream_lists AS (
+  SELECT *, range(stream_since + stream_step, stream_time, stream_step) AS stream_gaps
+  FROM stream_pairs),
+stream_times AS (SELECT *, unnest(list_append(stream_gaps, NULL)) AS stream_gap FROM stream_lists)
+SELECT unnest(if(stream_gap IS NULL, stream_row, stream_before)),
+       coalesce(stream_gap, stream_time) AS fill_time, stream_gap IS NOT NULL AS is_filled
+FROM stream_times)sql";
+
 void run(duckdb::Connection& connection, const std::string& sql) {
   connection.Query(sql)->ThrowIfError();
 }
@@ -307,6 +325,24 @@ std::string optimizers_off(duckdb::Connection& connection) {
       "('expression_rewriter', 'common_subexpressions', 'unused_columns', 'cte_inlining')");
   rows->ThrowIfError();
   return rows->Collection().GetValue(0, 0).ToString();
+}
+
+auto parse_script(duckdb::Connection& connection, const std::string& text) {
+  duckdb::Parser parser(*connection.context);
+  parser.ParseQuery(text);
+  return std::move(parser.statements);
+}
+
+// Returns the values of the settings that take effect when a statement is parsed.
+std::string dialect_of(duckdb::Connection& connection) {
+  std::string values;
+  for (const char* const name :
+       {"integer_division", "regex_match_operator_semantics", "preserve_identifier_case"}) {
+    duckdb::Value value;
+    (void)connection.context->TryGetCurrentSetting(name, value);
+    values += value.ToString() + " ";
+  }
+  return values;
 }
 
 // Formats a DuckDB error with its place in the script. If the error has no position, it points to
@@ -462,6 +498,7 @@ struct Engine::Body {
   void keep(const duckdb::CatalogEntry& table);
   void keep_tables_of(const duckdb::LogicalOperator& plan);
   void check_kept();
+  void check_new_dialect() const;
   void add_companion(const std::string& name, const std::string& definition);
   std::shared_ptr<Query> make_query(const duckdb::vector<duckdb::LogicalType>& columns,
                                     const std::string& sql);
@@ -508,6 +545,7 @@ Result<std::unique_ptr<Engine>> Engine::open() {
     body->optimizers_off = optimizers_off(body->connection);
     let_the_clock_run(body->connection);
     add_window_functions(body->connection);
+    run(body->connection, kGapFill);
     PlanCheck::add_to(body->database,
                       [&owner = *body](const auto& plan) { owner.check_ordinary(plan); });
   }));
@@ -620,10 +658,15 @@ FlinkQuery Engine::Body::plan_for_flink(duckdb::unique_ptr<duckdb::SQLStatement>
   if (plan->type == duckdb::LogicalOperatorType::LOGICAL_INSERT) {
     plan = std::move(plan->children[0]);
   }
-  FlinkQuery query;
-  connection.context->RunFunctionInTransaction(
-      [&] { query = flink_query(std::move(plan), tables); });
-  return query;
+  connection.BeginTransaction();
+  try {
+    FlinkQuery query = flink_query(connection, std::move(plan), tables);
+    connection.Commit();
+    return query;
+  } catch (...) {
+    connection.Rollback();
+    throw;
+  }
 }
 
 std::optional<Time> Engine::Body::watermark_delay(const Table& table) {
@@ -749,12 +792,12 @@ void Engine::Body::rewrite_temporal_join(duckdb::JoinRef& join) {
         "time of each change. %s is not such a table",
         table->name);
   }
+  auto since = duckdb::make_uniq<duckdb::ColumnRefExpression>(
+      duckdb::Identifier(table->event_time), right.alias.empty() ? right.Table() : right.alias);
+  since->SetAlias(duckdb::Identifier(kSystemTime));
   auto is_valid = duckdb::make_uniq<duckdb::ComparisonExpression>(
       duckdb::ExpressionType::COMPARE_GREATERTHANOREQUALTO,
-      std::move(right.at_clause->ExpressionMutable()),
-      duckdb::make_uniq<duckdb::ColumnRefExpression>(
-          duckdb::Identifier(table->event_time),
-          right.alias.empty() ? right.Table() : right.alias));
+      std::move(right.at_clause->ExpressionMutable()), std::move(since));
   right.at_clause.reset();
   hide_inequalities(join.condition);
   join.ref_type = duckdb::JoinRefType::ASOF;
@@ -833,6 +876,15 @@ void Engine::Body::check_kept() {
       }
     }
   });
+}
+
+// The options and computed columns of a stream are parsed when the job starts. A later setting
+// would therefore change their meaning.
+void Engine::Body::check_new_dialect() const {
+  if (!tables.empty()) {
+    throw duckdb::BinderException(
+        "this setting changes the meaning of SQL, so it must come before the first stream");
+  }
 }
 
 void Engine::Body::execute(duckdb::unique_ptr<duckdb::SQLStatement> statement) {
@@ -1010,9 +1062,9 @@ Result<std::vector<Statement>> Engine::read(std::string_view name, std::string_v
     auto functions = body_->outside ? take_functions(name, text) : std::deque<FunctionText>();
     mark_materialized_views(text);
     mark_temporal_joins(text);
-    duckdb::Parser parser(*body_->connection.context);
-    parser.ParseQuery(text);
-    for (auto& statement : parser.statements) {
+    auto parsed = parse_script(body_->connection, text);
+    for (size_t i = 0; i < parsed.size(); ++i) {
+      auto statement = std::move(parsed[i]);
       const bool is_function = !functions.empty() && is_placeholder(*statement);
       body_->is_blind |= body_->only_checks && !is_function && !stays_inside(*statement);
       if (body_->is_blind) {
@@ -1032,7 +1084,12 @@ Result<std::vector<Statement>> Engine::read(std::string_view name, std::string_v
       } else if (is_view) {
         std::ranges::move(body_->create_view(std::move(statement)), std::back_inserter(statements));
       } else {
+        const std::string dialect = dialect_of(body_->connection);
         statements.push_back(body_->read(std::move(statement)));
+        if (dialect != dialect_of(body_->connection)) {
+          body_->check_new_dialect();
+          parsed = parse_script(body_->connection, text);
+        }
       }
       statements.back().text = own;
       const std::string shown = show_error("", name, script, begin);
