@@ -30,13 +30,12 @@ constexpr const char* kHelp =
     "  cache       values through the memory of every node, by HTTP and by RESP;\n"
     "              stale reads\n"
     "  tasks       tasks submitted, reported and read over HTTP; memory, failover\n"
-    "  redundancy  coordinators of distributed tests, beside published figures;\n"
-    "              5 minutes\n"
-    "  regions     nodes that are 2 to 300 ms apart, beside published figures;\n"
-    "              10 minutes\n"
-    "  scale       3 to 9 nodes, beside published figures; 50 idle nodes; 3 minutes\n"
+    "  services    locks, queues and the cache over HTTP at 1 to 9 nodes; 10 minutes\n"
+    "  redundancy  coordinators of distributed tests at 1 to 5 nodes; 5 minutes\n"
+    "  regions     nodes that are 2 to 300 ms apart; 10 minutes\n"
+    "  scale       the capacity of 3 to 9 nodes; 50 idle nodes; 3 minutes\n"
     "\n"
-    "  --quick     end within 40 seconds; the figures are rougher\n"
+    "  --quick     shorter loads, mostly within 40 seconds; the figures are rougher\n"
     "  --smallest  only show that each row works; the figures mean nothing\n"
     "  --json FILE also write {\"machine\": ..., \"rows\": [...]} to FILE\n"
     "  --only ID   run only the rows that begin with ID, or with one of ID,ID\n"
@@ -44,7 +43,6 @@ constexpr const char* kHelp =
     "              real disk\n"
     "\n"
     "  of redundancy: --cluster-sizes 1,3,5 --operations 1000 --runs 3\n"
-    "  of the last three: --html FILE writes a page with the tables and their plots\n"
     "\n"
     "An unexpected error, or data that is missing after a load, ends the run with\n"
     "the code 1. A figure that misses its bar does not.\n";
@@ -87,10 +85,8 @@ bool read_option(int argc, char** argv, int& at, Arguments& arguments) {
   if (word == "--cluster-sizes") {
     return read_sizes(argc, argv, at, arguments.cluster_sizes);
   }
-  const std::pair<std::string_view, std::string*> texts[] = {{"--json", &arguments.json},
-                                                             {"--only", &arguments.only},
-                                                             {"--dir", &arguments.directory},
-                                                             {"--html", &arguments.html}};
+  const std::pair<std::string_view, std::string*> texts[] = {
+      {"--json", &arguments.json}, {"--only", &arguments.only}, {"--dir", &arguments.directory}};
   const auto text = std::find_if(std::begin(texts), std::end(texts),
                                  [word](const auto& each) { return each.first == word; });
   if (at + 1 == argc) {
@@ -133,7 +129,7 @@ int bench_main(int argc, char** argv) {
       {"core", run_core},         {"kv", run_kv},       {"redis", run_redis},
       {"embedded", run_embedded}, {"lock", run_lock},   {"queue", run_queue},
       {"cache", run_cache},       {"tasks", run_tasks}, {"redundancy", run_redundancy},
-      {"regions", run_regions},   {"scale", run_scale}};
+      {"regions", run_regions},   {"scale", run_scale}, {"services", run_services}};
   for (const auto& [name, run] : benches) {
     if (arguments.name == name) {
       return run(arguments);

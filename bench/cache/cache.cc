@@ -20,6 +20,7 @@
 #include "base/histogram.h"
 #include "base/prng.h"
 #include "bench/common/benches.h"
+#include "bench/common/cache_load.h"
 #include "bench/common/closed_loop.h"
 #include "bench/common/http.h"
 #include "bench/common/link.h"
@@ -113,8 +114,8 @@ void measure_hit_rates(Report& report, const Arguments& arguments, const Quorate
   const uint64_t keys = arguments.sized(kRatedKeys, kRatedKeys, 100);
   const uint16_t port = store.other_than(store.leader());
   for (const auto& [eviction, name, id] :
-       {std::tuple(coherence::Eviction::kLru, "lru", "cache_hit_rate_lru"),
-        std::tuple(coherence::Eviction::kS3Fifo, "s3-fifo", "cache_hit_rate")}) {
+       {std::tuple(coherence::Eviction::kLru, "lru", "cache_hit_rate_loss_lru"),
+        std::tuple(coherence::Eviction::kS3Fifo, "s3-fifo", "cache_hit_rate_loss")}) {
     const std::string prefix = name;
     RedisClient client(port);
     client.ask({"CACHE.SET", "default", "ENTRIES", "1000", "EVICTION", name});
@@ -128,11 +129,13 @@ void measure_hit_rates(Report& report, const Arguments& arguments, const Quorate
     run_closed_loop({port}, 1, {requests}, load);
     const double percent = 100 / static_cast<double>(requests);
     const double theory = static_cast<double>(load.hits) * percent;
+    const double measured = static_cast<double>(hits_of(port) - before) * percent;
     char note[80];
-    std::snprintf(note, sizeof(note), "the policy alone, for the same reads: %.1f %%", theory);
-    report.add({id, std::string("hit rate of ") + name + ", 1,000 of 10,000 keys, Zipf 0.99",
-                static_cast<double>(hits_of(port) - before) * percent, "%", theory - 1,
-                Better::kHigher, note},
+    std::snprintf(note, sizeof(note), "measured %.1f %%, simulated %.1f %%", measured, theory);
+    report.add({id,
+                std::string("hit rate lost against a simulation of ") + name +
+                    ", 1,000 of 10,000 keys, Zipf 0.99",
+                theory - measured, "points", 1, Better::kLower, note},
                {"reads that found their value", load.found, requests});
   }
 }
@@ -174,144 +177,6 @@ void measure_embedded_hits(Report& report, const Arguments& arguments,
 namespace {
 
 constexpr uint32_t kNodes = 3;
-constexpr uint32_t kCacheClients = 200;
-constexpr size_t kCachedKeys = 10'000;
-constexpr uint64_t kReadsPercent = 80;
-constexpr size_t kPaddingBytes = 100;
-
-enum class Speech { kHttp, kResp };
-
-Conversation::Heard hear_http(std::string_view answer, std::string_view& body) {
-  if (http_size(answer) == 0) {
-    return Conversation::Heard::kPart;
-  }
-  const bool is_found = answer.starts_with("HTTP/1.1 200");
-  body = is_found ? http_body(answer) : std::string_view();
-  return is_found || answer.starts_with("HTTP/1.1 404") ? Conversation::Heard::kWhole
-                                                        : Conversation::Heard::kWrong;
-}
-
-// Checks a RESP response and sets `body` to its value, including the trailing CRLF.
-Conversation::Heard hear_resp(std::string_view answer, std::string_view& body) {
-  if (resp_size(answer) == 0) {
-    return Conversation::Heard::kPart;
-  }
-  body = answer.substr(answer.find('\n') + 1);
-  return answer.find_first_of("$+_") == 0 ? Conversation::Heard::kWhole
-                                          : Conversation::Heard::kWrong;
-}
-
-// A read/write workload that detects stale reads. Writes are numbered, and each value starts with
-// the number of its write. A read that returns the value of write A is stale if some write B of
-// that key started after A was acknowledged, and B was acknowledged before the read was sent.
-class Mixed final : public Conversation {
- public:
-  Mixed(Speech speech, size_t keys)
-      : speech_(speech), zipf_(keys), replaced_(keys), acknowledged_(1), asked_(kCacheClients) {}
-
-  // Starts another run with this share of reads. It resets the latencies, but keeps the history of
-  // the writes, which the check for stale reads needs.
-  void begin(uint64_t reads_percent) {
-    reads_percent_ = reads_percent;
-    reads = writes = Histogram();
-  }
-
-  // Reads back every key that was written. The run fails if a value is missing or stale.
-  Proof find_written(const std::vector<uint16_t>& ports) {
-    for (size_t key = 0; key < replaced_.size(); ++key) {
-      if (replaced_[key] != 0) {
-        unread_.push_back(key);
-      }
-    }
-    const uint64_t written = unread_.size();
-    reads_percent_ = 100;
-    found_ = 0;
-    run_closed_loop(ports, 10, {written}, *this);
-    return {"keys read back, none stale", found_, written};
-  }
-
-  std::string_view next(size_t client) override {
-    Question& question = asked_[client];
-    question.key = unread_.empty() ? zipf_.draw(prng_) : unread_.back();
-    if (!unread_.empty()) {
-      unread_.pop_back();
-    }
-    question.reads = prng_.bernoulli(reads_percent_, 100);
-    question.begun = ++now_;
-    question.replaced = replaced_[question.key];
-    question.sent = Time::now();
-    // The HTTP and RESP workloads use different keys. Each numbers its writes from 1, so one would
-    // misinterpret the values of the other.
-    const std::string key =
-        (speech_ == Speech::kResp ? "resp-" : "key-") + std::to_string(question.key);
-    if (question.reads) {
-      request_ = speech_ == Speech::kResp
-                     ? "*3\r\n" + bulk("CACHE.GET") + bulk("default") + bulk(key)
-                     : http_request("GET", "/v1/caches/default/" + key);
-      return request_;
-    }
-    question.write = acknowledged_.size();
-    acknowledged_.push_back(0);
-    std::string value = std::to_string(question.write) + " ";
-    value.resize(kPaddingBytes, '.');
-    request_ = speech_ == Speech::kResp
-                   ? "*4\r\n" + bulk("CACHE.PUT") + bulk("default") + bulk(key) + bulk(value)
-                   : http_request("PUT", "/v1/caches/default/" + key, value);
-    return request_;
-  }
-
-  Heard hear(size_t client, std::string_view answer) override {
-    std::string_view body;
-    const Heard heard =
-        speech_ == Speech::kResp ? hear_resp(answer, body) : hear_http(answer, body);
-    if (heard != Heard::kWhole) {
-      return heard;
-    }
-    Question& question = asked_[client];
-    (question.reads ? reads : writes).record(nanos_between(question.sent, Time::now()));
-    ++now_;
-    if (question.reads) {
-      const size_t write = std::strtoull(std::string(body.substr(0, 20)).c_str(), nullptr, 10);
-      // Keys are never deleted, and a cache miss reads from the keyspace. A missing value, or one
-      // from an earlier workload, is therefore valid only before the key's first write.
-      const bool is_known = write != 0 && write < acknowledged_.size();
-      const bool is_stale =
-          is_known ? acknowledged_[write] != 0 && acknowledged_[write] < question.replaced
-                   : question.replaced != 0;
-      require(!is_stale, "a read was stale");
-      found_ += is_known ? 1 : 0;
-    } else {
-      acknowledged_[question.write] = now_;
-      replaced_[question.key] = std::max(replaced_[question.key], question.begun);
-    }
-    return heard;
-  }
-
-  Histogram reads;  // latencies in nanoseconds
-  Histogram writes;
-
- private:
-  struct Question {
-    size_t key = 0;
-    bool reads = false;
-    uint64_t begun = 0;
-    uint64_t replaced = 0;  // replaced_[key] when the request was sent
-    size_t write = 0;
-    Time::time_point sent = {};
-  };
-
-  const Speech speech_;
-  uint64_t reads_percent_ = 0;
-  const Zipf zipf_;
-  Prng prng_{7};
-  uint64_t now_ = 0;                    // logical clock; ticks at each request and response
-  std::vector<uint64_t> replaced_;      // per key: the latest start of any acknowledged write
-  std::vector<uint64_t> acknowledged_;  // per write: when it was acknowledged; 0 if not yet
-  std::vector<Question> asked_;
-  std::vector<size_t> unread_;  // keys that find_written() has yet to read
-  uint64_t found_ = 0;
-  std::string request_;
-};
 
 double micros_at(const Histogram& histogram, uint32_t part) {
   return static_cast<double>(histogram.quantile(part)) / 1e3;
@@ -356,7 +221,7 @@ class CacheBench {
     if (!arguments_.wants(title.id)) {
       return;
     }
-    Mixed load(speech, kCachedKeys);
+    CacheLoad load(speech, kCachedKeys);
     load.begin(50);
     run_closed_loop(ports(speech), kCacheClients, {title.operations / 4}, load);
     load.begin(kReadsPercent);
@@ -391,7 +256,7 @@ class CacheBench {
       return;
     }
     const uint16_t http = QuorateStore::http_of(store_.other_than(store_.leader()));
-    Mixed hits(Speech::kHttp, 1);
+    CacheLoad hits(Speech::kHttp, 1);
     run_closed_loop({http}, 1, {1}, hits);  // writes the key
     hits.begin(100);
     const Ran hit = run_closed_loop({http}, 1, {arguments_.sized(50'000U, 5'000, 20)}, hits);

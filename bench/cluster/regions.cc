@@ -2,10 +2,9 @@
 // bench regions: three nodes that are connected through a relay which delays their traffic, to
 // simulate a round-trip time R between regions.
 //
-// For R up to 70 ms, the results are compared with those that another system has published. Its
-// round-trip times are unknown: we assume 2 ms within a region, 30 ms within a country and 70 ms
-// worldwide. For larger R, each target is computed from R. Traffic between a client and its node is
-// not delayed.
+// The results for R up to 70 ms have no target here; docs/originals.md compares them with published
+// ones. For larger R, each target is computed from R. Traffic between a client and its node is not
+// delayed.
 #include <algorithm>
 #include <atomic>
 #include <thread>
@@ -23,15 +22,6 @@ namespace {
 
 using std::chrono::milliseconds;
 
-struct PublishedRegion {
-  uint32_t round_trip;
-  double millis;
-  double per_second;
-  double failover_seconds;
-};
-constexpr PublishedRegion kPublishedRegions[] = {
-    {2, 15.2, 3'850, 2.4}, {30, 42.5, 1'860, 5.8}, {70, 98.7, 820, 12.3}};
-
 // Starts a three-node cluster with the given round-trip time between nodes, and measures it.
 class Regions {
  public:
@@ -46,25 +36,18 @@ class Regions {
     RedisClient(store_.leader()).ask({"SET", "key", "value"});
   }
 
-  void compare(const PublishedRegion& theirs, std::vector<Comparison>& tables) {
-    const auto note = [&](size_t table, double published) {
-      tables[table].lines[0].cells[theirs.round_trip] = {published, report_.rows().back().value};
-    };
-    time({"write", "SET at the leader", 0, "ms", theirs.millis, Better::kLower, ""},
-         store_.leader(), {"SET", "key", "value"});
-    note(0, theirs.millis);
+  void writes_and_failover() {
+    time(millis_row("write", "SET at the leader", HUGE_VAL), store_.leader(),
+         {"SET", "key", "value"});
     Workload workload = set_workload();
     workload.clients = arguments_.sized(256, 256, 4);
     Side side = side_of(store_, workload);
     const Ran ran =
         run_closed_loop({store_.leader()}, workload.clients,
                         {.seconds = arguments_.sized(5.0, 1, 0.01)}, *side.conversation);
-    add({"rate", "SET of 256 clients", ran.per_second(), "/s", theirs.per_second, Better::kHigher,
-         ""},
+    add({"rate", "SET of 256 clients", ran.per_second(), "/s", HUGE_VAL, Better::kHigher, ""},
         side.check(ran.operations));
-    note(1, theirs.per_second);
-    fail_over(theirs.failover_seconds);
-    note(2, theirs.failover_seconds);
+    fail_over(HUGE_VAL);
   }
 
   void with_defaults() {
@@ -248,8 +231,8 @@ class Regions {
       const uint16_t leader = store_.leader();
       RedisClient client(store_.other_than(leader));
       client.ask({"SET", "key", "value"});
-      store_.kill_node(leader);
       const Time::time_point begun = Time::now();
+      store_.kill_node(leader);
       wait_for("a write", [&] {
         return RedisClient(store_.other_than(leader)).try_ask({"SET", "key", "value"}) == "+OK\r\n";
       });
@@ -285,19 +268,13 @@ class Regions {
   QuorateStore store_;
 };
 
-std::vector<Comparison> measure_regions(Report& report, const Arguments& arguments,
-                                        const std::string& directory) {
-  const std::string apart = "ms apart";
-  std::vector<Comparison> tables = {
-      {"latency", "latency of a write", "ms", Better::kLower, {{"one client"}}, apart},
-      {"rate", "writes", "/s", Better::kHigher, {{"256 clients"}}, apart},
-      {"failover", "failover", "s", Better::kLower, {{"leader killed"}}, apart}};
+void measure_regions(Report& report, const Arguments& arguments, const std::string& directory) {
   const auto wants = [&](uint32_t trip, const char* row) {
     return arguments.wants("r" + std::to_string(trip) + "_" + row);
   };
-  for (const PublishedRegion& theirs : kPublishedRegions) {
-    if (wants(theirs.round_trip, "") && (!arguments.quick || theirs.round_trip == 30)) {
-      Regions(report, arguments, directory, theirs.round_trip, {}).compare(theirs, tables);
+  for (const uint32_t trip : {2U, 30U, 70U}) {
+    if (wants(trip, "") && (!arguments.quick || !arguments.only.empty() || trip == 30)) {
+      Regions(report, arguments, directory, trip, {}).writes_and_failover();
     }
   }
   using Trips = std::vector<uint32_t>;
@@ -316,19 +293,16 @@ std::vector<Comparison> measure_regions(Report& report, const Arguments& argumen
           .rebuild();
     }
   }
-  return tables[0].lines[0].cells.empty() ? std::vector<Comparison>() : tables;
 }
 
 }  // namespace
 
 int run_regions(const Arguments& arguments) {
-  return run_comparison(arguments,
-                        {"Regions",
-                         "three nodes on this machine, with delays between them. The published "
-                         "figures name no round trips; we assume 2, 30 and 70 ms"},
-                        [&](Report& report, const std::string& directory) {
-                          return measure_regions(report, arguments, directory);
-                        });
+  return run_bench(arguments, "three nodes on this machine, with delays between them",
+                   [&](Report& report, const std::string& directory) {
+                     report.header();
+                     measure_regions(report, arguments, directory);
+                   });
 }
 
 }  // namespace quorate::bench

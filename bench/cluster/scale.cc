@@ -2,8 +2,8 @@
 // bench scale: how throughput grows with the number of nodes.
 //
 // All nodes share the cores of this machine, so the measured rates cannot grow. The bench therefore
-// also reports operations per CPU second of the busiest node, which is the rate that a cluster with
-// one core per node would reach.
+// also reports operations per CPU second of the busiest node. That figure is derived: it estimates
+// the rate of a cluster with one core per node.
 #include <algorithm>
 #include <cmath>
 #include <cstdio>
@@ -190,31 +190,20 @@ class Scale {
   QuorateStore store_;
 };
 
-struct PublishedService {
-  const char* name;
-  Work (Scale::*load)();
-  double per_second[4];  // published throughput with 3, 5, 7 and 9 nodes
-};
-constexpr PublishedService kPublishedServices[] = {
-    {"locks", &Scale::locks, {1'200, 1'800, 2'100, 2'300}},
-    {"queue", &Scale::queues, {6'500, 10'200, 13'800, 16'500}},
-    {"cache", &Scale::cache, {8'000, 12'500, 16'200, 18'900}}};
+constexpr std::pair<const char*, Work (Scale::*)()> kScaledLoads[] = {
+    {"locks", &Scale::locks}, {"queue", &Scale::queues}, {"cache", &Scale::cache}};
 
 std::string cost_note(const Scaled& scaled) {
   char note[120];
   std::snprintf(note, sizeof(note),
-                "%.0f for each second of the busiest node; %.1f us on all nodes",
+                "derived: %.0f per processor second of the busiest node; %.1f us on all nodes",
                 scaled.per_busiest_second, scaled.cpu_us);
   return note;
 }
 
 // Measures each cluster size, and checks the capacity formula of docs/guide/capacity.md. The
 // formula needs the CPU time of one SET, which comes from a separate measurement with 3 nodes.
-std::vector<Comparison> measure_sizes(Report& report, const Arguments& arguments,
-                                      const std::string& directory) {
-  std::vector<Comparison> tables = {
-      {"measured", "operations, on shared cores", "/s", Better::kHigher},
-      {"busiest", "operations, by the busiest node", "/s", Better::kHigher}};
+void measure_sizes(Report& report, const Arguments& arguments, const std::string& directory) {
   using Sizes = std::vector<uint32_t>;
   const double groups = Scale::groups_for(arguments);
   double cost_us = 0;
@@ -233,22 +222,13 @@ std::vector<Comparison> measure_sizes(Report& report, const Arguments& arguments
                 100 * std::abs(predicted / keys.per_busiest_second - 1), "%", 35, Better::kLower,
                 "it predicts " + std::to_string(std::lround(predicted))},
                keys.proof);
-    for (size_t line = 0; line < std::size(kPublishedServices); ++line) {
-      const PublishedService& service = kPublishedServices[line];
-      const double published = service.per_second[(nodes - 3) / 2];
-      const Scaled ours = scale.measure(service.load);
-      report.add({id + service.name, what + service.name + ", clients ask any node",
-                  ours.per_second, "/s", published, Better::kHigher, cost_note(ours)},
+    for (const auto& [name, load] : kScaledLoads) {
+      const Scaled ours = scale.measure(load);
+      report.add({id + name, what + name + ", clients ask any node", ours.per_second, "/s",
+                  HUGE_VAL, Better::kHigher, cost_note(ours)},
                  ours.proof);
-      for (Comparison& table : tables) {
-        table.lines.resize(std::size(kPublishedServices));
-        table.lines[line].what = service.name;
-        table.lines[line].cells[nodes] = {
-            published, table.id == "measured" ? ours.per_second : ours.per_busiest_second};
-      }
     }
   }
-  return tables;
 }
 
 // Measures the CPU use of many idle nodes, all started by one `quorate server --processes N`. They
@@ -291,18 +271,16 @@ void measure_idle_nodes(Report& report, const Arguments& arguments, const std::s
 }  // namespace
 
 int run_scale(const Arguments& arguments) {
-  return run_comparison(arguments,
-                        {"Scale", "3 to 9 nodes; all nodes and the load share this machine"},
-                        [&](Report& report, const std::string& directory) {
-                          std::vector<Comparison> tables;
-                          if (arguments.wants("nodes")) {
-                            tables = measure_sizes(report, arguments, directory);
-                          }
-                          if (arguments.wants("idle")) {
-                            measure_idle_nodes(report, arguments, directory);
-                          }
-                          return tables;
-                        });
+  return run_bench(arguments, "3 to 9 nodes; all nodes and the load share this machine",
+                   [&](Report& report, const std::string& directory) {
+                     report.header();
+                     if (arguments.wants("nodes")) {
+                       measure_sizes(report, arguments, directory);
+                     }
+                     if (arguments.wants("idle")) {
+                       measure_idle_nodes(report, arguments, directory);
+                     }
+                   });
 }
 
 }  // namespace quorate::bench

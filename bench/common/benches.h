@@ -36,14 +36,15 @@ void run_kv_reads(Report& report, const Arguments& arguments, const std::string&
 [[nodiscard]] int run_lock(const Arguments& arguments);
 [[nodiscard]] int run_queue(const Arguments& arguments);
 [[nodiscard]] int run_cache(const Arguments& arguments);
-// Parts of the cache bench. The first measures the hit rate on a follower; its target is the hit
-// rate of a simulation of the eviction policy, minus one percentage point. The second measures the
+// Parts of the cache bench. The first compares the hit rate on a follower with that of a
+// simulation of the eviction policy. The second measures the
 // latency of a hit in a program that embeds a node.
 void measure_hit_rates(Report& report, const Arguments& arguments, const QuorateStore& store);
 void measure_embedded_hits(Report& report, const Arguments& arguments,
                            const std::string& directory);
 [[nodiscard]] int run_tasks(const Arguments& arguments);
 [[nodiscard]] int run_redundancy(const Arguments& arguments);
+[[nodiscard]] int run_services(const Arguments& arguments);
 [[nodiscard]] int run_regions(const Arguments& arguments);
 [[nodiscard]] int run_scale(const Arguments& arguments);
 

@@ -34,9 +34,9 @@ class Traffic {
 
   // The request is sent now or by the next wait().
   [[nodiscard]] virtual bool send(size_t client, std::string_view request) = 0;
-  // Waits up to one second for incoming bytes, and calls `hear` for each client that has some.
-  // Returns false if a connection has failed.
-  [[nodiscard]] virtual bool wait(Hear& hear) = 0;
+  // Waits up to `nanos`, less than a second, for incoming bytes, and calls `hear` for each client
+  // that has some. Returns false if a connection has failed.
+  [[nodiscard]] virtual bool wait(int64_t nanos, Hear& hear) = 0;
 };
 
 class EpollTraffic final : public Traffic {
@@ -56,9 +56,10 @@ class EpollTraffic final : public Traffic {
     return ::send(descriptors_[client], request.data(), request.size(), MSG_NOSIGNAL) ==
            static_cast<ssize_t>(request.size());
   }
-  bool wait(Hear& hear) override {
+  bool wait(int64_t nanos, Hear& hear) override {
     std::array<epoll_event, 128> events;
-    const int count = epoll_wait(set_, events.data(), events.size(), 1000);
+    const timespec timeout{0, nanos};
+    const int count = epoll_pwait2(set_, events.data(), events.size(), &timeout, nullptr);
     for (int at = 0; at < count; ++at) {
       const size_t client = events[static_cast<size_t>(at)].data.u64;
       std::array<char, kAnswerBytes> bytes;
@@ -117,8 +118,8 @@ class RingTraffic final : public Traffic {
     entry->user_data = kFailedSend;
     return true;
   }
-  bool wait(Hear& hear) override {
-    __kernel_timespec timeout{1, 0};
+  bool wait(int64_t nanos, Hear& hear) override {
+    __kernel_timespec timeout{0, nanos};
     io_uring_cqe* first = nullptr;
     (void)io_uring_submit_and_wait_timeout(&ring_, &first, 1, &timeout, nullptr);
     std::array<io_uring_cqe*, kClientsAtOnce> ended;
@@ -182,8 +183,13 @@ std::unique_ptr<Traffic> open_traffic(const std::vector<int>& descriptors) {
 
 class ClosedLoop {
  public:
-  ClosedLoop(const std::vector<uint16_t>& ports, uint32_t clients, Conversation& conversation)
-      : conversation_(conversation), answers_(clients), sent_at_(clients) {
+  ClosedLoop(const std::vector<uint16_t>& ports, uint32_t clients, Extent extent,
+             Conversation& conversation)
+      : conversation_(conversation),
+        answers_(clients),
+        sent_at_(clients),
+        extent_(extent),
+        rate_(extent.per_second) {
     for (size_t n = 0; n < clients; ++n) {
       descriptors_.push_back(connect_to(ports[n % ports.size()]));
       require(descriptors_.back() >= 0, "a client cannot connect");
@@ -201,15 +207,19 @@ class ClosedLoop {
   ClosedLoop(const ClosedLoop&) = delete;
   ClosedLoop& operator=(const ClosedLoop&) = delete;
 
-  Ran run(Extent extent) {
-    extent_ = extent;
+  Ran run() {
     begun_ = heard_at_ = Time::now();
     for (size_t n = 0; n < answers_.size(); ++n) {
       go_on(n, begun_);
     }
     Traffic::Hear on_bytes = [this](size_t n, std::string_view bytes) { hear(n, bytes); };
-    while (ran_.operations < sent_) {
-      require(traffic_->wait(on_bytes), "a client has lost its connection");
+    while (true) {
+      const auto wait = rate_.send_due(std::chrono::milliseconds(500),
+                                       [this](size_t n, Time::time_point due) { send(n, due); });
+      if (ran_.operations == sent_ && !(rate_.has_idle() && may_send(Time::now()))) {
+        break;
+      }
+      require(traffic_->wait(wait.count(), on_bytes), "a client has lost its connection");
       require(Time::now() - heard_at_ < std::chrono::seconds(kTimeoutSeconds),
               "a client gets no response");
     }
@@ -218,11 +228,22 @@ class ClosedLoop {
   }
 
  private:
+  [[nodiscard]] bool may_send(Time::time_point now) const {
+    return sent_ < extent_.operations && seconds_between(begun_, now) < extent_.seconds;
+  }
+
   void go_on(size_t n, Time::time_point now) {
-    if (sent_ < extent_.operations &&
-        std::chrono::duration<double>(now - begun_).count() < extent_.seconds) {
+    if (extent_.per_second > 0) {
+      rate_.add_idle(n);
+    } else {
+      send(n, now);
+    }
+  }
+
+  void send(size_t n, Time::time_point due) {
+    if (may_send(due)) {
       ++sent_;
-      sent_at_[n] = now;
+      sent_at_[n] = due;
       require(traffic_->send(n, conversation_.next(n)), "a client has lost its connection");
     }
   }
@@ -247,7 +268,8 @@ class ClosedLoop {
   std::vector<std::string> answers_;  // partial responses
   std::vector<Time::time_point> sent_at_;
   std::unique_ptr<Traffic> traffic_;
-  Extent extent_;
+  const Extent extent_;
+  FixedRate rate_;
   Time::time_point begun_;
   Time::time_point heard_at_;
   uint64_t sent_ = 0;
@@ -256,9 +278,25 @@ class ClosedLoop {
 
 }  // namespace
 
+std::chrono::nanoseconds FixedRate::send_due(
+    std::chrono::nanoseconds wait_max,
+    const std::function<void(size_t client, Time::time_point due)>& send) {
+  while (!idle_.empty()) {
+    const Time::time_point now = Time::now();
+    due_ = due_ == Time::time_point() ? now : due_;
+    if (due_ > now) {
+      return std::min<std::chrono::nanoseconds>(due_ - now, wait_max);
+    }
+    send(idle_.front(), due_);
+    idle_.pop_front();
+    due_ += std::chrono::nanoseconds(std::llround(1e9 / per_second_));
+  }
+  return wait_max;
+}
+
 Ran run_closed_loop(const std::vector<uint16_t>& ports, uint32_t clients, Extent extent,
                     Conversation& conversation) {
-  return ClosedLoop(ports, clients, conversation).run(extent);
+  return ClosedLoop(ports, clients, extent, conversation).run();
 }
 
 }  // namespace quorate::bench

@@ -108,7 +108,13 @@ class LockLoad {
   void turn() {
     connect_lost();
     std::array<epoll_event, kEventsMax> events;
-    const int count = epoll_wait(ready_, events.data(), kEventsMax, kWaitTurnMillis);
+    const auto wait = rate_.send_due(std::chrono::milliseconds(kWaitTurnMillis),
+                                     [this](size_t number, Time::time_point due) {
+                                       send_acquire(workers_[number]);
+                                       workers_[number].sent = due;
+                                     });
+    const timespec timeout{0, wait.count()};
+    const int count = epoll_pwait2(ready_, events.data(), kEventsMax, &timeout, nullptr);
     for (int at = 0; at < count; ++at) {
       Worker& worker = workers_[events[static_cast<size_t>(at)].data.u32];
       if (worker.descriptor >= 0) {
@@ -187,6 +193,13 @@ class LockLoad {
   }
 
   void acquire(Worker& worker) {
+    if (options_.per_second > 0) {
+      rate_.add_idle(worker.number);
+    } else {
+      send_acquire(worker);
+    }
+  }
+  void send_acquire(Worker& worker) {
     worker.releasing = false;
     worker.shared = prng_.below(100) < options_.shared_percent;
     worker.resource = options_.own_resource
@@ -294,6 +307,7 @@ class LockLoad {
 
   const LockLoadOptions options_;
   const Time::duration hold_ = std::chrono::milliseconds(options_.hold_ms);
+  FixedRate rate_{options_.per_second / 2};  // of the acquires
   Prng prng_;
   std::vector<Resource> resources_;
   std::vector<Worker> workers_;

@@ -25,6 +25,7 @@ struct LockLoadOptions {
   bool own_resource = false;  // client i takes resource i and no other
   uint32_t hold_ms = 0;       // how long a client holds a lock
   double seconds = 3;
+  double per_second = 0;       // acquires plus releases; 0: unlimited. Not together with `fault`
   std::string name = "bench";  // prefix for resource and owner names
   // If set, this is called after a quarter of `seconds` to inject a server failure. Before that, a
   // failed request fails the run. The load then continues at least until a request that was sent

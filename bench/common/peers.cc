@@ -449,6 +449,28 @@ double QuorateStore::metric(uint16_t port, const std::string& name) const {
   return std::strtod(page.c_str() + at + name.size() + 2, nullptr);
 }
 
+UsageMeter::UsageMeter(const QuorateStore& store)
+    : store_(store), sent_bytes_(sent_bytes()), cpu_seconds_(store.cpu_seconds_of_each()) {}
+
+std::vector<NamedValue> UsageMeter::read() const {
+  const double seconds = seconds_between(begin_, Time::now());
+  const auto highest_rate = [seconds](std::vector<double> now, const std::vector<double>& before) {
+    std::ranges::transform(now, before, now.begin(), std::minus());
+    return std::ranges::max(now) / seconds;
+  };
+  return {{"cpu", 100 * highest_rate(store_.cpu_seconds_of_each(), cpu_seconds_), "% of core"},
+          {"sent", highest_rate(sent_bytes(), sent_bytes_) / 1e3, "kB/s"},
+          {"memory", store_.resident_mb(), "MB"}};
+}
+
+std::vector<double> UsageMeter::sent_bytes() const {
+  std::vector<double> each;
+  for (const uint16_t port : store_.ports()) {
+    each.push_back(store_.metric(port, "quorate_net_sent_bytes_total"));
+  }
+  return each;
+}
+
 // ---- message queues -----------------------------------------------------------------------------
 
 void Broker::wait_until_ready(const MakeWire& wire, const char* name) const {

@@ -180,6 +180,23 @@ class QuorateStore final : public Store {
   std::shared_future<void> settled_;
 };
 
+// Measures the resources that the nodes use from its construction on. All nodes must be running.
+class UsageMeter {
+ public:
+  explicit UsageMeter(const QuorateStore& store);
+  // Returns the processor use, the bytes sent to other nodes, and the memory, each for the node
+  // with the highest value.
+  [[nodiscard]] std::vector<NamedValue> read() const;
+
+ private:
+  [[nodiscard]] std::vector<double> sent_bytes() const;
+
+  const QuorateStore& store_;
+  const std::vector<double> sent_bytes_;
+  const std::vector<double> cpu_seconds_;
+  const Time::time_point begin_ = Time::now();
+};
+
 // A three-node cluster of another message broker on this machine.
 class Broker : public Store {
  public:

@@ -5,15 +5,14 @@
 //                                "note", "proof", "figures"}]}
 //
 // A row is one measurement. Its "bar" is the target value, and "ok" says whether this run reached
-// it. A skipped row has null for "value" and "ok", and its note gives the reason. Absolute numbers
-// from a noisy machine say little, so wherever possible a row is a ratio to another system, or to
-// the hardware baseline, measured in the same run.
+// it; both are null for a row without a target. A skipped row has null for "value" and "ok", and
+// its note gives the reason. Absolute numbers from a noisy machine say little, so wherever possible
+// a row is a ratio to another system, or to the hardware baseline, measured in the same run.
 #pragma once
 
 #include <chrono>
 #include <cstdint>
 #include <functional>
-#include <map>
 #include <string>
 #include <string_view>
 #include <type_traits>
@@ -68,6 +67,12 @@ struct Row {
   [[nodiscard]] bool ok() const { return better == Better::kHigher ? value >= bar : value <= bar; }
 };
 
+struct NamedValue {
+  std::string name;
+  double value;
+  const char* unit;
+};
+
 struct Arguments {
   std::string name;
   bool quick = false;     // --quick: finish within 40 seconds; implied by `smallest`
@@ -75,11 +80,10 @@ struct Arguments {
   std::string json;       // file to write; empty: none
   std::string only;       // comma-separated ID prefixes of the rows to run
   std::string directory;  // where data goes; empty: under the current directory
-  // The following options are used only by the comparisons with published results.
+  // The following options are used only by the benches redundancy and regions.
   std::vector<uint32_t> cluster_sizes = {1, 3, 5};
   uint64_t operations = 1'000;
   uint32_t runs = 3;
-  std::string html;  // file to write; empty: none
 
   template <class T>
   [[nodiscard]] T sized(T if_full, std::type_identity_t<T> if_quick,
@@ -102,6 +106,7 @@ using Time = std::chrono::steady_clock;
 // Returns a quantile of a histogram of nanoseconds, converted to milliseconds. `ppm` is in parts
 // per million: 990'000 is p99.
 [[nodiscard]] double millis_at(const Histogram& took, uint32_t ppm);
+[[nodiscard]] double mean_millis(const Histogram& took);
 
 class Report {
  public:
@@ -111,15 +116,15 @@ class Report {
   // Adds the row and prints it immediately, so that a long run shows progress. Fails the run if the
   // value is not finite.
   void add(Row row, const Proof& proof);
+  // Adds rows without a target, all from one load. Each ID is `prefix`, "_" and the name.
+  void add_values(const std::string& prefix, const std::string& what,
+                  const std::vector<NamedValue>& values, const Proof& proof);
   // Adds a row that was not measured, with the reason.
   void skip(std::string id, std::string what, std::string why);
   void header() const;
   [[nodiscard]] std::string to_json() const;
   [[nodiscard]] bool write_json(const std::string& path) const;
   [[nodiscard]] const std::vector<Row>& rows() const { return rows_; }
-  [[nodiscard]] const std::vector<std::pair<std::string, std::string>>& facts() const {
-    return facts_;
-  }
   // Prints how long the whole run took, and how long each row took with its set-up.
   void tell_times() const;
 
@@ -137,39 +142,8 @@ void describe_machine(Report& report);
 
 // Runs a bench: prints `about` and a description of the machine, calls `run` with a temporary
 // directory, and writes the JSON file. `run` must call Report::header() after its last fact() and
-// before its first row. Returns the exit code.
+// before its first row. It warns if other programs kept the machine busy. Returns the exit code.
 int run_bench(const Arguments& arguments, const char* about,
               const std::function<void(Report& report, const std::string& directory)>& run);
-
-// One value of a Comparison, next to the value that another system has published.
-struct Cell {
-  double published = 0;  // zero: nothing was published
-  double measured = 0;   // zero: it was not measured
-};
-
-// A table of results, usually one column per cluster size. It is printed as text and plotted in
-// HTML.
-struct Comparison {
-  struct Line {
-    std::string what;
-    std::map<uint32_t, Cell> cells = {};  // by node count or other column value
-  };
-  std::string id;
-  std::string title;
-  std::string unit;
-  Better better = Better::kLower;
-  std::vector<Line> lines = {};
-  std::string column_unit = {};  // empty: the columns are numbers of nodes
-};
-
-struct Comparing {
-  const char* title;
-  const char* about;
-};
-// Calls run_bench(), prints the tables, and writes the HTML page if --html was given.
-[[nodiscard]] int run_comparison(
-    const Arguments& arguments, const Comparing& comparing,
-    const std::function<std::vector<Comparison>(Report& report, const std::string& directory)>&
-        run);
 
 }  // namespace quorate::bench

@@ -3,10 +3,9 @@
 // (Database::run_on_loop), in clusters of 1, 3, 5 and 7 nodes that share the machine's cores. The
 // blocking calls of Database add two thread switches to this.
 //
-// The targets are the published results of Concord, another embedded replicated store, measured on
-// a different machine and without syncing each write. Our writes are durable on a majority before
-// they return. Such a comparison is only a rough guide. The report includes the latency of one
-// sync, which is the lower bound for a write.
+// Each size is measured with and without syncing the log. The report includes the latency of one
+// sync, which is the lower bound for a synced write, and the rates of many concurrent callers.
+// docs/originals.md compares the results with published ones.
 //
 // This file also has the rows of bench kv for reads on a follower.
 #include <unistd.h>
@@ -15,9 +14,11 @@
 #include <chrono>
 #include <cmath>
 #include <cstdio>
+#include <filesystem>
 #include <functional>
-#include <limits>
+#include <unordered_map>
 
+#include "base/prng.h"
 #include "bench/common/bare.h"
 #include "bench/common/benches.h"
 #include "bench/common/link.h"
@@ -28,19 +29,7 @@
 namespace quorate::bench {
 namespace {
 
-constexpr double kNothing = std::numeric_limits<double>::infinity();  // no result was published
-
-struct Size {
-  uint32_t nodes;
-  double put_us;
-  double get_us;
-  double delete_us;
-  double touch_us;
-};
-constexpr Size kSizes[] = {{1, 190, 35, 180, 200},
-                           {3, 780, 35, 750, 800},
-                           {5, 1'250, 35, 1'200, 1'300},
-                           {7, 1'750, 35, kNothing, kNothing}};
+constexpr Duration kSessionTtl = Duration::seconds(1'800);
 
 void require_ok(const Status& status) {
   if (!status.ok()) {
@@ -48,44 +37,53 @@ void require_ok(const Status& status) {
   }
 }
 
-// Sends requests one at a time, each as soon as the previous one has completed.
+// Runs closed-loop callers on the node's event loop.
 class Caller {
  public:
   using Answered = std::function<void(const Status& status, uint64_t keys)>;
   using Ask = std::function<void(kv::Api& api, std::string_view key, const Answered& answered)>;
 
-  Caller(Host& host, size_t requests) : host_(host), api_(*host.node), requests_(requests) {}
-
+  struct Plan {
+    size_t requests;
+    size_t keys;  // requests use the keys in turn
+    size_t callers = 1;
+  };
   struct Asked {
-    std::vector<double> took;  // latencies in microseconds, sorted
-    uint64_t keys = 0;         // keys found, according to the responses
+    Histogram took;     // latencies in nanoseconds
+    uint64_t keys = 0;  // keys found, according to the responses
+
+    [[nodiscard]] double micros_at(uint32_t ppm) const { return 1e3 * millis_at(took, ppm); }
+    [[nodiscard]] Proof proof() const { return {"keys found", keys, took.count()}; }
   };
 
-  Asked run(const Ask& ask) {
-    took_.clear();
-    keys_ = 0;
+  explicit Caller(Host& host) : host_(host), api_(*host.node) {}
+
+  Asked run(const Plan& plan, const Ask& ask) {
+    plan_ = plan;
+    asked_ = {};
+    sent_ = 0;
     ask_ = &ask;
-    next();
+    while (sent_ < std::min(plan.callers, plan.requests)) {
+      next();
+    }
     host_.loop.run();
-    std::sort(took_.begin(), took_.end());
-    return {took_, keys_};
+    return asked_;
   }
 
  private:
   // Schedules the next request on the event loop. Sending it directly could recurse without limit,
   // because a request may call its callback before it returns.
   void next() {
-    host_.loop.defer([this] {
-      char key[32];
-      std::snprintf(key, sizeof(key), "key:%09zu", took_.size());
+    host_.loop.defer([this, number = sent_++] {
+      const std::string key = "key:" + std::to_string(number % plan_.keys);
       const Time::time_point begin = Time::now();
       (*ask_)(api_, key, [this, begin](const Status& status, uint64_t keys) {
-        took_.push_back(micros_since(begin));
+        asked_.took.record(nanos_between(begin, Time::now()));
         require_ok(status);
-        keys_ += keys;
-        if (took_.size() < requests_) {
+        asked_.keys += keys;
+        if (sent_ < plan_.requests) {
           next();
-        } else {
+        } else if (asked_.took.count() == plan_.requests) {
           host_.loop.stop();
         }
       });
@@ -94,10 +92,10 @@ class Caller {
 
   Host& host_;
   kv::Api api_;
-  const size_t requests_;
+  Plan plan_ = {};
   const Ask* ask_ = nullptr;
-  std::vector<double> took_;
-  uint64_t keys_ = 0;
+  size_t sent_ = 0;
+  Asked asked_;
 };
 
 template <class T>
@@ -105,78 +103,170 @@ auto answer_to(const Caller::Answered& answered) {
   return [answered](const Result<T>& answer, const state::Origin&) {
     if constexpr (requires { answer->count; }) {
       answered(answer.status(), answer.ok() ? answer->count : 0);
+    } else if constexpr (requires { answer->allowed; }) {
+      answered(answer.status(), answer.ok() && answer->allowed ? 1 : 0);
     } else {
       answered(answer.status(), 1);  // this operation fails on a missing key, so it found one
     }
   };
 }
 
+const std::string kEmbeddedValue(100, 'v');
+
+void ask_put(kv::Api& api, std::string_view key, const Caller::Answered& answered) {
+  api.write(kv::Put{.key = key, .value = kEmbeddedValue}, {}, answer_to<kv::Written>(answered));
+}
+
+void ask_put_with_ttl(kv::Api& api, std::string_view key, const Caller::Answered& answered) {
+  api.write(
+      kv::Put{.key = key, .value = kEmbeddedValue, .lifetime = kv::Lifetime::lasting(kSessionTtl)},
+      {}, answer_to<kv::Written>(answered));
+}
+
+void ask_get(kv::Api& api, std::string_view key, const Caller::Answered& answered) {
+  api.get({.key = key}, {}, answer_to<kv::Found>(answered));
+}
+
+void ask_touch(kv::Api& api, std::string_view key, const Caller::Answered& answered) {
+  api.write(kv::Touch{.key = key, .lifetime = kv::Lifetime::lasting(kSessionTtl)}, {},
+            answer_to<kv::Touched>(answered));
+}
+
+void ask_delete(kv::Api& api, std::string_view key, const Caller::Answered& answered) {
+  api.write(kv::Delete{.key = key}, {}, answer_to<kv::Removed>(answered));
+}
+
+void ask_rate_limit(kv::Api& api, std::string_view key, const Caller::Answered& answered) {
+  api.write(kv::RateLimit{.name = key, .burst = 10, .tokens = 10, .period = Duration::seconds(60)},
+            {}, answer_to<kv::Rated>(answered));
+}
+
+// Starts one cluster, and measures it.
 class EmbeddedBench {
  public:
-  EmbeddedBench(Report& report, const Arguments& arguments, std::string directory)
+  EmbeddedBench(Report& report, const Arguments& arguments, std::string id,
+                const HostOptions& options)
       : report_(report),
         arguments_(arguments),
-        requests_(arguments.sized(5'000, 1'000, 10)),
-        directory_(std::move(directory)) {}
+        id_(std::move(id)),
+        cluster_(options, options.members),
+        caller_(cluster_.host()) {}
 
-  void run() {
-    for (const Size& size : kSizes) {
-      const std::string behind = "_" + std::to_string(size.nodes);
-      if (std::ranges::any_of(Words{"put", "get", "touch", "delete"},
-                              [&](const auto& verb) { return arguments_.wants(verb + behind); })) {
-        measure(size, behind);
-      }
-    }
+  void measure_latencies() {
+    const size_t requests = arguments_.sized(5'000, 1'000, 10);
+    const auto run = [&](const Caller::Ask& ask) { return caller_.run({requests, requests}, ask); };
+    Caller::Asked put = run(ask_put);
+    const Caller::Asked get = run(ask_get);
+    put.keys = get.keys;
+    add_latency("put", put);
+    add_latency("get", get);
+    add_latency("touch", run(ask_touch));
+    add_latency("delete", run(ask_delete));
+  }
+
+  void measure_rates() {
+    add_rate("single", "4,096 callers put one key each",
+             {.clients = arguments_.sized(4'096U, 4'096, 4), .value_bytes = 16});
+    add_rate("bulk", "16 callers put 500 keys each",
+             {.clients = arguments_.sized(16U, 16, 2), .value_bytes = 16, .batch = 500});
+  }
+
+  void measure_applications() {
+    const size_t requests = arguments_.sized(5'000, 500, 10);
+    add_latency("put_ttl", caller_.run({requests, requests}, ask_put_with_ttl));
+    add_latency("rate_limit", caller_.run({requests, requests}, ask_rate_limit));
+    measure_sessions();
+    add_rate("batch1", "one caller puts one key", {.value_bytes = 16});
+    add_rate("batch100", "one caller puts 100 keys", {.value_bytes = 16, .batch = 100});
   }
 
  private:
-  void measure(const Size& size, const std::string& behind) {
-    HostOptions options;
-    options.directory = directory_ + "/nodes" + behind;
-    options.port = take_ports();
-    options.is_smallest = arguments_.smallest;
-    Cluster cluster(options, size.nodes);
-    Caller caller(cluster.host(), requests_);
-    const std::string value(100, 'v');
-    const Caller::Asked put =
-        caller.run([&](kv::Api& api, std::string_view key, const Caller::Answered& answered) {
-          api.write(kv::Put{.key = key, .value = value}, {}, answer_to<kv::Written>(answered));
-        });
-    const Caller::Asked get =
-        caller.run([](kv::Api& api, std::string_view key, const Caller::Answered& answered) {
-          api.get({.key = key}, {}, answer_to<kv::Found>(answered));
-        });
-    row("put", size.nodes, size.put_us, {put.took, get.keys});
-    row("get", size.nodes, size.get_us, get);
-    row("touch", size.nodes, size.touch_us,
-        caller.run([](kv::Api& api, std::string_view key, const Caller::Answered& answered) {
-          api.write(
-              kv::Touch{.key = key, .lifetime = kv::Lifetime::lasting(Duration::seconds(1'800))},
-              {}, answer_to<kv::Touched>(answered));
-        }));
-    row("delete", size.nodes, size.delete_us,
-        caller.run([](kv::Api& api, std::string_view key, const Caller::Answered& answered) {
-          api.write(kv::Delete{.key = key}, {}, answer_to<kv::Removed>(answered));
-        }));
+  void measure_sessions() {
+    constexpr size_t kCallers = 128;
+    const size_t sessions = arguments_.sized(10'000, 10'000, 10);
+    const size_t requests = sessions * arguments_.sized(200, 50, 2);
+    caller_.run({sessions, sessions, kCallers}, ask_put_with_ttl);
+    Prng prng(1);
+    const double cpu = cluster_.cpu_seconds();
+    const Time::time_point begin = Time::now();
+    const Caller::Asked asked =
+        caller_.run({requests, sessions, kCallers},
+                    [&prng](kv::Api& api, std::string_view key, const Caller::Answered& answered) {
+                      const auto ask = prng.bernoulli(30, 100) ? ask_put_with_ttl : ask_get;
+                      ask(api, key, answered);
+                    });
+    const auto count = static_cast<double>(requests);
+    report_.add_values(id_ + "_sessions", "10,000 sessions, 128 callers, 30 % writes",
+                       {{"rate", count / seconds_between(begin, Time::now()), "/s"},
+                        {"per_cpu", count / (cluster_.cpu_seconds() - cpu), "/cpu-s"},
+                        {"p999", asked.micros_at(999'000), "us"}},
+                       asked.proof());
   }
 
-  void row(const std::string& verb, uint32_t nodes, double bar, const Caller::Asked& asked) {
-    const std::string id = verb + "_" + std::to_string(nodes);
-    if (!arguments_.wants(id)) {
-      return;
-    }
-    char note[64];
-    std::snprintf(note, sizeof(note), "p99 %.1f us", asked.took[requests_ * 99 / 100]);
-    report_.add({id, verb + ", nodes: " + std::to_string(nodes), asked.took[requests_ / 2], "us",
-                 bar, Better::kLower, note},
-                {"keys found", asked.keys, requests_});
+  void add_latency(const std::string& name, const Caller::Asked& asked) {
+    report_.add_values(
+        id_ + "_" + name, "one caller",
+        {{"p50", asked.micros_at(500'000), "us"}, {"p99", asked.micros_at(990'000), "us"}},
+        asked.proof());
+  }
+
+  void add_rate(const std::string& name, const char* what, const LoadOptions& options) {
+    const LoadResult result =
+        run_load(cluster_, options, Duration::millis(arguments_.sized(5'000, 1'000, 10)));
+    report_.add_values(
+        id_ + "_" + name, what,
+        {{"rate", result.per_second(), "/s"},
+         {"per_cpu", static_cast<double>(result.items) / result.cpu_seconds, "/cpu-s"}},
+        *result.proof);
   }
 
   Report& report_;
   const Arguments& arguments_;
-  const size_t requests_;
-  const std::string directory_;
+  const std::string id_;
+  Cluster cluster_;
+  Caller caller_;
 };
+
+// Measures a write without Quorate: into a hash table, and to the disk.
+void measure_bare_writes(Report& report, const Arguments& arguments, const std::string& directory) {
+  constexpr uint64_t kKeys = 10'000;
+  std::unordered_map<std::string, std::string> table;
+  const Time::time_point begin = Time::now();
+  for (uint64_t key = 0; key < kKeys; ++key) {
+    table["key:" + std::to_string(key)] = kEmbeddedValue;
+  }
+  report.add_values("bare", "a put into a std::unordered_map, mean",
+                    {{"table", micros_since(begin) / kKeys, "us"}},
+                    {"keys found", table.size(), kKeys});
+  const double sync = measure_bare_sync(directory, arguments.sized(5'000, 1'000, 5)).p50_us;
+  report.add_values("bare", "a write and fdatasync of 4 KiB, p50", {{"sync", sync, "us"}},
+                    {"series without an error", sync > 0 ? 1U : 0U, 1});
+}
+
+void measure_embedded_sizes(Report& report, const Arguments& arguments,
+                            const std::string& directory, bool syncs) {
+  for (const uint32_t nodes : {1U, 3U, 5U, 7U}) {
+    const std::string id = (syncs ? "synced_" : "unsynced_") + std::to_string(nodes);
+    if (!arguments.wants(id) || (arguments.smallest && nodes > 3)) {
+      continue;
+    }
+    const std::string own = directory + "/" + id;
+    {
+      EmbeddedBench bench(report, arguments, id,
+                          {.members = nodes,
+                           .port = take_ports(),
+                           .directory = own,
+                           .is_smallest = arguments.smallest,
+                           .syncs = syncs});
+      bench.measure_latencies();
+      if (nodes == 3) {
+        bench.measure_applications();
+      }
+      bench.measure_rates();
+    }
+    std::filesystem::remove_all(own);  // or the kernel would write it back during the next size
+  }
+}
 
 // ---- reads on a follower ------------------------------------------------------------------------
 //
@@ -351,13 +441,15 @@ void run_kv_reads(Report& report, const Arguments& arguments, const std::string&
 int run_embedded(const Arguments& arguments) {
   return run_bench(
       arguments,
-      "p50 of one caller on the thread of the node that leads; the other nodes\n"
-      "are processes on this machine. Bars: published by Concord, unsynced, on another machine",
+      "callers on the thread of the leader; the other nodes are processes on this machine",
       [&arguments](Report& report, const std::string& directory) {
-        const Latency sync = measure_bare_sync(directory, arguments.sized(5'000, 500, 5));
-        report.fact("fdatasync_p50_us", std::to_string(std::lround(sync.p50_us)));
         report.header();
-        EmbeddedBench(report, arguments, directory).run();
+        if (arguments.wants("bare")) {
+          measure_bare_writes(report, arguments, directory);
+        }
+        for (const bool syncs : {true, false}) {
+          measure_embedded_sizes(report, arguments, directory, syncs);
+        }
       });
 }
 

@@ -4,12 +4,7 @@
 #include <algorithm>
 #include <cmath>
 #include <cstdio>
-#include <cstdlib>
-#include <filesystem>
-#include <fstream>
-#include <map>
 #include <memory>
-#include <sstream>
 #include <string>
 #include <vector>
 
@@ -28,26 +23,6 @@ constexpr uint32_t kBatch = 32;
 constexpr uint32_t kMedianPart = 500'000;
 constexpr uint32_t kTailPart = 990'000;
 
-// Parses the line "Aggregated" of Locust's statistics CSV into a map from column name to value.
-std::map<std::string, double> sums_of_locust(const std::string& path) {
-  std::ifstream file(path);
-  std::string names;
-  std::string line;
-  std::getline(file, names);
-  std::map<std::string, double> sums;
-  while (std::getline(file, line)) {
-    if (line.starts_with(",Aggregated,")) {
-      std::istringstream heads(names);
-      std::istringstream cells(line);
-      for (std::string head, cell;
-           std::getline(heads, head, ',') && std::getline(cells, cell, ',');) {
-        sums[head] = std::strtod(cell.c_str(), nullptr);
-      }
-    }
-  }
-  return sums;
-}
-
 class QueueBench {
  public:
   QueueBench(Report& report, const Arguments& arguments, std::string directory)
@@ -64,7 +39,6 @@ class QueueBench {
     at_a_rate();
     against_rabbitmq();
     against_nats();
-    older_calls();
     node_killed();
     store_.reset();
     waiting();
@@ -215,40 +189,6 @@ class QueueBench {
         ours.proof());
   }
 
-  // Runs a Locust test with a mix of lock, queue and cache requests, over the HTTP routes that
-  // exist for compatibility with older clients. Locust starts its 50 users gradually, because
-  // starting them at once saturates Locust itself, and resets its statistics when all are running.
-  void older_calls() {
-    if (!arguments_.wants("queue_locust")) {
-      return;
-    }
-    const std::string what =
-        "locks, queues and cache by Locust (bench/cluster/locust/), 50 users: ";
-    const std::string file = "bench/cluster/locust/locustfile.py";
-    const bool is_there = std::filesystem::exists(file);
-    if (!is_there || find_program("locust").empty() || (arguments_.smallest && is_short())) {
-      return report_.skip("queue_locust_p99", what + "p99",
-                          !is_there             ? "run it in the sources"
-                          : arguments_.smallest ? kTooSlow
-                                                : "pip install locust");
-    }
-    std::string hosts;
-    for (const uint16_t port : http_load().ports) {
-      hosts += (hosts.empty() ? "http://127.0.0.1:" : ",http://127.0.0.1:") + std::to_string(port);
-    }
-    const std::string table = directory_ + "/locust";
-    (void)output_of("locust -f " + file +
-                    " --headless --only-summary --reset-stats -u 50 -r 10 -t " +
-                    (quick_ ? "10s" : "35s") + " --host " + hosts + " --csv " + table + " 2> " +
-                    table + ".log");
-    const std::map<std::string, double> sums = sums_of_locust(table + "_stats.csv");
-    require(sums.contains("Request Count"), "Locust has failed: see " + table + ".log");
-    const auto requests = static_cast<uint64_t>(sums.at("Request Count"));
-    report_.add({"queue_locust_p99", what + "p99", sums.at("99%"), "ms", 15, Better::kLower, ""},
-                {"responses that Locust accepts",
-                 requests - static_cast<uint64_t>(sums.at("Failure Count")), requests});
-  }
-
   // Kills the leader of one queue under load, and measures the longest pause in deliveries.
   // Messages that were consumed but not yet acknowledged are redelivered, which is expected.
   // Producers retry each message whose outcome is unknown.
@@ -317,8 +257,8 @@ class QueueBench {
     report_.add({"queue_waiting", "memory that a waiting message of 1 KB takes of a node", each,
                  "B", 70, Better::kLower, note},
                 proof);
-    report_.add({"queue_waiting_10m", "a node with ten million of them, by these figures",
-                 ten_million, "MB", 1'000, Better::kLower, ""},
+    report_.add({"queue_waiting_10m", "derived: a node with ten million of them", ten_million, "MB",
+                 1'000, Better::kLower, ""},
                 proof);
   }
 

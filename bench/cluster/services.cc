@@ -1,0 +1,296 @@
+// SPDX-License-Identifier: Apache-2.0
+// bench services: locks, queues and the cache over HTTP at 1 to 9 nodes, under the loads of system
+// B of docs/originals.md. Clients connect to any node, as behind a load balancer.
+//
+// Each service is first saturated, which gives its rate. Its latency is then measured at the rate
+// that B has published, because the latency of a saturated closed loop only reflects the number of
+// clients.
+#include <algorithm>
+#include <cmath>
+#include <string>
+#include <vector>
+
+#include "bench/common/benches.h"
+#include "bench/common/cache_load.h"
+#include "bench/common/lock_load.h"
+#include "bench/common/peers.h"
+#include "bench/common/queue_load.h"
+
+namespace quorate::bench {
+namespace {
+
+struct OfferedRates {
+  double locks;
+  double queue;
+  double cache;
+};
+constexpr OfferedRates kOfferedToOne = {2'500, 4'000, 15'000};
+constexpr OfferedRates kOfferedToThree = {1'200, 6'500, 8'000};
+constexpr double kOfferedDuringFailure = 4'200;
+
+class ServicesBench {
+ public:
+  ServicesBench(Report& report, const Arguments& arguments, const std::string& directory,
+                uint32_t nodes)
+      : report_(report),
+        arguments_(arguments),
+        id_("nodes" + std::to_string(nodes) + "_"),
+        seconds_(arguments.sized(15.0, 2, 0.03)),
+        store_(arguments, directory + "/" + std::to_string(nodes), nodes),
+        ports_(store_.http_ports()) {
+    RedisClient client(store_.leader());
+    client.ask({"CACHE.SET", "default", "ENTRIES", "1000", "EVICTION", "lru"});
+    client.ask_many(arguments.sized(kCachedKeys, kCachedKeys, 10), [](uint64_t key) {
+      return Words{"SET", "key-" + std::to_string(key), std::string(kPaddingBytes, '.')};
+    });
+  }
+
+  void run() {
+    const size_t nodes = ports_.size();
+    if (nodes <= 3 && wants("stage")) {
+      measure_stages();
+    }
+    if (nodes <= 3 && wants("paced")) {
+      measure_services("paced", nodes == 1 ? kOfferedToOne : kOfferedToThree);
+    }
+    if (wants("saturated")) {
+      measure_services("saturated", {});
+    }
+    if (nodes == 3 && wants("hits")) {
+      measure_hits();
+    }
+    if (nodes == 3 && wants("failure")) {
+      measure_failure();
+    }
+  }
+
+ private:
+  struct Loaded {
+    uint64_t operations;
+    double seconds;
+    Histogram latency;
+    std::function<Proof()> prove;
+    std::vector<NamedValue> details = {};
+  };
+
+  [[nodiscard]] bool wants(const char* name) const { return arguments_.wants(id_ + name); }
+
+  void measure_services(const std::string& name, const OfferedRates& rates) {
+    measure(name + "_locks", "100 clients, 50 locks, 60 % shared",
+            [&] { return locks(rates.locks); });
+    measure(name + "_cache", "200 clients, 10,000 keys, 80 % reads",
+            [&] { return cache(rates.cache); });
+    measure(name + "_queue", "50 producers, 100 consumers, 10 queues, 1 KB",
+            [&] { return queue(rates.queue); });
+  }
+
+  void measure(const std::string& name, const char* what, const std::function<Loaded()>& load) {
+    store_.wait_until_idle();
+    const UsageMeter meter(store_);
+    const double cpu = store_.cpu_seconds();
+    Loaded loaded = load();
+    loaded.details.push_back({"per_cpu",
+                              static_cast<double>(loaded.operations) / (store_.cpu_seconds() - cpu),
+                              "/cpu-s"});
+    std::ranges::copy(meter.read(), std::back_inserter(loaded.details));
+    add(name, what, loaded);
+  }
+
+  void add(const std::string& name, const char* what, const Loaded& loaded) {
+    std::vector<NamedValue> values = {
+        {"rate", static_cast<double>(loaded.operations) / loaded.seconds, "/s"},
+        {"mean", mean_millis(loaded.latency), "ms"}};
+    std::ranges::copy(loaded.details, std::back_inserter(values));
+    report_.add_values(id_ + name, what, values, loaded.prove());
+  }
+
+  // ---- the loads; a rate of zero saturates the service ------------------------------------------
+
+  Loaded locks(double per_second) {
+    const auto grants = [this] { return json_number(store_.get("/v1/locks:stats"), "grants"); };
+    const uint64_t before = grants();
+    const LockLoadResult result = run_lock_load({.protocol = LockProtocol::kHttp,
+                                                 .ports = ports_,
+                                                 .seconds = seconds_,
+                                                 .per_second = per_second,
+                                                 .name = "run" + std::to_string(++runs_)});
+    const auto prove = [=] {
+      return Proof("grants that the cluster has counted",
+                   std::min(grants() - before, result.grants), result.grants);
+    };
+    return {result.operations,
+            result.seconds,
+            result.acquire,
+            prove,
+            {{"p50", millis_at(result.acquire, 500'000), "ms"},
+             {"p90", millis_at(result.acquire, 900'000), "ms"},
+             {"p99", millis_at(result.acquire, 990'000), "ms"}}};
+  }
+
+  QueueLoadOptions queue_options(double per_second) {
+    return {.wire = [] { return http_wire(1'024); },
+            .name = "run" + std::to_string(++runs_),
+            .ports = ports_,
+            .per_second = per_second,
+            .seconds = seconds_};
+  }
+
+  // A paced load has a backlog, so that the latency of a dequeue includes no wait for a message.
+  Loaded queue(double per_second) {
+    QueueLoadOptions options = queue_options(per_second);
+    options.stock = per_second > 0 ? 500 : 0;
+    const QueueLoadResult result = run_queue_load(options);
+    Loaded loaded{result.settled, result.seconds, result.enqueue,
+                  [result] { return result.proof(); }};
+    if (options.stock > 0) {
+      loaded.details.push_back({"dequeue", mean_millis(result.dequeue), "ms"});
+    }
+    return loaded;
+  }
+
+  Loaded cache(double per_second) {
+    cache_.begin(kReadsPercent);
+    // The smallest size counts requests, because the proof needs at least one write.
+    const Extent extent = arguments_.smallest ? Extent{200, HUGE_VAL, per_second}
+                                              : Extent{UINT64_MAX, seconds_, per_second};
+    const Ran ran = run_closed_loop(ports_, kCacheClients, extent, cache_);
+    return {ran.operations,
+            ran.seconds,
+            ran.took,
+            [this] { return cache_.find_written(ports_); },
+            {{"read", mean_millis(cache_.reads), "ms"}}};
+  }
+
+  // ---- one client -------------------------------------------------------------------------------
+
+  // Times requests that pass through more and more of the server. Their differences, and those
+  // between one node and three, are the cost of each stage.
+  void measure_stages() {
+    const uint64_t requests = arguments_.sized(5'000, 500, 5);
+    const auto time = [&](const char* name, uint16_t port,
+                          const std::function<std::string(const std::string& number)>& make) {
+      uint64_t number = 0;
+      HttpConversation client(1, [&](size_t) { return make(std::to_string(number++)); });
+      const Ran ran = run_closed_loop({QuorateStore::http_of(port)}, 1, {requests}, client);
+      report_.add_values(id_ + "stage", "one client, mean", {{name, mean_millis(ran.took), "ms"}},
+                         {"responses with status 200", ran.operations, requests});
+    };
+    const uint16_t follower = store_.other_than(store_.leader());
+    time("http", follower, [](const std::string&) { return http_request("GET", "/healthz"); });
+    time("miss", follower,
+         [](const std::string& number) { return http_request("GET", "/cache/key-" + number); });
+    time("hit", follower, [](const std::string&) { return http_request("GET", "/cache/key-0"); });
+    time("lock", store_.leader_of_name("0"), [](const std::string& number) {
+      return http_request("POST", "/v1/locks/stage" + number + "/acquire",
+                          R"({"lease":"10m","owner":")" + number + "\"}");
+    });
+    time("enqueue", store_.leader_of_name("stage"), [](const std::string&) {
+      return http_request("POST", "/queue/produce/stage", std::string(1'024, 'x'));
+    });
+  }
+
+  // ---- hit rates --------------------------------------------------------------------------------
+
+  [[nodiscard]] static double sum_of(const std::string& region, const std::string& field) {
+    double sum = 0;
+    const std::string name = "\"" + field + "\":";
+    for (size_t at = region.find(name); at != std::string::npos; at = region.find(name, at + 1)) {
+      sum += std::atof(&region[at + name.size()]);
+    }
+    return sum;
+  }
+
+  void measure_hits() {
+    for (const int skew : {0, 50, 80, 99, 120, 140, 160}) {
+      if (!arguments_.smallest || skew == 99) {
+        cache_.set_skew(skew / 100.0);
+        measure_hit_rate("hits_mixed_" + std::to_string(skew), kReadsPercent);
+        measure_hit_rate("hits_reads_" + std::to_string(skew), 100);
+      }
+    }
+  }
+
+  // The leader of a key counts neither hits nor misses, so these are the rates of the followers.
+  void measure_hit_rate(const std::string& name, uint64_t reads_percent) {
+    const uint64_t requests = arguments_.sized(200'000, 15'000, 200);
+    cache_.begin(reads_percent);
+    run_closed_loop(ports_, kCacheClients, {requests}, cache_);  // warms up the caches
+    const std::string before = store_.get("/v1/caches/default");
+    run_closed_loop(ports_, kCacheClients, {requests}, cache_);
+    const std::string after = store_.get("/v1/caches/default");
+    const auto growth = [&](const char* field) {
+      return sum_of(after, field) - sum_of(before, field);
+    };
+    std::vector<NamedValue> values = {
+        {"share", 100 * growth("hits") / std::max(growth("hits") + growth("misses"), 1.0), "%"}};
+    if (name == "hits_mixed_99") {
+      for (const char* field : {"messages", "invalidations"}) {
+        values.push_back({field, 100 * growth(field) / static_cast<double>(requests), "per 100"});
+      }
+      for (const char* state : {"modified", "exclusive", "shared", "invalid"}) {
+        values.push_back(
+            {state, 100 * sum_of(after, state) / std::max(sum_of(after, "entries"), 1.0), "%"});
+      }
+    }
+    report_.add_values(id_ + name, "LRU with 1,000 of 10,000 keys; the ID has the skew times 100",
+                       values, cache_.find_written(ports_));
+  }
+
+  // ---- a node fails -----------------------------------------------------------------------------
+
+  void measure_failure() {
+    QueueLoadOptions options = queue_options(kOfferedDuringFailure);
+    options.names = true;
+    options.lease_seconds = 1;
+    const uint16_t victim = store_.leader_of_name(options.name + "-0");
+    options.fault = [&] { store_.kill_node(victim); };
+    const QueueLoadResult result = run_queue_load(options);
+    report_.add_values(id_ + "failure", "the leader of a queue is killed",
+                       {{"gap", result.longest_gap_ms / 1e3, "s"},
+                        {"lost", static_cast<double>(result.sent - result.delivered), "messages"},
+                        {"duplicates", static_cast<double>(result.doubles), "messages"}},
+                       result.proof());
+    if (arguments_.smallest) {
+      return;  // this size does not wait for stable leaders, and the next loads do not retry
+    }
+    std::erase(ports_, QuorateStore::http_of(victim));
+    add("failure_down_paced", "queues on the other two nodes", queue(kOfferedDuringFailure));
+    add("failure_down_saturated", "queues on the other two nodes", queue(0));
+    const Time::time_point begin = Time::now();
+    store_.launch_node(victim);
+    http_insist({QuorateStore::http_of(victim)}, http_request("GET", "/readyz"));
+    report_.add_values(id_ + "failure", "from the restart until the node has caught up",
+                       {{"back", micros_since(begin) / 1e6, "s"}}, result.proof());
+    store_.wait_until_stable();
+    ports_ = store_.http_ports();
+    add("failure_after_paced", "queues after the restart", queue(kOfferedToThree.queue));
+    add("failure_after_saturated", "queues after the restart", queue(0));
+  }
+
+  Report& report_;
+  const Arguments& arguments_;
+  const std::string id_;
+  const double seconds_;
+  QuorateStore store_;
+  std::vector<uint16_t> ports_;  // the HTTP ports of the running nodes
+  CacheLoad cache_{Speech::kHttp, kCachedKeys};
+  uint32_t runs_ = 0;
+};
+
+}  // namespace
+
+int run_services(const Arguments& arguments) {
+  return run_bench(arguments,
+                   "locks, queues and the cache; all nodes and the load share this machine",
+                   [&](Report& report, const std::string& directory) {
+                     report.header();
+                     for (const uint32_t nodes : {1U, 3U, 5U, 7U, 9U}) {
+                       if (arguments.wants("nodes" + std::to_string(nodes)) &&
+                           (!arguments.smallest || nodes == 3)) {
+                         ServicesBench(report, arguments, directory, nodes).run();
+                       }
+                     }
+                   });
+}
+
+}  // namespace quorate::bench
