@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "service/cache/api/protocols.h"
 
+#include <boost/json/serialize.hpp>
 #include <memory>
 #include <string>
 #include <utility>
@@ -71,11 +72,55 @@ Status remove(RouteContext& context, const Request& request, const Responder& re
   return Status::success();
 }
 
+// Returns the value of the field at `position`, as it is written. REQUIRES: `object` is a valid
+// JSON object with more than `position` fields.
+std::string_view raw_json_field(std::string_view object, size_t position) {
+  constexpr std::string_view kSpace = " \t\r\n";
+  size_t begin = 0;
+  size_t depth = 0;
+  bool is_in_string = false;
+  for (size_t at = 0;; ++at) {
+    const char c = object[at];
+    if (is_in_string) {
+      at += c == '\\' ? 1 : 0;
+      is_in_string = c != '"';
+    } else if (depth == 1 && c == ':') {
+      begin = object.find_first_not_of(kSpace, at + 1);
+    } else if (depth == 1 && (c == ',' || c == '}') && position-- == 0) {
+      return object.substr(begin, object.find_last_not_of(kSpace, at - 1) + 1 - begin);
+    } else {
+      is_in_string = c == '"';
+      depth += c == '{' || c == '[' ? 1 : 0;
+      depth -= c == '}' || c == ']' ? 1 : 0;
+    }
+  }
+}
+
+// If the field "value" is not a string, replaces it with a string of its JSON text. That text is
+// copied from the body, because parsing and serializing it would round large numbers.
+Result<std::string> with_string_value(std::string_view body) {
+  Result<boost::json::object> object = parse_object(body);
+  RETURN_IF_ERROR(object);
+  const auto field = object->find("value");
+  if (field == object->end() || field->value().is_string()) {
+    return std::string(body);
+  }
+  const std::string_view text = raw_json_field(body, static_cast<size_t>(field - object->begin()));
+  const auto begin = static_cast<size_t>(text.data() - body.data());
+  return std::string(body).replace(
+      begin, text.size(),
+      boost::json::serialize(boost::json::string_view(text.data(), text.size())));
+}
+
 // The legacy route POST /cache, whose body is like {"key": "a", "value": "1", "ttl": "30s"}.
 Status put_old(RouteContext& context, const Request& request, const Responder& responder) {
   const Result<CallOptions> call = read_call_options(request);
   RETURN_IF_ERROR(call);
-  JsonSource source(request, JsonSource::In::kBody);
+  const Result<std::string> body = with_string_value(request.body);
+  RETURN_IF_ERROR(body);
+  Request converted = request;
+  converted.body = *body;
+  JsonSource source(converted, JsonSource::In::kBody);
   verb::FieldInput input(source);
   cache::PutMany::Item item;
   cache::PutMany::Item::fields(item, input);
