@@ -164,8 +164,8 @@ std::string nodes_table(const json::object& status) {
 
 std::string groups_table(const json::object& status) {
   std::vector<std::vector<std::string>> rows = {{"GROUP", "SLOTS", "LEADER", "TERM", "VOTERS",
-                                                 "LEARNERS", "HERE", "COMMIT", "APPLIED",
-                                                 "MEMORY"}};
+                                                 "LEARNERS", "HERE", "COMMIT", "APPLIED", "MEMORY",
+                                                 "LEADER UPTIME"}};
   for (const json::object& group : objects_at(status, "groups")) {
     const bool meta = get_number(group, "id") == 0;
     rows.push_back({text_at(group, "id"),
@@ -175,7 +175,10 @@ std::string groups_table(const json::object& status) {
                     text_at(group, "leader"), text_at(group, "term"), numbers_at(group, "voters"),
                     numbers_at(group, "learners"), text_at(group, "role"), text_at(group, "commit"),
                     text_at(group, "applied"),
-                    std::to_string(get_number(group, "memory_bytes") / 1024) + " KiB"});
+                    std::to_string(get_number(group, "memory_bytes") / 1024) + " KiB",
+                    group.contains("leader_uptime_seconds")
+                        ? shown_span(get_number(group, "leader_uptime_seconds") * 1'000)
+                        : "-"});
   }
   return table(rows);
 }

@@ -57,6 +57,7 @@ struct GroupStatus {
   uint32_t slot_end = 0;
   NodeId leader;  // none if this node does not know the leader
   Term term;
+  Duration leader_uptime = {};  // how long this node has seen `leader` in `term`
   std::vector<NodeId> voters;
   std::vector<NodeId> learners;
   // The state of this node's replica; `role` is empty if it has none.

@@ -59,6 +59,9 @@ void write_group(const GroupStatus& group, JsonWriter& json) {
   json.begin_object().field("id", group.id.value());
   json.field("slot_begin", group.slot_begin).field("slot_end", group.slot_end);
   json.field("leader", group.leader.value()).field("term", group.term.value());
+  if (!group.leader.none()) {
+    json.field("leader_uptime_seconds", group.leader_uptime.millis() / 1000);
+  }
   write_ids("voters", group.voters, json);
   write_ids("learners", group.learners, json);
   // The role is empty, and the following details are unknown, if this node has no replica of the

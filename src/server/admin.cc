@@ -275,6 +275,22 @@ void NodeAdmin::list_groups(http::ClusterStatus& status) const {
   }
 }
 
+// The node takes its own status once a second for its log, so it sees a new leader within that time
+// even if no client asks.
+void NodeAdmin::update_leader_uptimes(http::ClusterStatus& status) {
+  const Instant now = parts_.clock.now();
+  for (http::GroupStatus& group : status.groups) {
+    if (group.leader.none()) {
+      continue;
+    }
+    Leadership& known = leaderships_[group.id];
+    if (known.leader != group.leader || known.term != group.term) {
+      known = {group.leader, group.term, now};
+    }
+    group.leader_uptime = now - known.since;
+  }
+}
+
 http::ClusterStatus NodeAdmin::status() {
   http::ClusterStatus status;
   status.node = parts_.node.id();
@@ -292,6 +308,7 @@ http::ClusterStatus NodeAdmin::status() {
   status.start_damages = parts_.node.counters().start_damages;
   status.active_level = parts_.node.active_level();
   list_groups(status);
+  update_leader_uptimes(status);
   list_nodes(status);
   judge_nodes(status);
   if (known != nullptr) {

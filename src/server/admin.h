@@ -116,6 +116,12 @@ class NodeAdmin final : public http::Admin {
   void set_leader_zones(std::vector<std::string> zones, Done done) override;
 
  private:
+  struct Leadership {
+    NodeId leader;
+    Term term;
+    Instant since;
+  };
+
   // Performs the checks of ready() that concern the cluster map, the leaders and the local
   // replicas. Sets `why` if it returns false.
   [[nodiscard]] bool serves(std::string& why);
@@ -134,6 +140,7 @@ class NodeAdmin final : public http::Admin {
   [[nodiscard]] bool is_member(const meta::Map& known, GroupId group) const;
   void list_nodes(http::ClusterStatus& status) const;
   void list_groups(http::ClusterStatus& status) const;
+  void update_leader_uptimes(http::ClusterStatus& status);
   void command(const meta::Command& command, Done done);
   void collect();
   void collect_damage();
@@ -153,6 +160,7 @@ class NodeAdmin final : public http::Admin {
   uint64_t links_seen_ = 0;
   Instant links_changed_at_;
   LagWatch lag_;
+  std::map<GroupId, Leadership> leaderships_;  // the last known leader of each group
   // The result of metrics(): the node's metrics, plus series for things that may disappear, such as
   // a long command. It is rebuilt for each request, so that no stale series remain.
   Metrics shown_;

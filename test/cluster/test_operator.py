@@ -226,3 +226,16 @@ def test_a_bulk_loader_delays_other_writers_by_half_a_second_at_most(steady):
           f"of state, {memory >> 20} MiB of memory, {disk >> 20} MiB of disk, and "
           f"{restart:.1f} s of processor time at a restart")
     assert longest < 0.5
+
+
+def test_the_uptime_of_a_leader_starts_again_after_a_failover(steady):
+    old = steady.wait_settled().leader()
+    other = next(node for node in steady.running() if node is not old)
+
+    def group():
+        return other.status(30)["groups"][1]
+    steady.wait(lambda: "" if group().get("leader_uptime_seconds", 0) >= 3 else "no uptime", 30)
+    begin, term = time.monotonic(), group()["term"]
+    old.kill()
+    steady.wait(lambda: "" if group()["term"] > term and group()["leader"] else "no new leader")
+    assert group().get("leader_uptime_seconds", 0) <= time.monotonic() - begin
