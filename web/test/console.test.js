@@ -384,6 +384,19 @@ test('cache: hit rates and states, by region and node', async () => {
   await eventually(async () => (await nodes.count()) === 3)
 })
 
+test('cache: the walk of one key through the MESI states', async () => {
+  const configure = (delay) => node.ask('/v1/caches/walk', { method: 'PUT', body: JSON.stringify({ write_back: delay }) })
+  await configure('1h')
+  await open('/ui/cache/walk')
+  await page.getByText('No node has a copy of a value yet.').waitFor()
+  const steps = page.getByRole('table', { name: 'MESI states' })
+  await node.ask('/v1/caches/walk/key', { method: 'PUT', body: 'a' })
+  await steps.getByText('modified').first().waitFor()
+  await configure('10ms')
+  await steps.getByText('exclusive').first().waitFor()
+  assert.ok(await steps.getByText('modified').count())
+})
+
 test('runs: a timeline by worker, the output of what failed, and a run is cancelled', async () => {
   await open('/ui/runs')
   await page.getByText('No worker runs.').waitFor()

@@ -62,8 +62,9 @@ function useRecent(now: { name: string; usages: Usage[] }[]): (name: string) => 
 }
 
 async function regionsOf(signal: AbortSignal): Promise<Region[]> {
-  const { keyspaces } = await ask<{ keyspaces: { name: string }[] }>('/v1/keyspaces', { query: { limit: regionsMax }, signal })
-  const asked = keyspaces.map(async ({ name }) => ({ name, ...(await ask<Info>(`/v1/caches/${encodeURIComponent(name)}`, { signal })) }))
+  const { keyspaces } = await ask<{ keyspaces: { name: string; database?: number }[] }>('/v1/keyspaces', { query: { limit: regionsMax }, signal })
+  // The databases of Redis are listed as keyspaces, but cannot be cached.
+  const asked = keyspaces.filter(({ database }) => database === undefined).map(async ({ name }) => ({ name, ...(await ask<Info>(`/v1/caches/${encodeURIComponent(name)}`, { signal })) }))
   const found = await Promise.allSettled(asked)
   const [first] = found
   if (first?.status === 'rejected' && found.every(({ status }) => status === 'rejected')) throw first.reason
@@ -123,6 +124,36 @@ const storeOf = ({ backing, redis, write_back_ms: writeBack }: Info) =>
 
 const perSecond = ({ perSecond: value }: Recent) => count(value)
 
+const stepsMax = 12
+
+/** The MESI states that this page has seen, while no node has more than one entry: the walk of a single key. */
+function Walk({ nodes }: { nodes: Usage[] }) {
+  const seen = useRef<{ number: number; byNode: Record<string, State> }[]>([])
+  if (nodes.some((node) => node.entries > 1)) {
+    seen.current = []
+    return null
+  }
+  const byNode = Object.fromEntries(nodes.map((node) => [String(node.node), states.find((state) => node[state]) ?? 'invalid']))
+  const last = seen.current.at(-1)
+  if (JSON.stringify(byNode) !== JSON.stringify(last?.byNode)) seen.current = [...seen.current, { number: (last?.number ?? 0) + 1, byNode }].slice(-stepsMax)
+  if (seen.current.length < 2) return null
+  type Step = (typeof seen.current)[number]
+  return (
+    <>
+      <Section title="MESI states" note="the state of each node’s only entry, sampled every two seconds; a node without an entry counts as invalid" />
+      <Table
+        label="MESI states"
+        rows={seen.current}
+        keyOf={(step) => String(step.number)}
+        columns={[
+          { title: 'Step', class: 'narrow', cell: (step) => step.number },
+          ...Object.keys(byNode).map((node) => ({ title: `Node ${node}`, cell: (step: Step) => <span class={step.byNode[node] === 'invalid' ? 'second' : ''}>{step.byNode[node]}</span> })),
+        ]}
+      />
+    </>
+  )
+}
+
 function OneRegion({ name }: { name: string }) {
   const { data, refusal } = useFetched<Info>((signal) => ask(`/v1/caches/${encodeURIComponent(name)}`, { signal }), every, [name])
   const nodes = data?.nodes ?? []
@@ -165,6 +196,7 @@ function OneRegion({ name }: { name: string }) {
               { title: 'State of the entries', wide: true, class: 'spare', cell: (node) => <States of={[node]} /> },
             ]}
           />
+          <Walk key={name} nodes={nodes} />
         </>
       )}
     </Page>
