@@ -2,8 +2,9 @@
 set(examples embedded sessions feature_flags rate_limits box_office remote ledger locks
              remote_locks barrier worker)
 if(TARGET quorate-archive)
-  foreach(example IN LISTS examples)
-    add_executable(example-${example} ${example}.cc)
+  foreach(source IN LISTS examples ITEMS ${CMAKE_SOURCE_DIR}/examples/a_embedded)
+    get_filename_component(example ${source} NAME)
+    add_executable(example-${example} ${source}.cc)
     target_link_libraries(example-${example} PRIVATE quorate-archive)
     target_compile_options(example-${example} PRIVATE ${QUORATE_COLD})
     target_precompile_headers(example-${example} REUSE_FROM precompiled_standard_throws)

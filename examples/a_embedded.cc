@@ -1,0 +1,53 @@
+// SPDX-License-Identifier: Apache-2.0
+// Sessions, a feature flag and a rate limiter, on a node that runs inside this program.
+//   ./dev build && cmake --build build/release --target example-a_embedded
+//   build/release/clients/cpp/examples/example-a_embedded [DIRECTORY]
+#include "clients/cpp/examples/example.h"
+
+using example::check;
+using example::must;
+using quorate::Duration;
+
+namespace {
+
+constexpr Duration kSessionTtl = Duration::seconds(1'800);
+constexpr quorate::RateLimit kLimit = {.burst = 2, .tokens = 1, .period = Duration::seconds(3'600)};
+
+// Handles one request to a web shop.
+std::string checkout(quorate::Database& database, const std::string& session) {
+  const auto found = database.get(session);
+  if (found.status().code() == quorate::Code::kNotFound) {
+    return "please log in";
+  }
+  const std::string user = must(found, "read the session").value;
+  must(database.touch(session, kSessionTtl), "extend the session");
+  if (!must(database.rate_limit(session, kLimit), "take a token").allowed) {
+    return "too many requests";
+  }
+  const bool is_new = must(database.get("flag:new-checkout"), "read the flag").value == "on";
+  return (is_new ? "new checkout for " : "old checkout for ") + user;
+}
+
+}  // namespace
+
+int main(int count, char** arguments) {
+  const std::string directory = count > 1 ? arguments[1] : "example-data";
+  const auto database = must(quorate::Database::open({.directory = directory}), "open");
+  check(database->wait_ready(Duration::seconds(60)).ok(), "the node becomes ready");
+  const std::string session = example::fresh("session");
+  const auto expect = [&](const char* expected) {
+    const std::string response = checkout(*database, session);
+    std::cout << response << "\n";
+    check(response == expected, expected);
+  };
+
+  must(database->put("flag:new-checkout", "off"), "create the flag");
+  must(database->put(session, "ada", {.ttl = kSessionTtl}), "log in");
+  expect("old checkout for ada");
+  must(database->put("flag:new-checkout", "on"), "turn the flag on");
+  expect("new checkout for ada");
+  expect("too many requests");
+  must(database->remove(session), "log out");
+  expect("please log in");
+  return 0;
+}

@@ -1,0 +1,64 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Runs the programs of examples/. The one in C++ is the ctest test examples.a_embedded."""
+import json
+import os
+import pathlib
+import subprocess
+import sys
+
+import pytest
+
+from cluster import BINARY, STEADY, Cluster
+
+ROOT = pathlib.Path(__file__).resolve().parents[2]
+LOCUST = ROOT / "build/venv-locust/bin/locust"
+
+
+@pytest.fixture(scope="module")
+def shared(tmp_path_factory):
+    """With a long lease, a copy stays Shared while a busy machine delays its node."""
+    settings = {**STEADY, "consensus.lease": "1500ms"}
+    with Cluster(tmp_path_factory.mktemp("originals") / "cluster", settings=settings) as made:
+        yield made.start().wait_settled()
+
+
+def output_of(*command, stdin="", **environment):
+    done = subprocess.run(
+        command, cwd=ROOT / "examples", input=stdin, capture_output=True, text=True, check=False,
+        env={**os.environ, "PYTHONPATH": str(ROOT / "clients/python"), **environment,
+             "PATH": f"{pathlib.Path(BINARY).parent}:{os.environ['PATH']}"})
+    assert done.returncode == 0, done.stdout + done.stderr
+    return done.stdout
+
+
+def test_a_key_walks_through_the_mesi_states(shared):
+    nodes = ",".join(f"127.0.0.1:{node.http}" for node in shared.nodes.values())
+    lines = output_of(sys.executable, "b_mesi_walk.py", "0", QUORATE_NODES=nodes).splitlines()
+    assert ["".join(sorted(line.split()[-3:])) for line in lines] == [
+        "EII", "ISS", "IIM", "EII", "ISS", "SSS"]
+
+
+@pytest.mark.skipif(not LOCUST.exists(), reason="./dev pytest installs Locust")
+def test_no_request_of_locust_fails(shared):
+    routes = json.loads(output_of(
+        LOCUST, "-f", "bc_locustfile.py", "--host", f"http://127.0.0.1:{shared.nodes[1].http}",
+        "--headless", "--users", "20", "--spawn-rate", "20", "--run-time", "2s", "--stop-timeout",
+        "60", "--json", PAUSE="0.1"))
+    assert routes and not any(route["num_failures"] for route in routes)
+
+
+def test_a_test_run_survives_its_coordinator(directory):
+    said = output_of("./d_test_run.sh", TMPDIR=directory)
+    assert "killing their coordinator" in said and "20 passed" in said
+
+
+@pytest.mark.skipif(not pathlib.Path(BINARY).with_name("quorate-stream").exists(),
+                    reason="run ./dev build stream")
+@pytest.mark.parametrize("job, column, expected", [
+    ("simple", "value", [2, 202, 402]), ("stateful", "total", [0, 102, 201]),
+    ("chained", "value", [4, 404, 804])])
+def test_the_three_stream_jobs(job, column, expected):
+    records = "".join(json.dumps({"id": n, "value": n, "timestamp": n * 50}) + "\n"
+                      for n in (0, 1, 101, 201))
+    lines = output_of(sys.executable, "e_jobs.py", job, stdin=records).splitlines()
+    assert sorted(json.loads(line)[column] for line in lines) == expected
