@@ -5,7 +5,6 @@ bench/results.json, the README's table and its plot; commit all three. The machi
 """
 import argparse
 import datetime
-import html
 import json
 import math
 import os
@@ -110,16 +109,19 @@ PARTS = {"valkey": measure_valkey, "etcd": measure_etcd, "streams": measure_stre
          "memory": measure_memory}
 
 
-def measure(options):
-    """Returns the results, in which the parts that were not chosen keep their earlier figures."""
+def describe_run(quick):
     commit = subprocess.check_output(["git", "-C", ROOT, "rev-parse", "--short", "HEAD"], text=True)
     processor = re.search(r"model name\s*: (.*)", pathlib.Path("/proc/cpuinfo").read_text())
     machine = f"{os.cpu_count()} cores of {processor[1] if processor else platform.machine()}"
+    return {"date": str(datetime.date.today()), "commit": commit.strip(), "machine": machine,
+            "size": "quick" if quick else "full"}
+
+
+def measure(options):
+    """Returns the results, in which the parts that were not chosen keep their earlier figures."""
     results = json.loads(RESULTS.read_text()) if RESULTS.exists() else {}
     for name in options.only or PARTS:
-        results[name] = {"date": str(datetime.date.today()), "commit": commit.strip(),
-                         "machine": machine, "busy_percent_before": busy_percent(),
-                         "size": "quick" if options.quick else "full",
+        results[name] = {**describe_run(options.quick), "busy_percent_before": busy_percent(),
                          "rows": PARTS[name](options, ["--quick"] * options.quick)}
     return {name: results[name] for name in PARTS if name in results}
 
@@ -165,41 +167,32 @@ def table_of(results):
     return "\n".join(lines)
 
 
-def plot_of(results):
-    """Plots the range of each ratio as a line and its median as a dot, on a logarithmic scale."""
-    rows = speed_rows(results)
-    every = [1, *(ratio for row in rows for ratio in ratios(row))]
-    first, last = math.floor(math.log2(min(every)) - 0.1), math.ceil(math.log2(max(every)) + 0.1)
-    bottom = 40 + 40 * len(rows)
-
-    def x_of(ratio):
-        return round(370 + 410 * (math.log2(ratio) - first) / (last - first))
-    parts = ['<rect width="100%" height="100%" fill="#fff"/>',
-             '<text x="10" y="22" font-weight="bold">The rate of Quorate, divided by that of the '
-             'other system</text>']
-    for tick in (2 ** power for power in range(first, last + 1)):
-        colour = "#555" if tick == 1 else "#ddd"
-        parts += [f'<path d="M{x_of(tick)} 36V{bottom}" stroke="{colour}"/>',
-                  f'<text x="{x_of(tick)}" y="{bottom + 16}" text-anchor="middle">{tick:g}</text>']
-    for y, row in zip(range(60, bottom, 40), rows):
-        found = ratios(row)
-        parts += [f'<text x="10" y="{y - 3}">{html.escape(row["what"])}</text>',
-                  f'<text x="10" y="{y + 12}" fill="#666">{html.escape(row["peer"])}</text>',
-                  f'<path d="M{x_of(min(found))} {y}H{x_of(max(found))}" stroke="#2f6fde" '
-                  'stroke-width="4"/>',
-                  f'<circle cx="{x_of(statistics.median(found))}" cy="{y}" r="5" fill="#2f6fde"/>']
-    return (f'<svg xmlns="http://www.w3.org/2000/svg" width="800" height="{bottom + 26}" '
-            'font-family="sans-serif" font-size="13">\n' + "\n".join(parts) + "\n</svg>\n")
+def save_plot(image, path):
+    """The same figures always give the same bytes."""
+    import matplotlib  # pylint: disable=import-outside-toplevel  # the gate does not install it
+    with matplotlib.rc_context({"svg.hashsalt": "quorate", "svg.fonttype": "none"}):
+        image.savefig(path, metadata={"Date": None, "Creator": None})
 
 
-def pages():
-    """Returns the files generated from the results. Without results, the README shows no
-    numbers."""
-    if not RESULTS.exists():
-        return {README: TABLE.sub("", README.read_text())}
-    results = json.loads(RESULTS.read_text())
-    return {README: TABLE.sub(lambda _: table_of(results), README.read_text()),
-            PLOT: plot_of(results)}
+def draw_plot(results):
+    from matplotlib.figure import Figure  # pylint: disable=import-outside-toplevel
+    rows = speed_rows(results)[::-1]
+    labels, found = [f"{row['what']}\n{row['peer']}" for row in rows], list(map(ratios, rows))
+    image = Figure((9, 0.6 + len(rows) / 2), layout="constrained")
+    axes = image.subplots()
+    axes.plot(list(map(statistics.median, found)), labels, "o", label="median")
+    axes.hlines(labels, list(map(min, found)), list(map(max, found)), label="range of the runs")
+    axes.axvline(1, color="black", linewidth=1)
+    axes.set_xscale("log", base=2)
+    axes.xaxis.set_major_formatter("{x:g}")
+    axes.set_xlabel("rate of Quorate, divided by that of the other system")
+    axes.grid(alpha=0.3)
+    axes.legend()
+    save_plot(image, PLOT)
+
+
+def readme_of(results):
+    return TABLE.sub(lambda _: table_of(results), README.read_text())
 
 
 def main():
@@ -212,8 +205,9 @@ def main():
     options = parser.parse_args()
     if not options.redraw:
         RESULTS.write_text(json.dumps(measure(options), indent=1) + "\n")
-    for path, text in pages().items():
-        path.write_text(text)
+    results = json.loads(RESULTS.read_text())
+    README.write_text(readme_of(results))
+    draw_plot(results)
     print(TABLE.search(README.read_text())[0])
 
 

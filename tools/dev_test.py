@@ -95,7 +95,7 @@ class Tree(unittest.TestCase):
         for name, text in PROGRAMS.items():
             self.script(name, text)
         for name in ("calls", "missing", "test/requirements.txt", "build/venv/requirements",
-                     "web/package-lock.json"):
+                     "build/venv-locust/requirements", "web/package-lock.json"):
             self.write(name)
         self.write("rules", NINJA)
         self.write("quorate.xml", PASSED)

@@ -66,7 +66,8 @@ def run_commands(cluster, directory, page, first=""):
 # Code blocks without a language are shell commands, and run in order. Blocks that need other
 # machines or never finish are marked as text.
 @pytest.mark.parametrize("page", ["backup", "cache", "cli", "cluster", "http", "kv", "locks",
-                                  "observability", "queues", "redis", "../operations/failures"])
+                                  "observability", "queues", "redis", "../operations/failures",
+                                  "../originals"])
 def test_every_command_of_the_guide_works(shared, tmp_path, page):
     (tmp_path / "backup.sh").write_text("#!/bin/sh\necho backed up under $QUORATE_LOCK_TOKEN\n")
     (tmp_path / "backup.sh").chmod(0o700)
@@ -75,7 +76,8 @@ def test_every_command_of_the_guide_works(shared, tmp_path, page):
         assert shown in said
 
 
-SHOWN = {"cache": ["blue"],
+SHOWN = {"../originals": ["LEADER UPTIME", '{"price": 1.50}', '"job_id":'],
+         "cache": ["blue"],
          "locks": ["backed up under ", '"granted":true', '"left":0'],
          "queues": ["acknowledged 1", '{"done":1,"stale":[]}'],
          "kv": ["allowed\n", '"value":1']}

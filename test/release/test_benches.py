@@ -16,12 +16,14 @@ import pytest
 from cluster import BINARY
 
 BENCH = pathlib.Path(__file__).resolve().parents[2] / "bench"
-sys.path.append(str(BENCH))
+sys.path += [str(BENCH), str(BENCH / "originals")]
 
+import page  # noqa: E402
+import published  # noqa: E402
 import results  # noqa: E402
 
 # These peers start slowly. If Redis or etcd is not installed, a row still loads our server.
-NOT_RUN = {"queue_rabbitmq_x", "queue_nats_x", "queue_locust_p99"}
+NOT_RUN = {"queue_rabbitmq_x", "queue_nats_x"}
 # A fake server that gives a configured response to LPUSH, and stores nothing.
 FALSE_REDIS = """#!{python}
 import socketserver, sys
@@ -77,8 +79,27 @@ def test_a_row_that_measures_nothing_fails_the_run(directory, response, complain
 
 def test_the_figures_of_the_readme_are_those_of_the_results():
     assert results.TABLE.search(results.README.read_text())
-    for path, text in results.pages().items():
-        assert path.read_text() == text, f"./dev bench results --redraw writes {path.name}"
-    if results.RESULTS.exists():
-        parts = json.loads(results.RESULTS.read_text()).values()
-        assert {part["size"] for part in parts} == {"full"}
+    parts = json.loads(results.RESULTS.read_text())
+    assert results.README.read_text() == results.readme_of(parts), "./dev bench results --redraw"
+    assert {part["size"] for part in parts.values()} == {"full"}
+
+
+def test_only_selects_one_table_and_the_report_names_the_other_load(directory):
+    done = run_smallest(directory, "redundancy", "--cluster-sizes", "1", "--only", "pool")
+    assert done.returncode == 0, done.stdout + done.stderr
+    report = json.loads(pathlib.Path(directory, "redundancy.json").read_text())
+    assert {(row["id"][:6], row["ok"]) for row in report["rows"]} == {("pool_1", None)}
+    assert float(report["machine"]["other_load_percent"]) >= 0
+
+
+def test_the_figures_of_the_originals_are_those_of_their_results():
+    steps = json.loads(page.RESULTS.read_text())
+    assert page.PAGE.read_text() == page.text_of(steps), "./dev bench originals --redraw"
+
+
+def test_a_derived_figure_that_misses_says_both():
+    row = published.Row("gain", (published.growth, "rate_{}", "base"), (50, 50), published.HIGHER,
+                        "too few cores")
+    table = published.Table("", published.nodes(1, 3), [row])
+    assert page.line_of(table, row, {"base": 10, "rate_1": 20, "rate_3": 12}) == [
+        "gain (derived)", "**100** (50)", "**20** (50)", "**no** (3 nodes): too few cores"]

@@ -1,0 +1,130 @@
+#!/usr/bin/env python3
+# SPDX-License-Identifier: Apache-2.0
+"""Measures Quorate under the loads of the five systems that it replaces. It saves the figures in
+bench/originals/results.json after each step, and then writes the tables and plots of
+docs/originals.md from that file. The machine should be idle.
+"""
+import argparse
+import contextlib
+import ctypes
+import datetime
+import json
+import os
+import pathlib
+import subprocess
+import sys
+import tempfile
+import time
+import traceback
+
+ROOT = pathlib.Path(__file__).resolve().parents[2]
+sys.path += [str(ROOT / folder) for folder in (
+    "bench", "bench/streams", "examples", "test/support", "test/streams", "clients/python")]
+
+import kafka_jobs  # noqa: E402
+import locust_run  # noqa: E402
+import page  # noqa: E402
+import plots  # noqa: E402
+from results import BINARY, describe_run  # noqa: E402
+
+PR_SET_CHILD_SUBREAPER = 36
+
+
+def bench(*words):
+    """Returns a step that runs `quorate bench` with these arguments."""
+    def run(directory, quick):
+        report = directory / "report.json"
+        subprocess.run([BINARY, "bench", *words, *["--quick"] * quick, "--dir", directory,
+                        "--json", report], check=True)
+        return {row["id"]: row["value"] for row in json.loads(report.read_text())["rows"]}
+    return run
+
+
+# Each step gets a directory and the flag --quick, and returns its figures by name.
+STEPS = {
+    "A-synced": bench("embedded", "--only", "bare,synced"),
+    "A-unsynced": bench("embedded", "--only", "unsynced"),
+    "A-follower": bench("kv", "--only", "kv_eventual_read"),
+    "B-services": bench("services", "--only", "nodes1,nodes3"),
+    "B-scaling": bench("services", "--only", "nodes5,nodes7,nodes9"),
+    "C-locust": locust_run.measure,
+    "D-coordinators": bench(
+        "redundancy", "--cluster-sizes", "1,3,5,7", "--only", "memory,operations,usage,"
+        "pool_3,clients_3,clients_5,batch_3,failover,recovery_3,recovery_5"),
+    "D-compaction": bench("redundancy", "--only", "compaction"),
+    "D-regions": bench("regions", "--only", "r2_,r30_,r70_"),
+    "E-kafka": kafka_jobs.measure,
+    "E-checkpoints": kafka_jobs.measure_checkpoints,
+}
+
+
+def idle_or_own_seconds():
+    """Like the function of this name in bench/common/report.cc, for steps of any kind."""
+    with contextlib.suppress(ChildProcessError):
+        while os.waitpid(-1, os.WNOHANG)[0]:
+            pass
+    idle_and_iowait = pathlib.Path("/proc/stat").read_text().split()[4:6]
+    return sum(map(int, idle_and_iowait)) / os.sysconf("SC_CLK_TCK") + sum(os.times()[:4])
+
+
+def measure_step(name, options):
+    with tempfile.TemporaryDirectory(dir=options.dir) as directory:
+        begin, before = time.monotonic(), idle_or_own_seconds()
+        figures = STEPS[name](pathlib.Path(directory), options.quick)
+        seconds = time.monotonic() - begin
+        share = (idle_or_own_seconds() - before) / seconds / os.cpu_count()
+    others = max(0, round(100 * (1 - share)))
+    if others > page.BUSY_PERCENT:
+        print(f"WARNING: other programs used {others} % of the processors during {name}")
+    return {**describe_run(options.quick), "seconds": round(seconds), "other_load_percent": others,
+            "figures": {key: float(f"{value:.4g}") for key, value in figures.items()}}
+
+
+def measure(results, names, options):
+    """Runs the steps. Returns those that failed, which a file also lists for --resume."""
+    ctypes.CDLL(None).prctl(PR_SET_CHILD_SUBREAPER, 1)  # orphans count as our own load
+    os.environ["PATH"] = f"{pathlib.Path(BINARY).parent}{os.pathsep}{os.environ['PATH']}"
+    options.dir.mkdir(parents=True, exist_ok=True)
+    pending = options.dir / "originals-pending.json"
+    if options.resume:
+        if not pending.exists():
+            sys.exit("bench originals: there is no interrupted run to resume")
+        names, options.quick = json.loads(pending.read_text())
+    begin, left = time.monotonic(), list(names)
+    pending.write_text(json.dumps([left, options.quick]))
+    for done, name in enumerate(names):
+        elapsed = datetime.timedelta(seconds=round(time.monotonic() - begin))
+        print(f"\n==== step {done + 1} of {len(names)}: {name} ({elapsed} so far)", flush=True)
+        try:
+            results[name] = measure_step(name, options)
+        except Exception:  # pylint: disable=broad-except  # the other steps can still run
+            traceback.print_exc()
+            continue
+        page.RESULTS.write_text(json.dumps(results, indent=1, sort_keys=True) + "\n")
+        left.remove(name)
+        pending.write_text(json.dumps([left, options.quick]))
+    return left
+
+
+def main():
+    parser = argparse.ArgumentParser(prog="./dev bench originals", description=__doc__)
+    parser.add_argument("--quick", action="store_true", help="short loads")
+    parser.add_argument("--only", nargs="+", choices=[*"ABCDE", *STEPS], default=[*"ABCDE"],
+                        metavar="NAME", help="these systems or steps: %(choices)s")
+    parser.add_argument("--resume", action="store_true", help="continue an interrupted run")
+    parser.add_argument("--redraw", action="store_true", help="use the file, and measure nothing")
+    parser.add_argument("--dir", type=lambda path: pathlib.Path(path).resolve(),
+                        default=ROOT / "build/bench-data", help="where the servers keep their data")
+    options = parser.parse_args()
+    results = json.loads(page.RESULTS.read_text())
+    names = [name for name in STEPS if name.startswith(tuple(options.only))]
+    failed = [] if options.redraw else measure(results, names, options)
+    page.PAGE.write_text(page.text_of(results))
+    plots.draw_all(page.figures_of(results), ROOT / "docs/images")
+    print(f"\n{page.summary_of(results)}\nThe tables are in {page.PAGE.relative_to(ROOT)}.")
+    if failed:
+        sys.exit(f"bench originals: FAILED: {', '.join(failed)}; --resume repeats these steps")
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,81 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Writes the tables of docs/originals.md, each between <!-- NAME --> and <!-- end -->."""
+import math
+import pathlib
+import re
+
+from published import TABLES
+
+RESULTS = pathlib.Path(__file__).resolve().with_name("results.json")
+PAGE = RESULTS.parents[2] / "docs/originals.md"
+BLOCK = re.compile(r"<!-- ([\w-]+) -->\n.*?<!-- end -->", re.S)
+BUSY_PERCENT = 10  # kernel threads take a few per cent for the bench's own I/O
+UNEXPLAINED = "the cause is not known"
+
+
+def figures_of(results):
+    return {name: value for step in results.values() for name, value in step["figures"].items()}
+
+
+def shown(value):
+    """Rounds to three significant digits."""
+    digits = 2 - math.floor(math.log10(abs(value))) if value else 0
+    return f"{round(value, digits):,.12g}"
+
+
+def verdicts_of(table, row, figures):
+    """Returns, for each column that is compared, whether Quorate's figure is at least as good."""
+    return {column: row.better(ours, theirs) for column, ours, theirs in table.cells(row, figures)
+            if row.better and ours is not None and theirs is not None}
+
+
+def line_of(table, row, figures, busy=()):
+    """`busy` has the names of the figures that were measured on a busy machine."""
+    cells = [("-" if ours is None else f"**{shown(ours)}**")
+             + ("" if theirs is None else f" ({theirs:,})")
+             for _, ours, theirs in table.cells(row, figures)]
+    verdicts = verdicts_of(table, row, figures)
+    missed = [column for column, is_met in verdicts.items() if not is_met]
+    where = f" ({', '.join(map(table.columns.get, missed))})" if len(missed) < len(verdicts) else ""
+    was_busy = any(name in busy for column in missed for name in row.sources(column))
+    cause = "; ".join(filter(None, [row.cause, "busy machine" * was_busy])) or UNEXPLAINED
+    verdict = f"**no**{where}: {cause}" if missed else "yes" if verdicts else ""
+    is_complete = all(ours is not None for _, ours, _ in table.cells(row, figures))
+    return [row.label, *cells, verdict if is_complete or missed else "not measured"]
+
+
+def markdown(head, lines):
+    return "".join(f"| {' | '.join(map(str, line))} |\n"
+                   for line in (head, ["---"] * len(head), *lines))
+
+
+def summary_of(results):
+    figures, lines = figures_of(results), []
+    for system in "ABCDE":
+        verdicts = [is_met for name, table in TABLES.items() if name[0] == system.lower()
+                    for row in table.rows for is_met in verdicts_of(table, row, figures).values()]
+        steps = [step for name, step in results.items() if name[0] == system]
+        if not steps:
+            lines.append([system, "not measured", *[""] * 5])
+            continue
+        others = max(step["other_load_percent"] for step in steps)
+        lines.append([system, f"{sum(verdicts)} of {len(verdicts)}",
+                      *(", ".join(sorted({step[fact] for step in steps}))
+                        for fact in ("machine", "size", "date")),
+                      f"{sum(step['seconds'] for step in steps)} s",
+                      f"{others} %" + ": **busy**" * (others > BUSY_PERCENT)])
+    return markdown(["system", "published figures beaten", "machine", "mode", "date", "took",
+                     "other load, in the worst step"], lines)
+
+
+def text_of(results):
+    figures = figures_of(results)
+    busy = figures_of({name: step for name, step in results.items()
+                       if step["other_load_percent"] > BUSY_PERCENT})
+    blocks = {name: markdown([table.title, *table.columns.values(), "beaten"],
+                             [line_of(table, row, figures, busy) for row in table.rows])
+              for name, table in TABLES.items()} | {"summary": summary_of(results)}
+    text = BLOCK.sub(lambda found: f"<!-- {found[1]} -->\n\n{blocks.pop(found[1])}\n<!-- end -->",
+                     PAGE.read_text())
+    assert not blocks, f"the page has no place for {list(blocks)}"
+    return text

@@ -1,0 +1,75 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Draws the plots of docs/originals.md from the rows of its tables."""
+from matplotlib import ticker
+from matplotlib.figure import Figure
+
+from published import TABLES
+from results import save_plot
+
+# The panels of each image: the table, the numbers of its rows, and the label of the x axis.
+IMAGES = {
+    "a": [("a-latency", (0, 3, 6), "nodes"), ("a-rate", (0, 1, 2, 3), "nodes")],
+    "b": [("b-rate", (row,), "nodes") for row in range(3)],
+    "c": [("c-percentiles", (0,), "percentile"), ("c-time", (0,), "seconds since the start")],
+    "d": [("d-latency", (1, 3), "nodes"), ("d-rate", (1, 3), "nodes"),
+          ("d-failover", (0, 1), "nodes")],
+    "e": [("e-latency", (0, 1, 2), "percentile")],
+}
+
+
+def finish(axes, x_label, y_label):
+    axes.set(xlabel=x_label, ylabel=y_label)
+    axes.set_ylim(bottom=0)
+    axes.yaxis.set_major_formatter(ticker.StrMethodFormatter("{x:,.10g}"))
+    axes.grid(alpha=0.3)
+    axes.legend(loc="upper center", bbox_to_anchor=(0.5, -0.2), frameon=False)
+
+
+def draw_curves(axes, figures, name, numbers, x_label):
+    table = TABLES[name]
+    rows = [table.rows[number] for number in numbers]
+    has_one_original = len({row.published for row in rows if row.published}) == 1
+    for at, row in enumerate(rows):
+        columns, ours, theirs = zip(*table.cells(row, figures))
+        axes.plot(columns, ours, f"C{at}o-", label=f"measured: {row.label}")
+        if row.published and not has_one_original:
+            axes.plot(columns, theirs, f"C{at}x--", label=f"published: {row.label}")
+        elif at == 0:
+            axes.plot(columns, theirs, "kx--", label="published")
+    axes.set_xticks(list(table.columns))
+    axes.set_title(f"{'higher' if 'a second' in table.title else 'lower'} is better", size="medium")
+    finish(axes, x_label, table.title)
+
+
+def draw_hit_rates(axes, figures):
+    table = TABLES["b-hits"]
+    for row in table.rows:
+        skews, ours, _ = zip(*table.cells(row, figures))
+        axes.plot([skew / 100 for skew in skews], ours, "o-", label=f"measured: {row.label}")
+    axes.axhline(85, color="black", linestyle="--", label="published, for an unknown distribution")
+    finish(axes, "skew of the keys (Zipf exponent; 0 is uniform)", table.title)
+
+
+def draw_routes(axes, figures):
+    table = TABLES["c-routes"]
+    _, ours, theirs = zip(*table.cells(table.rows[0], figures))
+    for shift, values, label, colour in ((-0.2, theirs, "published", "grey"),
+                                         (0.2, ours, "measured", "C0")):
+        if None in values:
+            continue
+        axes.bar_label(axes.bar([at + shift for at in range(len(values))], values, 0.4,
+                                label=label, color=colour), fmt="%.2g")
+    axes.set_xticks(range(len(ours)), table.columns.values(), size="small")
+    finish(axes, "route", "mean latency, ms")
+
+
+def draw_all(figures, folder):
+    for name, panels in IMAGES.items():
+        image = Figure((10, 4.5), layout="constrained")
+        for axes, panel in zip(image.subplots(1, len(panels), squeeze=False)[0], panels):
+            draw_curves(axes, figures, *panel)
+        save_plot(image, folder / f"originals-{name}.svg")
+    for name, draw in (("b-hits", draw_hit_rates), ("c-routes", draw_routes)):
+        image = Figure((10, 4.2), layout="constrained")
+        draw(image.subplots(), figures)
+        save_plot(image, folder / f"originals-{name}.svg")

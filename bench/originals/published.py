@@ -1,0 +1,269 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The figures that the five systems have published, each with the name of our counterpart."""
+import dataclasses
+import itertools
+import operator
+
+LOWER, HIGHER = operator.le, operator.ge
+
+
+@dataclasses.dataclass
+class Row:
+    what: str
+    # The name of a figure, in which {} stands for the column. Or a function and several such names,
+    # from which the value is derived.
+    ours: object
+    published: tuple = ()  # by column
+    better: object = LOWER  # None: the figures are shown, but they are not comparable
+    cause: str = ""  # shown if a published figure is missed
+
+    @property
+    def label(self):
+        is_derived = isinstance(self.ours, tuple) or self.ours.endswith("per_cpu")
+        return self.what + " (derived)" * is_derived
+
+    def sources(self, column):
+        names = self.ours[1:] if isinstance(self.ours, tuple) else [self.ours]
+        return [name.format(column) for name in names]
+
+    def value(self, figures, column):
+        derive = self.ours[0] if isinstance(self.ours, tuple) else float
+        values = [figures.get(name) for name in self.sources(column)]
+        return None if None in values else derive(*values)
+
+
+@dataclasses.dataclass
+class Table:
+    title: str
+    columns: dict  # headings, by the text that replaces {}
+    rows: list
+
+    def cells(self, row, figures):
+        """Returns (column, ours, published) for each column. A missing figure is None."""
+        return [(column, row.value(figures, column), published)
+                for column, published in itertools.zip_longest(self.columns, row.published)]
+
+
+def nodes(*counts):
+    return {count: f"{count} node{'s' * (count > 1)}" for count in counts}
+
+
+def named(pattern, *columns):
+    return {column: pattern.format(column) for column in columns}
+
+
+def growth(value, base):
+    return 100 * (value / base - 1)
+
+
+ONE = {"": "Quorate (published)"}
+SYNC = "waits for the one disk that all nodes share"
+CORES = "all nodes and the load share the cores"
+HEADLINE = "the published figure is 1,000 times too high"
+MODES = (("unsynced", CORES), ("synced", SYNC))
+
+A_LATENCIES = {"put": (190, 780, 1250, 1750), "delete": (180, 750, 1200), "touch": (200, 800, 1300)}
+A_RATES = 5_300_000, 1_300_000, 800_000, 570_000
+A = {
+    "a-latency": Table("median latency, µs", nodes(1, 3, 5, 7), [
+        *(Row(f"{verb}, {mode}", f"{mode}_{{}}_{verb}_p50", published, cause=cause)
+          for mode, cause in MODES for verb, published in A_LATENCIES.items()),
+        Row("one sync of this disk, without Quorate", "bare_sync"),
+        Row("get, linearizable", "synced_{}_get_p50", (35, 35, 35, 35))]),
+    "a-rate": Table("keys written a second", nodes(1, 3, 5, 7), [
+        *(Row(f"{what}, {mode}", f"{mode}_{{}}_{load}_rate", A_RATES, HIGHER, HEADLINE)
+          for load, what in (("bulk", "500 keys in a call"), ("single", "one key in a call"))
+          for mode, _ in MODES),
+        Row("500 keys in a call, synced, per processor second", "synced_{}_bulk_per_cpu"),
+        Row("one key in a call, synced, per processor second", "synced_{}_single_per_cpu"),
+        Row("one caller, unsynced: 1 / latency on both sides",
+            (lambda micros: 1e6 / micros, "unsynced_{}_put_p50"), (5263, 1282, 800, 571), HIGHER,
+            CORES)]),
+    "a-cost": Table("the cost of a put", nodes(1, 3, 5, 7), [
+        Row("a plain table in memory, µs", "bare_table", (50, 50, 50, 50), None),
+        Row("consensus adds, unsynced, µs", (operator.sub, "unsynced_{}_put_p50", "bare_table"),
+            (140, 730, 1200, 1700), cause=CORES),
+        Row("the same as a factor", (operator.truediv, "unsynced_{}_put_p50", "bare_table"),
+            (3.8, 15.6, 25, 35), cause="our plain table is far faster"),
+        Row("stage: replication, µs", (operator.sub, "unsynced_{}_put_p50", "unsynced_1_put_p50"),
+            (None, 600), cause=CORES),
+        Row("stage: syncing, µs", (operator.sub, "synced_{}_put_p50", "unsynced_{}_put_p50"))]),
+    "a-uses": Table("three nodes", named("{}", "unsynced", "synced"), [
+        Row("update a session, µs", "{}_3_put_ttl_p50", (2000, 2000), cause=SYNC),
+        Row("update a flag, µs", "{}_3_put_p50", (2000, 2000), cause=SYNC),
+        Row("read a flag or a session, µs", "{}_3_get_p50", (35, 35)),
+        Row("check a rate limit, µs", "{}_3_rate_limit_p50", (5000, 5000), cause=SYNC),
+        Row("10,000 sessions: operations a second", "{}_3_sessions_rate", (200_000, 200_000),
+            HIGHER, CORES),
+        Row("the same per processor second", "{}_3_sessions_per_cpu"),
+        Row("10,000 sessions: p99.9, µs", "{}_3_sessions_p999", (5000, 5000), cause=CORES),
+        Row("speed-up by batches of 100",
+            (operator.truediv, "{}_3_batch100_rate", "{}_3_batch1_rate"), (20, 20), HIGHER)]),
+    "a-failures": Table("three nodes", ONE, [
+        Row("eventual read at a follower, µs", "kv_eventual_read", (5,)),
+        Row("the leader is killed: until the next write, s", "failover_3_killed_gap", (5.5,)),
+        Row("the same, plus its restart and catch-up, s",
+            (operator.add, "failover_3_killed_gap", "failover_3_killed_back"), (7,))]),
+}
+
+B_RATES = {"locks": (2500, 1200, 1800, 2100, 2300), "queue": (4000, 6500, 10_200, 13_800, 16_500),
+           "cache": (15_000, 8000, 12_500, 16_200, 18_900)}
+B = {
+    "b-rate": Table("operations a second", nodes(1, 3, 5, 7, 9), [
+        *(Row(service, f"nodes{{}}_saturated_{service}_rate", published, HIGHER, CORES)
+          for service, published in B_RATES.items()),
+        *(Row(f"{service}, per processor second", f"nodes{{}}_saturated_{service}_per_cpu")
+          for service in B_RATES)]),
+    "b-latency": Table("latency at B's rates, ms", nodes(1, 3), [
+        Row("acquire a lock, mean", "nodes{}_paced_locks_mean", (3.2, 8.3), cause=CORES),
+        *(Row(f"acquire a lock, {part}", f"nodes{{}}_paced_locks_{part}", (None, published),
+              cause=CORES) for part, published in (("p50", 7.2), ("p90", 12.5), ("p99", 15.8))),
+        Row("enqueue, mean", "nodes{}_paced_queue_mean", (1.5, 2.1), cause=CORES),
+        Row("dequeue, mean", "nodes{}_paced_queue_dequeue", (None, 3.4), cause=CORES),
+        Row("cache read, mean of hits and misses, against B's hits", "nodes{}_paced_cache_read",
+            (None, 0.8), cause=CORES)]),
+    "b-stages": Table("one client, mean, ms", {"lock": "acquire", "enqueue": "enqueue"}, [
+        Row("network and HTTP", "nodes1_stage_http", (1.2, 0.8), None),
+        Row("local log, sync and state", (operator.sub, "nodes1_stage_{}", "nodes1_stage_http"),
+            (1.3, 0.7), None),
+        Row("replication", (operator.sub, "nodes3_stage_{}", "nodes1_stage_{}"), (5.8, 0.6), None),
+        Row("total on three nodes", "nodes3_stage_{}", (8.3, 2.1), None)]),
+    "b-cache": Table("cache, three nodes", ONE, [
+        Row("a hit, one client, ms", "nodes3_stage_hit", (0.8,)),
+        Row("an empty HTTP request to the same node, ms", "nodes3_stage_http", (0.2,), None),
+        Row("a miss, one client, ms", "nodes3_stage_miss", (12.5,)),
+        Row("hit rate, Zipf 0.99, %", "nodes3_hits_mixed_99_share", (85,), HIGHER,
+            "writes invalidate the popular keys; see below"),
+        *(Row(f"{name} per 100 operations", f"nodes3_hits_mixed_99_{name}", (published,),
+              cause="each miss and each write of a cached key needs messages")
+          for name, published in (("messages", 2), ("invalidations", 1))),
+        *(Row(f"{state} entries, %", f"nodes3_hits_mixed_99_{state}", (published,), None)
+          for state, published in
+          (("modified", 12), ("exclusive", 23), ("shared", 58), ("invalid", 7)))]),
+    "b-hits": Table("hit rate, %", {skew: f"Zipf {skew / 100:g}"
+                                    for skew in (0, 50, 80, 99, 120, 140, 160)}, [
+        Row("20 % writes", "nodes3_hits_mixed_{}_share"),
+        Row("only reads", "nodes3_hits_reads_{}_share")]),
+    "b-usage": Table("the busiest of three nodes", named("{}", *B_RATES), [
+        Row(f"{what}, {how}", f"nodes3_{load}_{{}}_{name}", (published,) * 3, None)
+        for name, what, both in (("cpu", "% of a core", (35, 68)), ("memory", "MB", (512, 890)),
+                                 ("sent", "kB/s to other nodes", (11_000, 42_000)))
+        for load, how, published in
+        zip(("paced", "saturated"), ("at B's rate", "saturated"), both)]),
+    "b-failure": Table("queues, when one of three nodes is killed", ONE, [
+        Row("longest pause of a queue, s", "nodes3_failure_gap", (1.2,)),
+        Row("lost messages", "nodes3_failure_lost", (0,), None),
+        Row("messages that were delivered twice", "nodes3_failure_duplicates"),
+        Row("node down: messages a second", "nodes3_failure_down_saturated_rate", (4200,), HIGHER,
+            CORES),
+        Row("node down: enqueue, ms", "nodes3_failure_down_paced_mean", (8.5,), cause=CORES),
+        Row("restart until caught up, s", "nodes3_failure_back", (2.5,)),
+        Row("afterwards: messages a second", "nodes3_failure_after_saturated_rate", (6450,), HIGHER,
+            CORES),
+        Row("afterwards: enqueue, ms", "nodes3_failure_after_paced_mean", (2.3,), cause=CORES),
+        Row("a silent leader is replaced (D's load), s", "failover_3_paused_gap", (3.5,))]),
+}
+
+C_ROUTES = named("{}", "GET /cache", "POST /cache", "POST /lock", "POST /unlock",
+                 "POST /queue/produce", "GET /queue/consume") | {"Aggregated": "all"}
+C = {
+    "c-routes": Table("by route", C_ROUTES, [
+        Row("mean, ms", "locust {} mean", (3, 6, 38, 59, 8, 5, 22)),
+        Row("minimum, ms", "locust {} min", (1, 2, 8, 10, 2, 1, 1)),
+        Row("maximum, ms", "locust {} max", (15, 22, 95, 101, 28, 18, 101)),
+        Row("requests a second", "locust {} rate", (25.06, 2.62, 14.53, 14.53, 14.16, 3.93, 74.83),
+            None),
+        Row("failures", "locust {} failures", (0,) * 7, None)]),
+    "c-percentiles": Table("latency, ms", named("p{}", 50, 75, 90, 95, 99), [
+        Row("all routes", "locust Aggregated p{}", (18, 28, 38, 45, 68))]),
+    "c-time": Table("requests a second",
+                    {end: f"{end - 5} to {end} s" for end in range(5, 35, 5)}, [
+        Row("all routes", "locust rate until {}", (72.4, 75.8, 76.2, 74.1, 73.9, 75.3), None)]),
+    "c-nodes": Table("one node against three", nodes(1, 3), [
+        Row("requests a second, without pauses", "locust unpaused {}", (200, 74.83), HIGHER),
+        Row("lock, one client, ms", "nodes{}_stage_lock", (5, 38)),
+        Row("produce, one client, ms", "nodes{}_stage_enqueue", (2, 5)),
+        Row("cache hit, one client, ms", "nodes{}_stage_hit", (0.5, 3)),
+        Row("first read of a key, one client, ms", "nodes{}_stage_miss", (None, 12))]),
+    "c-usage": Table("the busiest node", ONE, [
+        Row("% of a core", "locust cpu", (40,)),
+        Row("memory, MB", "locust memory", (180,)),
+        Row("Mbit/s to other nodes", "locust mbit", (6,), None)]),
+}
+
+D_OPERATIONS = (("register", "register a worker", (5.2, 12.8, 18.4), (5120, 4280, 3850)),
+                ("submit", "submit a task", (8.7, 17.5, 26.2), (3960, 3320, 2980)),
+                ("status", "update a status", (4.1, 9.8, 14.7), (6250, 5240, 4720)),
+                ("query", "query a task", (3.2, 3.5, 3.8), (15_400, 42_800, 68_500)))
+D_LOADS = ((0, (2, 3, 4), (None, 5, 8, 11)), (100, (15, 18, 20), (None, 120, 180, 240)),
+           (1000, (30, 35, 40), (None, 450, 720, 980)),
+           (3000, (70, 75, 80), (None, 1800, 2900, 3800)))
+D = {
+    "d-latency": Table("median latency, ms", nodes(1, 3, 5, 7), [
+        Row(what, f"operations_{{}}_{name}_p50", published, cause=CORES)
+        for name, what, published, _ in D_OPERATIONS]),
+    "d-rate": Table("operations a second", nodes(1, 3, 5, 7), [
+        *(Row(what, f"operations_{{}}_{name}_rate", published, HIGHER, CORES)
+          for name, what, _, published in D_OPERATIONS),
+        Row("query a task, per processor second", "operations_{}_query_per_cpu")]),
+    "d-failover": Table("failover, s", nodes(3, 5, 7), [
+        Row("leader killed", "failover_{}_killed_gap", (2.4, 2.6, 2.8)),
+        Row("leader cut off", "failover_{}_paused_gap", (3.1, 3.5, 3.9)),
+        Row("largest minority killed", "failover_{}_minority_gap", (4.2, 4.8, 5.5))]),
+    "d-recovery": Table("recovery, s", nodes(3, 5), [
+        Row("one node restarts", "failover_{}_killed_back", (4.2, 4.5)),
+        Row("all nodes restart from their disks", "recovery_{}_all_back", (12.8, 13.5)),
+        Row("full state sync of an empty node", "recovery_{}_empty_back", (18.5, 24.2)),
+        Row("a leader that was cut off returns", "failover_{}_paused_back", (8.3, 10.7))]),
+    "d-usage": Table("the busiest node", nodes(1, 3, 5, 7), [
+        *(Row(f"% of a core at {rate:,} tasks a second", f"usage_{{}}_{rate}_cpu", published, None)
+          for rate, published, _ in D_LOADS),
+        *(Row(f"kB/s to other nodes at {rate:,} tasks a second", f"usage_{{}}_{rate}_sent",
+              published, None) for rate, _, published in D_LOADS),
+        *(Row(f"MB with {tasks:,} tasks", f"memory_{{}}_{tasks}_resident", published)
+          for tasks, published in ((0, (180, 210, 240)), (1000, (320, 350, 380)),
+                                   (10_000, (780, 820, 850)), (100_000, (2400, 2600, 2700))))]),
+    "d-regions": Table("three nodes", named("{} ms apart", 2, 30, 70), [
+        Row("latency of a write, ms", "r{}_write", (15.2, 42.5, 98.7)),
+        Row("writes a second, 256 clients", "r{}_rate", (3850, 1860, 820), HIGHER),
+        Row("failover, s", "r{}_failover", (2.4, 5.8, 12.3))]),
+    "d-clients": Table("median response time, ms",
+                       named("{:,} clients", 100, 500, 1000, 5000, 10_000), [
+        Row("3 nodes", "clients_3_{}_p50", (28.5, 62.3, 124.8, 582.4, 1248.6), cause=CORES),
+        Row("5 nodes", "clients_5_{}_p50", (32.1, 58.7, 105.3, 385.6, 712.9), cause=CORES)]),
+    "d-batches": Table("against single tasks", named("batches of {}", 10, 50, 100, 500), [
+        Row("more tasks a second, %", (growth, "batch_3_{}_rate", "batch_3_1_rate"),
+            (65, 210, 340, 420), HIGHER),
+        Row("more latency, %", (growth, "batch_3_{}_p50", "batch_3_1_p50"), (5, 12, 18, 35),
+            cause="our base is far lower; see the next row"),
+        Row("latency, ms, against D's 17.5 ms plus its percentage", "batch_3_{}_p50",
+            (18.4, 19.6, 20.7, 23.6))]),
+    "d-pool": Table("against a connection for each query", named("{} connections", 10, 50, 100), [
+        Row("more queries a second, %", (growth, "pool_3_{}_rate", "pool_3_0_rate"), (85, 240, 320),
+            HIGHER, "a new connection is cheap on loopback, and the leader's core is saturated"),
+        Row("queries per processor second", "pool_3_{}_per_cpu")]),
+    "d-compaction": Table("a snapshot after", named("{} MiB of log", 1, 2, 10) | {1024: "never"}, [
+        Row("snapshots per 100,000 writes", "compaction_1_{}_snapshots", (20, 10, 2, 0), None),
+        Row("memory, MB", "compaction_1_{}_memory"),
+        Row("change of memory, %", (growth, "compaction_1_{}_memory", "compaction_1_1024_memory"),
+            (-45, -40, -25), cause="the log is on disk, so there is little memory to save"),
+        Row("processor time of a write, µs", "compaction_1_{}_cpu"),
+        Row("change of processor time, %", (growth, "compaction_1_{}_cpu", "compaction_1_1024_cpu"),
+            (3, 1.5, 0.5), None)]),
+}
+
+E = {
+    "e-latency": Table("Kafka to Kafka, ms", named("p{}", 50, 95, 99), [
+        Row("map and filter", "kafka_simple_p{}", (12, 28, 45), cause=CORES),
+        Row("window of 10 s", "kafka_stateful_p{}", (None, None, 50), cause=CORES),
+        Row("bare consumer and producer, without Quorate", "kafka_bare_p{}")]),
+    "e-rate": Table("records", named("{}", "simple", "stateful", "chained"), [
+        Row("a second", "kafka_{}_rate", (45_000, 30_000, 100_000), HIGHER,
+            "the broker, the engine and Python share the cores"),
+        Row("per processor second", "kafka_{}_per_cpu", (50_000, 50_000, 50_000), HIGHER)]),
+    "e-failures": Table("seconds", ONE, [
+        Row("a checkpoint of 1 GB of state, mean", "checkpoint_seconds", (1,)),
+        Row("a worker is killed: the longest delay of a record", "kafka_recovery", (10,))]),
+}
+
+TABLES = A | B | C | D | E
