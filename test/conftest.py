@@ -77,7 +77,7 @@ def sanitizer_reports():
         yield
         logs = [path.read_text(errors="replace") for path in pathlib.Path(folder).iterdir()]
         if reports := [log for log in logs if "SUMMARY: " in log]:
-            pytest.fail(f"{len(reports)} sanitizer reports; the first:\n{reports[0]}", pytrace=False)
+            pytest.fail(f"{len(reports)} sanitizer reports, such as:\n{reports[0]}", pytrace=False)
 
 
 def pytest_collection_modifyitems(items):

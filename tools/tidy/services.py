@@ -18,6 +18,7 @@ FOUNDATIONS = {
     ("kv", "src/server/backup/backups."): "a restore obeys the memory limit of keys",
     ("kv", "src/server/declarations."): "the file declares keyspaces",
     ("kv", "src/server/key_groups."): "it tells the API of keys where they are",
+    ("kv", "src/server/long_commands."): "only Redis commands can run for long",
     ("kv", "src/server/memory_watch."): "keys are the only data that a node may evict",
     ("kv", "src/server/node_caches."): "a cache region holds the keys of a keyspace",
     ("kv", "src/server/resp_"): "a command of Redis is a transaction on keys",
