@@ -491,16 +491,36 @@ void add_numbers(lua_State* lua, std::initializer_list<std::pair<const char*, in
   }
 }
 
+// The metamethod __index of the table `redis`. The version cannot be stored in that table, because
+// it changes when an upgrade is finalized, and scripts use it to choose their commands.
+template <bool kIsStrict>
+int find_version(lua_State* lua) {
+  const Job& job = Sandbox::of(lua).job();
+  const char* const name = lua_isstring(lua, 2) != 0 ? lua_tostring(lua, 2) : "";
+  const std::string_view version = version_at(job.call.session.level);
+  if (std::string_view(name) == "REDIS_VERSION") {
+    push_text(lua, version);
+  } else if (std::string_view(name) == "REDIS_VERSION_NUM") {
+    int number = 0;  // one byte for each part of the version
+    for (const char c : version) {
+      number = c == '.' ? number << 8 : (number & ~0xff) + (number & 0xff) * 10 + (c - '0');
+    }
+    lua_pushinteger(lua, number);
+  } else if (kIsStrict) {
+    return luaL_error(lua, "Script attempted to access nonexistent global variable '%s'", name);
+  } else {
+    lua_pushnil(lua);
+  }
+  return 1;
+}
+
 }  // namespace
 
 void add_redis(lua_State* lua, bool is_loading) {
-  push_text(lua, version_at(kLevel1.number()));
-  lua_setfield(lua, -2, "REDIS_VERSION");
-  add_numbers(lua, {{"REDIS_VERSION_NUM", 0x070400},
-                    {"LOG_DEBUG", 0},
-                    {"LOG_VERBOSE", 1},
-                    {"LOG_NOTICE", 2},
-                    {"LOG_WARNING", 3}});
+  lua_newtable(lua);
+  add_functions(lua, {{"__index", is_loading ? find_version<true> : find_version<false>}});
+  lua_setmetatable(lua, -2);
+  add_numbers(lua, {{"LOG_DEBUG", 0}, {"LOG_VERBOSE", 1}, {"LOG_NOTICE", 2}, {"LOG_WARNING", 3}});
   add_functions(lua, {{"log", drop_log}});
   if (is_loading) {
     return add_functions(lua, {{"register_function", register_function}});

@@ -325,9 +325,6 @@ int open_globals(lua_State* lua) {
     lua_setfield(lua, LUA_REGISTRYINDEX, is_loading ? kLoadingGlobals : kAllGlobals);
     lua_newtable(lua);
     add_redis(lua, is_loading);
-    if (is_loading) {
-      make_strict(lua);
-    }
     publish(lua, "redis");
     lua_getfield(lua, -1, "redis");
     lua_setfield(lua, -2, "server");  // Valkey's name for it

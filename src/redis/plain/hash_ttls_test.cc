@@ -124,7 +124,11 @@ TEST_P(FieldTtls, many_expired_fields_are_removed_in_several_commands) {
 }
 
 TEST_P(FieldTtls, a_script_cannot_use_a_level_that_is_not_active) {
+  const char* const version =
+      "return {redis.REDIS_VERSION:sub(1, 3), redis.REDIS_VERSION_NUM / 256}";
+  EXPECT_EQ(rig_.run({"eval", version, "0"}), "*2\r\n$3\r\n7.4\r\n:1796\r\n");
   rig_.level = 0;
+  EXPECT_EQ(rig_.run({"eval", version, "0"}), "*2\r\n$3\r\n7.0\r\n:1792\r\n");
   for (const char* const call : {"'hexpire','h',5,'fields',1,'a'", "'set','k','v','ifeq','v'",
                                  "'hscan','h',0,'novalues'", "'zrank','z','m','withscore'"}) {
     const std::string reply =
