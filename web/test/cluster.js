@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// A cluster of real processes for the tests of the page, and a real browser.
+// Starts a cluster of real processes and a real browser for the tests of the web console.
 import { spawn, spawnSync } from 'node:child_process'
 import { existsSync, mkdtempSync, openSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { createServer } from 'node:net'
@@ -10,18 +10,18 @@ import { chromium } from 'playwright-core'
 
 const root = resolve(dirname(fileURLToPath(import.meta.url)), '../..')
 const binary = process.env.QUORATE_BINARY ?? join(root, 'build/release/quorate')
-// Of the built-in page, if it is not set: a directory, such as dist.
+// A directory, such as dist, that the nodes serve instead of their built-in console.
 const builtPage = process.env.QUORATE_PAGE
-// A browser that is so many times slower than this machine finds tests that go by time.
+// The browser's CPU is throttled by this factor, to expose tests that depend on timing.
 const slowness = Number(process.env.QUORATE_SLOWNESS ?? 1)
-// Only the soak has limits on time and a large cluster (npm run soak).
+// Only the soak checks time limits and uses a large cluster (npm run soak).
 export const isSoak = process.env.SOAK === '1'
-// Bounds, not expectations: a busy machine takes longer.
+// These timeouts (in milliseconds) are generous, because the machine may be busy.
 const healthyWithin = 60_000
 const patience = 45_000
 
-// Below the ports that the kernel gives to outgoing connections: the one that was free must be so when
-// the node starts, and when it starts again.
+// These ports are below the kernel's ephemeral range, so that no outgoing connection takes a node's
+// port before the node starts or restarts.
 const firstPort = 31_000
 const portCount = 1_700
 let nextPort = Math.floor(Math.random() * portCount)
@@ -42,7 +42,7 @@ async function freePort() {
 
 export const pause = (millis) => new Promise((done) => setTimeout(done, millis))
 
-/** Until `look` gives something; its last error otherwise. */
+/** Polls `look` until it returns a truthy value. Throws after `within` milliseconds. */
 export async function eventually(look, within = patience) {
   const end = Date.now() + within
   for (;;) {
@@ -74,7 +74,7 @@ class Node {
       ...(isSoak ? [] : ['[storage]', 'segment_bytes = "1MiB"']),
       '[raft]', `listen = "127.0.0.1:${this.raft}"`, '[cluster]', `nodes = ${JSON.stringify(list)}`,
       ...settings,
-      // The tests send each request once. No election interrupts one while the browser takes the processors.
+      // The tests do not retry, so the browser's CPU load must not cause an election.
       ...(isSoak ? [] : ['[consensus]', 'election_timeout_min = "1500ms"', 'election_timeout_max = "2s"']), '',
     ].join('\n'))
     const log = openSync(join(this.directory, `${this.number}.log`), 'a')
@@ -89,7 +89,7 @@ class Node {
     })
   }
 
-  /** What the API answers; an error if it refuses. */
+  /** Sends an API request and returns the parsed response. Throws on an error status. */
   async ask(path, options = {}) {
     const { json, headers, ...rest } = options
     const response = await fetch(this.url + path, {
@@ -130,13 +130,13 @@ export async function startCluster({ count = 3, groups = 4, token = '' } = {}) {
   const others = []
   return {
     nodes,
-    /** Runs another command of the program for as long as the cluster runs. */
+    /** Runs a quorate subcommand in the background until the cluster stops. */
     run(...args) {
       const log = openSync(join(directory, `${args[0]}.log`), 'a')
       const env = { ...process.env, HOME: directory, QUORATE_NODES: new URL(nodes[0].url).host }
       others.push(spawn(binary, args, { stdio: ['ignore', log, log], env }))
     },
-    /** What a line prints that somebody types into a shell beside the page; an error if it fails. */
+    /** Runs a shell command against the cluster and returns its output. Throws if it fails. */
     shell(line, input = '') {
       const env = { ...process.env, HOME: directory, PATH: `${dirname(binary)}:${process.env.PATH}`, QUORATE_NODES: new URL(nodes[0].url).host, ...(token && { QUORATE_TOKEN: token }) }
       const { status, stdout, stderr } = spawnSync('timeout', ['60', 'sh', '-c', line], { env, input, encoding: 'utf8' })
@@ -165,12 +165,12 @@ export const startBrowser = () =>
     executablePath: findBrowser(),
     args: [
       '--disable-background-networking', '--disable-component-update', '--disable-sync', '--disable-gpu', '--no-first-run',
-      '--disable-gpu-watchdog', // on a busy machine, the process that draws would be taken for dead
+      '--disable-gpu-watchdog', // on a busy machine, the watchdog would kill the GPU process
       ...(process.getuid() === 0 ? ['--no-sandbox'] : []),
     ],
   })
 
-/** A page that fails the test if it breaks: by an exception, or by what its own policy forbids. */
+/** Opens a page. `page.problems` collects its exceptions and Content Security Policy violations. */
 export async function openPage(browser, url, options = {}) {
   const context = await browser.newContext({ viewport: { width: 1440, height: 900 }, ...options })
   const page = await context.newPage()
@@ -182,6 +182,6 @@ export async function openPage(browser, url, options = {}) {
     if (/Content Security Policy/i.test(message.text())) page.problems.push(message.text())
   })
   await page.goto(url)
-  await page.bringToFront() // a page that the browser takes for hidden draws nothing
+  await page.bringToFront() // the browser does not render a hidden page
   return page
 }

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// The command that the page shows for an action does the same: it is typed into a shell instead of
-// confirming the dialog, and the page shows the effect.
+// The dialog of each action shows an equivalent command. These tests run that command in a shell
+// instead of confirming the dialog, and check that the page shows its effect.
 import assert from 'node:assert/strict'
 import { after, before, test } from 'node:test'
 import { openPage, startBrowser, startCluster } from './cluster.js'
@@ -27,7 +27,7 @@ after(async () => {
   assert.deepEqual(page.problems, [])
 })
 
-/** Fills the dialog of an action, and leaves it without confirming. */
+/** Fills in the dialog of an action, and returns its command without confirming it. */
 async function commandOf(name, fields = {}) {
   await page.locator('main').getByRole('button', { name, exact: true }).first().click()
   const dialog = page.getByRole('dialog')
@@ -38,7 +38,7 @@ async function commandOf(name, fields = {}) {
   return line
 }
 
-/** `effect`: a text that the page shows then. */
+/** Runs the command of an action in a shell, and waits until the page shows `effect`. */
 async function type(name, effect, { fields, input } = {}) {
   cluster.shell(await commandOf(name, fields), input)
   await page.getByText(effect, { exact: typeof effect === 'string' }).first().waitFor()

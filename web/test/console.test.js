@@ -23,7 +23,7 @@ after(async () => {
   assert.deepEqual(page.problems, [])
 })
 
-// For whoever has to find out why a test failed.
+// Screenshots help to debug a failed test.
 afterEach(async (context) => {
   const folder = process.env.QUORATE_SCREENSHOTS
   if (folder) await page?.screenshot({ path: `${folder}/${context.name.replace(/\W+/g, '-').slice(0, 60)}.png` })
@@ -39,7 +39,7 @@ const words = async (row) => (await row.innerText()).replace(/\s+/g, ' ')
 const fact = (title) => page.locator('.facts div', { hasText: title })
 const button = (name) => page.getByRole('button', { name, exact: true })
 
-/** In the dialog of an action, which shows the command first. `result`: it says what was done. */
+/** Checks the command in the open dialog, clicks `verb`, and waits for `result` if it is given. */
 async function confirm(command, verb, result) {
   const dialog = page.getByRole('dialog')
   assert.equal(await dialog.locator('.command').innerText(), command)
@@ -77,7 +77,7 @@ test('the navigation leads to each service', async () => {
   }
 })
 
-/** Shows `path` with a stream of live data that is changed by `change`, and then lets go of it. */
+/** Opens `path` with mocked live data, which `change` derives from real data, and runs `look`. */
 async function withLive(path, change, look) {
   const live = await fetch(`${node.url}/cluster/live`)
   const reader = live.body.pipeThrough(new TextDecoderStream()).getReader()
@@ -100,7 +100,7 @@ test('the first minute of a node that has just started is one point of its histo
     changes: { second: noon, values: {} },
   }), async () => {
     await button('24 h').click()
-    // Of so short a history, two hours are shown.
+    // The chart spans only two hours, because the history is so short.
     const expected = await page.evaluate((ends) => ends.map((end) => new Date(1000 * end).toTimeString().slice(0, 5)), [noon - 7200, noon - 60])
     const times = page.locator('.charts .times').first().locator('span')
     await eventually(async () => (await times.first().innerText()) === expected[0] && (await times.last().innerText()) === expected[1])
@@ -140,7 +140,7 @@ test('the scale of a chart is not written over its events', async () => {
     await page.setViewportSize({ width: 1400, height: 900 }) // draws the charts again
     const labels = await eventually(() => page.evaluate(() => globalThis.labels.length && globalThis.labels))
     await page.setViewportSize({ width: 1440, height: 900 })
-    // An event has a line of 14 pixels at the top.
+    // Labels must stay below the event markers, which take the top 14 pixels.
     for (const { text, y } of labels) assert.ok(y >= 21, `${text} is at ${y}`)
   })
 })
@@ -165,7 +165,7 @@ test('keys: a tree by prefix, and an edit that nobody else gets in the way of', 
   await row('user:').getByRole('link').click()
   await row('user:00000').waitFor()
   assert.ok((await page.locator('main tbody tr').count()) < 150, 'only rows in sight are drawn')
-  // Scrolling loads the others, and the bar is as long as if all were drawn.
+  // Scrolling loads the remaining rows. The scroll height includes rows that are not rendered.
   await eventually(async () => {
     await page.locator('main').evaluate((main) => main.scrollTo(0, main.scrollHeight))
     return row('user:02999').isVisible()
@@ -270,7 +270,7 @@ test('locks: who waits for whom, and a lock is broken', async () => {
   await take('invoices/12', 'billing-1')
   await take('accounts/7', 'billing-1', { wait: '5m', background: true })
   for (const n of [1, 2, 3, 4, 5, 6]) await take('invoices/12', `mailer-${n}`, { wait: '5m', background: true })
-  // The overview tells for how long the first has waited: here, four minutes longer than in truth.
+  // The overview shows the longest wait. The mocked response adds four minutes to it.
   await page.route('**/v1/locks:busy', async (route) => {
     const response = await route.fetch()
     const busy = await response.json()
@@ -396,7 +396,7 @@ test('cache: hit rates and states, by region and node', async () => {
   await page.getByText('Nothing is cached.').waitFor()
   await node.ask('/v1/caches/default/theme', { method: 'PUT', body: 'blue' })
   // The node that leads the group has the value anyway, the others keep a copy.
-  // A copy that a busy machine has let expire comes back with the next read.
+  // Keep reading, because a cached copy may expire on a busy machine.
   const reading = setInterval(() => cluster.nodes.forEach((each) => fetch(`${each.url}/v1/caches/default/theme`).catch(() => {})), 100).unref()
   await page.getByText(/^[\d.]+ % of the reads are answered from a node’s own memory\.$/).waitFor()
   await row('default').getByText('100 % shared').waitFor()
@@ -443,7 +443,7 @@ test('runs: a timeline by worker, the output of what failed, and a run is cancel
   await act('Cancel…', 'quorate runs cancel nightly', 'Cancel the run')
   await page.getByText(/^The run was cancelled after/).waitFor()
 
-  // On a phone, the times of a run of four minutes have room beside each other.
+  // On a phone, the time labels of a four-minute run must not overlap.
   const phone = await openPage(browser, node.url, { viewport: { width: 390, height: 844 } })
   await phone.route('**/v1/runs/nightly?*', async (route) => {
     const response = await route.fetch()
@@ -477,13 +477,13 @@ test('runs: the tasks of a batch stand behind each other, and a label does not h
   await open(`/ui/runs/batched?pool=${pool}`)
   await page.getByText('2 of 2 busy').waitFor()
   await pause(1000)
-  // The second one ends now, near the right edge.
+  // The second task ends now, near the right edge.
   const took = Math.round((Date.now() - leased) / 4)
   const results = tasks.map(({ attempt }, i) => (i === 1 ? { attempt, verdict: 'failed', duration: `${took}ms` } : { attempt, verdict: 'passed', duration: `${3 * took}ms` }))
   await node.ask('/v1/attempts/report', { json: { pool, results } })
   await page.getByText(/^1 failed of 4 tasks/).waitFor()
   const { created_at_ms: begin, ended_at_ms: end } = await node.ask(`/v1/runs/batched?pool=${pool}`)
-  // In the middle of the first row.
+  // Samples a line of pixels through the middle of the timeline's first row.
   const seen = () => page.locator('.timeline canvas').evaluate((canvas) => {
     const red = getComputedStyle(document.documentElement).getPropertyValue('--badf')
     const { data } = canvas.getContext('2d').getImageData(0, 27, canvas.width, 1)
@@ -503,7 +503,7 @@ test('runs: the page gives the commands that run the failed tests again, and tho
   await page.context().grantPermissions(['clipboard-read', 'clipboard-write'])
   const inFolder = (line) => cluster.shell(`mkdir -p ~/web && cd ~/web && ${line}`)
   cluster.run('worker', '--name', 'build-2', '--pool', 'checks', '--cpu', '1')
-  // The longest begins.
+  // The longest test is scheduled first.
   inFolder("printf 'sleep 0.5; test -e repaired\\nsleep 0.1\\nsleep 0.2\\n' > checks")
   /** The command that the page copies, after the first test has failed and the others were not run. */
   const afterFailure = async (name, command) => {
@@ -731,7 +731,7 @@ test('without a majority, views say that they are not up to date, and nothing th
   await groups.getByText('All 5 groups have a leader and all of their replicas.').waitFor()
   const others = cluster.nodes.filter((each) => each !== node)
   await Promise.all(others.map((each) => each.kill()))
-  // A request to the cluster itself may take ten seconds until it is refused.
+  // Without a quorum, a request may take ten seconds to fail.
   await page.getByText('What you see is not up to date: ').waitFor(isSoak ? { timeout: 9000 } : {})
   assert.equal(await row('orders').count(), 1)
   await groups.getByText('5 groups have no leader.').waitFor()

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// The page beside as much as a large cluster has: 1,000 groups and a million keys. Outside of the
-// soak there are fewer of both, and no limits on time.
+// Tests the console against a large cluster: 1,000 groups and a million keys. Outside the soak,
+// the cluster is smaller and time limits are not checked.
 import assert from 'node:assert/strict'
 import { after, before, test } from 'node:test'
 import { isSoak, openPage, startBrowser, startCluster } from './cluster.js'
@@ -9,7 +9,7 @@ const groups = isSoak ? 1000 : 300
 const keys = isSoak ? 1_000_000 : 20_000
 const batch = 10_000
 const keyOf = (number) => `user:${String(number).padStart(7, '0')}`
-// Of the page alone. A busy machine gets several tries.
+// Time limits for the page itself, in milliseconds. isWithin() allows several attempts.
 const opensWithin = 1000
 const frameWithin = 200
 
@@ -36,7 +36,7 @@ after(async () => {
 
 const row = (text) => page.locator('main tr', { hasText: text })
 
-/** The longest time without a new picture while something is done. */
+/** Returns the longest interval between two animation frames while `action` runs. */
 async function longestFrame(action) {
   await page.evaluate(() => {
     const watch = (globalThis.watch = { longest: 0, last: performance.now(), on: true })
@@ -51,7 +51,7 @@ async function longestFrame(action) {
   return page.evaluate(() => ((globalThis.watch.on = false), globalThis.watch.longest))
 }
 
-/** `measure` gives milliseconds. The best of a few tries counts: other work makes it slower, never quicker. */
+/** `measure` returns milliseconds. The fastest attempt counts, since other load only adds time. */
 async function isWithin(limit, measure) {
   if (!isSoak) return `${Math.round(await measure())} ms`
   const times = []

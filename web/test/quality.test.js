@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// What holds for the page as a whole: it is small and fast, readable for everybody in light and dark
-// and on a phone, and has no way around access control.
+// Tests the console as a whole: its size, its speed, its accessibility (light, dark and on a
+// phone), and that it cannot bypass access control.
 import assert from 'node:assert/strict'
 import { readdirSync, readFileSync } from 'node:fs'
 import { createRequire } from 'node:module'
@@ -23,7 +23,7 @@ after(async () => {
   await cluster?.stop()
 })
 
-// And what is there once its data have come.
+// Maps the path of each view to a selector that matches once its data has loaded.
 const views = {
   '/': '.nodes tbody tr',
   '/ui/keys': 'tbody tr',
@@ -62,7 +62,7 @@ test('all files together have at most 250 KB, compressed', (context) => {
 const firstPaint = (page) =>
   eventually(() => page.evaluate(() => performance.getEntriesByName('first-contentful-paint')[0]?.startTime))
 
-// A slow or busy machine takes longer for any page. There, one line of text from the same server is the measure.
+// On a slow or busy machine, the limit is four times the paint time of /healthz instead.
 test(isSoak ? 'the first paint comes within 300 ms' : 'the page paints', async (context) => {
   if (!isSoak) {
     const page = await openPage(browser, cluster.nodes[0].url)
@@ -101,7 +101,7 @@ test('every view is accessible, in light, in dark and on a phone', async () => {
   ]
   await node.ask('/v1/stream-workers/host-1/complete', { json: { job: 'clicks', token: jobs[0].token, number: 1, state: 'x', steps, partitions: [{ name: 'a/1', lag: 5 }, { name: 'a/2', event_time: 1766431906000000 }] } })
   const found = []
-  // Outside of the soak, each view is checked in one of the three ways, by turns.
+  // Outside of the soak, each view is checked in only one of the three modes, round-robin.
   const ways = [{ colorScheme: 'light' }, { colorScheme: 'dark' }, { viewport: { width: 390, height: 844 } }]
   for (const [way, options] of ways.entries()) {
     const page = await openPage(browser, node.url, options)
