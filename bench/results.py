@@ -168,7 +168,7 @@ def table_of(results):
 
 
 def save_plot(image, path):
-    """The same figures always give the same bytes."""
+    """The plot is reproducible: the same results always give an identical file."""
     import matplotlib  # pylint: disable=import-outside-toplevel  # the gate does not install it
     with matplotlib.rc_context({"svg.hashsalt": "quorate", "svg.fonttype": "none"}):
         image.savefig(path, metadata={"Date": None, "Creator": None})
@@ -198,10 +198,10 @@ def readme_of(results):
 def main():
     parser = argparse.ArgumentParser(prog="./dev bench results", description=__doc__)
     parser.add_argument("--runs", type=int, default=3, choices=range(1, 100), metavar="N")
-    parser.add_argument("--dir", default=ROOT / "build/bench-data", help="of the servers' data")
-    parser.add_argument("--quick", action="store_true", help="a trial; the gate refuses its file")
-    parser.add_argument("--only", nargs="+", choices=PARTS, help="keep the other parts' figures")
-    parser.add_argument("--redraw", action="store_true", help="use the file, and measure nothing")
+    parser.add_argument("--dir", default=ROOT / "build/bench-data", help="the servers' data folder")
+    parser.add_argument("--quick", action="store_true", help="a short run; do not commit results")
+    parser.add_argument("--only", nargs="+", choices=PARTS, help="measure only these parts again")
+    parser.add_argument("--redraw", action="store_true", help="only redraw from bench/results.json")
     options = parser.parse_args()
     if not options.redraw:
         RESULTS.write_text(json.dumps(measure(options), indent=1) + "\n")

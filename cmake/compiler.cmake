@@ -25,25 +25,25 @@ option(QUORATE_MUTANTS "build the deliberate bugs of the mutation table (never s
 add_compile_options(-Wall -Wextra -Wshadow -Wnon-virtual-dtor -Woverloaded-virtual
                     -Wold-style-cast -Wcast-qual -Wcast-align=strict -Winvalid-pch
                     -fno-omit-frame-pointer)
-# GCC 12 reports these on correct std::string and std::optional code; the sanitizers watch instead.
+# GCC 12 reports these on correct std::string and std::optional code; we rely on the sanitizers.
 add_compile_options(-Wno-restrict -Wno-maybe-uninitialized -Wno-stringop-overflow
                     -Wno-stringop-overread -Wno-array-bounds)
 if(QUORATE_SANITIZE STREQUAL "address")
   add_compile_options(-fsanitize=address,undefined -fno-sanitize-recover=undefined)
   add_link_options(-fsanitize=address,undefined)
 elseif(QUORATE_SANITIZE STREQUAL "fuzzer")
-  # Only the fuzzers are built with Clang, so its warnings are not kept in order.
+  # Only the fuzzers are built with Clang, so its warnings are turned off.
   add_compile_options(-w -Xclang -fno-pch-timestamp
                       -fsanitize=fuzzer-no-link,address,undefined -fno-sanitize-recover=undefined
                       -fprofile-instr-generate -fcoverage-mapping)
   add_link_options(-fsanitize=address,undefined -fprofile-instr-generate)
 elseif(QUORATE_SANITIZE STREQUAL "thread")
-  # Asio has fences, which the thread sanitizer does not follow; its locks say the same.
+  # The thread sanitizer does not support Asio's memory fences, but Asio also uses locks.
   add_compile_options(-fsanitize=thread -Wno-tsan)
   add_link_options(-fsanitize=thread)
 endif()
 if(QUORATE_HARDEN)
-  # What dpkg-buildflags prints for hardening=+all, and the stack probes that Debian 13 has added.
+  # These are the flags of dpkg-buildflags for hardening=+all, plus the stack probes of Debian 13.
   # Debian's compilers make position-independent programs by default.
   add_compile_options(-fstack-protector-strong -fstack-clash-protection
                       -Wformat -Werror=format-security -U_FORTIFY_SOURCE -D_FORTIFY_SOURCE=2)
@@ -56,7 +56,8 @@ endif()
 if(QUORATE_PROFILE STREQUAL "record")
   set(QUORATE_HOT -fprofile-generate)
 elseif(QUORATE_PROFILE STREQUAL "use")
-  # Threads lose some counts. Code that the training has not reached is still made fast, not small.
+  # Threads race on the profile counters, so the counts need correction. Code that the training
+  # has not reached is still optimized for speed, not for size.
   set(QUORATE_HOT -fprofile-use -fprofile-correction -fprofile-partial-training
                   -Wno-missing-profile -flto=auto)
   add_link_options(-Wno-stringop-overflow)  # as above; the compiler now runs in the link
@@ -77,10 +78,9 @@ endif()
 
 find_program(QUORATE_CCACHE ccache)
 if(QUORATE_CCACHE AND NOT CMAKE_CXX_COMPILER_LAUNCHER)
-  # What ccache asks for with precompiled headers. That it goes by the compiler's own list of
-  # includes (DEPEND) saves it from running the preprocessor before each compilation. Paths count
-  # from the tree's root, so that a second clone is built from what the first one left.
-  # Generated files are new in each clone; without the last two words, ccache would distrust them.
+  # DEPEND uses the compiler's list of includes, so ccache need not run the preprocessor.
+  # Precompiled headers require pch_defines and time_macros. The include_file_* options allow
+  # caching with freshly generated files. BASEDIR makes paths relative, so clones share the cache.
   set(CMAKE_CXX_COMPILER_LAUNCHER
       env CCACHE_DEPEND=1
       CCACHE_SLOPPINESS=pch_defines,time_macros,include_file_mtime,include_file_ctime

@@ -1,4 +1,4 @@
-# Makes the targets of each folder of the layer table. The names of its files say what they are. In
+# Creates the targets of each folder of the layer table. A file's name determines its target. In
 # src/service/queue, for example:
 #
 #   *_test.cc    the program service_queue_test, whose cases ctest knows as service_queue.*
@@ -7,7 +7,7 @@
 #   cli*.cc      the objects service_queue_cli, which are cold: see QUORATE_COLD
 #   other *.cc   the objects service_queue
 #
-# A folder needs a CMakeLists.txt only for what it has besides.
+# A folder needs a CMakeLists.txt only for additional targets or settings.
 include(GoogleTest)
 add_custom_target(tests)
 add_custom_target(benches)
@@ -105,7 +105,7 @@ function(quorate_add_tests)
 endfunction()
 
 # A source includes its own header first, so the preset `alone` shows that this header compiles by
-# itself. Each other header gets a source for that.
+# itself. A header without a source file is checked through a generated one.
 function(quorate_check_headers)
   set(sources "")
   foreach(header IN LISTS ARGN)

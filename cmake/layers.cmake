@@ -65,8 +65,8 @@ list(REMOVE_DUPLICATES QUORATE_LAYERS)
 list(SORT QUORATE_FOLDERS COMPARE NATURAL)
 list(TRANSFORM QUORATE_FOLDERS REPLACE "^[0-9]+:" "")
 
-# Sets `folders` and `libraries` to all that a program of this layer must link: what the layer may
-# include, what those may include, and so on. Further arguments name more layers.
+# Sets `folders` and `libraries` to the transitive dependencies of a layer, which its programs must
+# link. Further arguments name more layers.
 function(quorate_needs layer)
   set(found "")
   set(libraries "")

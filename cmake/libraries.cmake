@@ -1,4 +1,4 @@
-# The libraries of others: a target for each name in the column "libraries" of the layer table, and
+# Third-party libraries: a target for each name in the column "libraries" of the layer table, and
 # their precompiled headers.
 find_package(Threads REQUIRED)
 find_package(OpenSSL REQUIRED)
@@ -12,7 +12,8 @@ foreach(library IN ITEMS uring=uring zlib=z zstd=zstd rdkafka=rdkafka
   add_library(${name} INTERFACE)
   target_link_libraries(${name} INTERFACE -l${library})
 endforeach()
-# Lua is linked statically, so that packages and images need nothing more. Scripts have SHA-1 names.
+# Lua is linked statically, so that packages and images do not depend on it. OpenSSL provides the
+# SHA-1 digests that identify scripts.
 add_library(lua INTERFACE)
 target_link_libraries(lua INTERFACE -l:liblua5.1-bitop.a -l:liblua5.1.a OpenSSL::Crypto)
 
@@ -40,7 +41,7 @@ target_compile_options(boost PRIVATE ${QUORATE_HOT})
 target_compile_definitions(boost PRIVATE BOOST_BEAST_SOURCE)  # instantiates the parser
 target_link_libraries(boost PUBLIC OpenSSL::SSL OpenSSL::Crypto)
 
-# Precompiled headers hold only the headers of others. They can hide a missing #include, so the
+# Precompiled headers hold only third-party headers. They can hide a missing #include, so the
 # preset `alone` does without them.
 function(quorate_precompile name)
   quorate_joined_source(source precompiled_${name})

@@ -226,7 +226,7 @@ def main():
     parser.add_argument("preset")
     parser.add_argument("targets", nargs="+")
     parser.add_argument("--jobs", default="1")
-    parser.add_argument("--duckdb", default="", help="its prefix; default: that of the last build")
+    parser.add_argument("--duckdb", default="", help="DuckDB's prefix; default: the last one used")
     parser.add_argument("--background", action="store_true", help="yield to every other build")
     arguments = parser.parse_args()
     for number in (signal.SIGTERM, signal.SIGHUP):

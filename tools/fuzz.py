@@ -85,7 +85,7 @@ def print_coverage(targets):
 def main():
     parser = argparse.ArgumentParser(prog="./dev fuzz", description=__doc__)
     parser.add_argument("targets", nargs="*")
-    parser.add_argument("--seconds", type=int, default=60, help="for each target; 0: do not fuzz")
+    parser.add_argument("--seconds", type=int, default=60, help="time per target; 0: do not fuzz")
     parser.add_argument("--coverage", action="store_true")
     parser.add_argument("--jobs", type=int, default=1)
     options = parser.parse_args()

@@ -27,7 +27,7 @@ from redis_servers import connect  # noqa: E402
 
 COMMITTED = ROOT / "bench/cost/cost.json"
 GROWTH_MAX = 1.05
-ROUNDS = 3  # the minimum counts, since timers and snapshots only add work
+ROUNDS = 3  # the minimum is reported, since timers and snapshots only add work
 VALUE = "v" * 100
 BULK_KEYS = 500
 PIPELINE = 16
@@ -191,10 +191,10 @@ def report(figures, committed):
 def main():
     parser = argparse.ArgumentParser(prog="./dev bench cost", description=__doc__)
     parser.add_argument("--write", action="store_true",
-                        help="store the figures in bench/cost/cost.json")
+                        help="store the results in bench/cost/cost.json")
     parser.add_argument("--without", default="", metavar="ROW,ROW", help=", ".join(ROWS))
     parser.add_argument("--profiles", type=pathlib.Path, metavar="FOLDER",
-                        help="keep a file for callgrind_annotate of each row there")
+                        help="save each row's profile in FOLDER, for callgrind_annotate")
     options = parser.parse_args()
     with tempfile.TemporaryDirectory() as scratch:
         folder = (options.profiles or pathlib.Path(scratch)).resolve()

@@ -27,7 +27,7 @@ BATCH = 100
 
 
 def quorate(node, *words):
-    """Runs a command of the command line, and returns its processor seconds."""
+    """Runs a quorate subcommand, and returns its CPU time in seconds."""
     process = subprocess.Popen([BINARY, *map(str, words), "--node", f"127.0.0.1:{node.http}"],
                                stdout=sys.stderr)
     _, status, usage = os.wait4(process.pid, 0)
@@ -177,9 +177,9 @@ def stopped_archiver(seconds, folder):
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
-    parser.add_argument("--quick", action="store_true", help="a tenth of the keys")
+    parser.add_argument("--quick", action="store_true", help="use a tenth of the keys")
     parser.add_argument("--gigabytes", type=float, metavar="N",
-                        help="back up and restore this much; needs 2.5 times the memory")
+                        help="back up and restore N GB; needs 2.5 times as much memory")
     parser.add_argument("--stop-archiver", type=float, metavar="SECONDS",
                         help="stop an archiver for this long, under 5 MB of writes a second")
     options = parser.parse_args()

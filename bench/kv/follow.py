@@ -56,7 +56,7 @@ def seconds_without_writers(request, sequence):
 
 def main():
     parser = argparse.ArgumentParser(prog="./dev bench follow", description=__doc__)
-    parser.add_argument("--quick", action="store_true", help="20,000 keys")
+    parser.add_argument("--quick", action="store_true", help="use 20,000 keys instead of a million")
     count = 20_000 if parser.parse_args().quick else 1_000_000
     request, sequence = mixed_keys(count), Sequence(count // 10, 100)
     full, stop = seconds_of_full_import(request), seconds_without_writers(request, sequence)

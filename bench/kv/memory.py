@@ -176,7 +176,7 @@ def restart(count):
 
 
 def pauses_during(port, work):
-    """Runs `work`, and returns the sorted seconds that a bystander's writes took meanwhile."""
+    """Runs `work`, and returns the sorted latencies of concurrent writes, in seconds."""
     seconds, client = [], connect(port)
     worker = threading.Thread(target=work)
     worker.start()
@@ -218,11 +218,11 @@ def fill_one_node(gigabytes):
 def main():
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("--quick", action="store_true",
-                        help="a tenth of the data; buffers then distort the ratios")
-    parser.add_argument("--only", default="", metavar="TEXT", help="the rows that contain this")
-    parser.add_argument("--json", type=pathlib.Path, metavar="FILE", help="write the bytes there")
+                        help="use a tenth of the data; buffers then distort the ratios")
+    parser.add_argument("--only", default="", metavar="TEXT", help="run only rows containing TEXT")
+    parser.add_argument("--json", type=pathlib.Path, metavar="FILE", help="save results to FILE")
     parser.add_argument("--gigabytes", type=float, metavar="N",
-                        help="instead, fill one node with this much; time a snapshot and a start")
+                        help="instead, fill one node with N GB; time a snapshot and a restart")
     options = parser.parse_args()
     if options.gigabytes:
         return fill_one_node(options.gigabytes)

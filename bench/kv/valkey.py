@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""./dev bench valkey: three nodes beside Valkey, under Valkey's own load generator.
+"""./dev bench valkey: compares three nodes with Valkey, under Valkey's own load generator.
 
 Valkey runs alone, and with two replicas. All servers sync every write to disk, but Valkey's primary
 does not wait for its replicas. On separate machines the leader or the primary limits the rate, so
@@ -83,7 +83,7 @@ def run_row(server, pipeline, requests, command):
 
 
 def measure(directory, runs, divisor):
-    """Returns the figures of each run, by row and server. The servers take turns."""
+    """Returns the results of each run, by row and server. The servers take turns."""
     figures = {row: {name: [] for name in SERVERS} for row in ROWS}
     for _ in range(runs):
         for name, make in SERVERS.items():
@@ -100,9 +100,9 @@ def measure(directory, runs, divisor):
 def main():
     parser = argparse.ArgumentParser(prog="./dev bench valkey", description=__doc__)
     parser.add_argument("--runs", type=int, default=3)
-    parser.add_argument("--quick", action="store_true", help="a tenth of the requests")
+    parser.add_argument("--quick", action="store_true", help="send a tenth of the requests")
     parser.add_argument("--dir", type=pathlib.Path, default=ROOT / "build/bench-data")
-    parser.add_argument("--json", type=pathlib.Path, metavar="FILE", help="write each run there")
+    parser.add_argument("--json", type=pathlib.Path, metavar="FILE", help="save results to FILE")
     options = parser.parse_args()
     options.dir.mkdir(parents=True, exist_ok=True)
     figures = measure(options.dir.resolve(), options.runs, 10 if options.quick else 1)

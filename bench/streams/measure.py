@@ -440,14 +440,15 @@ def measure_all(report, directory, options):
 
 def main():
     parser = argparse.ArgumentParser(prog="./dev bench streams", description=__doc__)
-    parser.add_argument("--quick", action="store_true", help="fewer rows, and without 1 GB")
+    parser.add_argument("--quick", action="store_true", help="fewer events; skip the 1 GB state")
     parser.add_argument("--smallest", action="store_true",
-                        help="only show that each row works; without 1 GB, Kafka and Flink")
+                        help="run a smoke test; skip the 1 GB state, Kafka and Flink")
     parser.add_argument("--only", default="", metavar="ID",
-                        help="only rows that begin like this, or like one of A,B")
-    parser.add_argument("--runs", type=int, default=1, help="of Nexmark from Kafka, and of Flink")
-    parser.add_argument("--json", metavar="FILE", help="write the rows there as well")
-    parser.add_argument("--dir", type=os.path.abspath, help="the data is kept below it")
+                        help="run only rows whose id has one of these comma-separated prefixes")
+    parser.add_argument("--runs", type=int, default=1,
+                        help="number of runs of Nexmark from Kafka, in Quorate and in Flink")
+    parser.add_argument("--json", metavar="FILE", help="also write the results to FILE")
+    parser.add_argument("--dir", type=os.path.abspath, help="parent folder for the data")
     options = parser.parse_args()
     report = Report(options.only)
     if options.smallest:

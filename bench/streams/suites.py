@@ -30,7 +30,7 @@ FLAGS = re.IGNORECASE | re.DOTALL
 NAME = r"([\w\"`.]+)"
 # `make` writes the input files into a directory, and returns the script. `is_right` gets its rows.
 Case = collections.namedtuple("Case", "name make is_right")
-# The reasons why cases of seed 1 have other rows, by the start of their names.
+# Explains the known mismatches of seed 1. Each key is a prefix of a case's name.
 EMPTY_GROUP = "ksqlDB keeps a group without rows, with the count 0"
 DIFFERENCES = {
     "watermark_ttl.slt: ttl_mv": "the table ignores old changes, which the conversion does not do",
@@ -82,7 +82,7 @@ def write_lines(path, rows):
 
 
 def normal(value):
-    """Makes equal values equal, whichever system has printed them."""
+    """Normalizes a value, so that the outputs of different systems can be compared."""
     if isinstance(value, dict):
         return sorted((key.lower(), normal(one)) for key, one in value.items() if one is not None)
     if isinstance(value, list):
@@ -338,7 +338,7 @@ def ksql_source(directory, test, declaration):
 
 
 def ksql_query(text, tables):
-    """A stream is joined with a table as of its time, and with a stream within an interval."""
+    """Translates a query. Stream-table joins become temporal joins, WITHIN an interval join."""
     first = re.search(rf"\bFROM {KSQL_SIDE}", text, FLAGS)
     left = first[2] or first[1] if first else ""
 
@@ -386,7 +386,7 @@ def as_numbers(value):
 
 
 def ksql_is_right(test, found):
-    """A message must have the values of a row. Its key is a matter of the sink."""
+    """Each expected message must match the values of one row. Message keys are not compared."""
     last = re.match(KSQL_QUERY, test["statements"][-1].strip(), FLAGS)
     messages = [one for one in test["outputs"] if one["topic"] == test["outputs"][-1]["topic"]]
     if last[1].upper() == "TABLE":
@@ -457,7 +457,8 @@ def main():
     parser.add_argument("risingwave", type=pathlib.Path,
                         help="a clone of risingwavelabs/risingwave")
     parser.add_argument("ksql", type=pathlib.Path, help="a clone of confluentinc/ksql")
-    parser.add_argument("--count", type=int, default=150, help="two thirds are from RisingWave")
+    parser.add_argument("--count", type=int, default=150,
+                        help="number of cases; two thirds are from RisingWave")
     parser.add_argument("--seed", type=int, default=1)
     parser.add_argument("--scripts", action="store_true",
                         help="print the script if the rows differ")

@@ -96,10 +96,10 @@ def measure_cluster(directory, count):
 def main():
     parser = argparse.ArgumentParser(prog="./dev bench python", description=__doc__)
     parser.add_argument("--quick", action="store_true", help="200 calls instead of 2,000")
-    parser.add_argument("--smallest", action="store_true", help="only show that each row works")
-    parser.add_argument("--json", metavar="FILE", help="also write the figures there")
+    parser.add_argument("--smallest", action="store_true", help="run only a smoke test")
+    parser.add_argument("--json", metavar="FILE", help="also write the results to FILE")
     parser.add_argument("--dir", type=lambda text: pathlib.Path(text).resolve(),
-                        help="the nodes keep their data below it")
+                        help="parent folder for the data of the nodes")
     options = parser.parse_args()
     count = 3 if options.smallest else 200 if options.quick else 2000
     if options.smallest:

@@ -31,7 +31,7 @@ def _names(file):
 
 
 def _unit(file):
-    """Files with the same result are compiled together; see cmake/folders.cmake."""
+    """Returns a key that identifies the file's unity build; see cmake/folders.cmake."""
     return file.folder, file.is_test, "/api/cli" in file.path and not file.is_test
 
 

@@ -1,4 +1,4 @@
-# Inside this tree; a program of its own says find_package(quorate) and links quorate::quorate.
+# This is the in-tree build. External programs call find_package(quorate) and link quorate::quorate.
 set(examples embedded sessions feature_flags rate_limits box_office remote ledger locks
              remote_locks barrier worker)
 if(TARGET quorate-archive)

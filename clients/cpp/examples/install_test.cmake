@@ -1,6 +1,6 @@
 # cmake -DBUILD=... -DSOURCE=... -DWORK=... [-DONLY=EXAMPLE] -P install_test.cmake
-# Installs the embedded library into an empty prefix, builds the example against it as a stranger
-# would, and runs it.
+# Installs the embedded library into an empty prefix, builds the example against it as an external
+# project would, and runs it.
 function(must)
   execute_process(COMMAND ${ARGV} RESULT_VARIABLE result)
   if(NOT result EQUAL 0)
@@ -27,7 +27,7 @@ must(${WORK}/build/example-embedded ${WORK}/data)
 must(${WORK}/build/example-remote ${WORK}/data-remote)
 must(${WORK}/build/example-ledger ${WORK}/data-ledger)
 must(${WORK}/build/example-remote_locks ${WORK}/data-remote-locks)
-# What asks pkg-config gets the same program.
+# The example must also build with the flags from pkg-config.
 find_program(PKG_CONFIG pkg-config)
 if(PKG_CONFIG)
   set(ENV{PKG_CONFIG_PATH} ${WORK}/prefix/lib/pkgconfig)
