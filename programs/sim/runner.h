@@ -28,8 +28,10 @@ struct RunnerOptions {
   std::string mutant;  // the deliberate bug to run with; empty: none
   size_t jobs = 2;
   bool stop_at_failure = false;
-  bool quiet = false;         // print nothing
-  uint64_t seconds_max = 20;  // CPU time per seed; a seed that needs more counts as hung
+  bool quiet = false;  // print nothing
+  // A seed that needs more processor time counts as hung. The longest seeds take 20 seconds on a
+  // slow machine.
+  uint64_t seconds_max = 60;
 };
 
 struct Totals {

@@ -736,7 +736,7 @@ void Locks::check_cycles(const std::set<std::string>& owners) {
     since[key] = found == stuck_since_.end() ? world_.now() : found->second;
     if (cluster_.plan().faults.empty() && cluster_.plan().distances.empty() &&
         world_.now() - since[key] > kDeadlockMax) {
-      complain("a deadlock is not broken, of " + owner + " and others");
+      complain("a deadlock involving " + owner + " was not resolved in time");
     }
   }
   stuck_since_ = std::move(since);

@@ -56,6 +56,7 @@ void Queues::produce(uint32_t client) {
   message.queue = message.queue == kSpread && !has_partitions_ ? 0 : message.queue;
   message.key = prng_.bernoulli(2, 3) ? "k" + std::to_string(prng_.below(kQueueKeys)) : "";
   messages_.emplace(message.number, message);
+  unacknowledged_.insert(message.number);
   send(message.number, cluster_.any_entry_node(prng_));
   world_.after(pause(), [this, client] { produce(client); });
 }
@@ -185,9 +186,10 @@ void Queues::check_order(const Message& message) {
   if (message.key.empty() || message.queue == kStrict) {
     return;
   }
-  for (const auto& [number, other] : messages_) {
+  for (const uint64_t number : unacknowledged_) {
+    const Message& other = messages_.at(number);
     if (other.queue == message.queue && other.key == message.key && !other.id.none() &&
-        other.id < message.id && !other.is_settling) {
+        other.id < message.id) {
       complain("message " + std::to_string(message.number) + " overtook message " +
                std::to_string(number) + " of its key");
     }
@@ -224,7 +226,7 @@ void Queues::acknowledge(const Taken& taken) {
     return;
   }
   Message& message = messages_.at(taken.message);
-  message.is_settling = true;
+  unacknowledged_.erase(message.number);
   verb::Fence fence;
   if (!taken.token.none()) {
     fence = {{}, kLock, taken.token};
@@ -315,7 +317,7 @@ std::string Queues::unfinished() {
     }
   }
   for (const auto& [number, message] : messages_) {
-    if (!message.is_settling) {
+    if (unacknowledged_.contains(number)) {
       return "message " + std::to_string(number) + " was taken, and is lost";
     }
   }

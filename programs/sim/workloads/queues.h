@@ -19,6 +19,7 @@
 
 #include <cstdint>
 #include <map>
+#include <set>
 #include <string>
 #include <string_view>
 #include <vector>
@@ -47,9 +48,8 @@ class Queues final : public Workload {
     std::string key = {};
     // The id that the queue assigned; unset until a client sees it.
     service::queue::MessageId id = {};
-    bool is_taken = false;     // the queue has confirmed the message to its producer
-    bool is_settling = false;  // an Ack has been sent, but may not have succeeded
-    Index done = {};           // log index of the successful Ack; zero if none is known
+    bool is_taken = false;  // the queue has confirmed the message to its producer
+    Index done = {};        // log index of the successful Ack; zero if none is known
     service::queue::DeliveryNumber last = {};  // the newest delivery that a consumer has seen
     Index last_at = {};
     // The delivery number in the receipt of the successful Ack.
@@ -80,7 +80,8 @@ class Queues final : public Workload {
 
   const uint64_t clients_;
   std::map<uint64_t, Message> messages_;
-  std::vector<Fences> fences_;  // one per queue
+  std::set<uint64_t> unacknowledged_;  // the messages for which no Ack has been sent yet
+  std::vector<Fences> fences_;         // one per queue
   Token last_token_;
   uint64_t last_number_ = 0;
   bool has_partitions_ = false;  // the third queue has been configured with its partitions
