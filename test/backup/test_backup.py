@@ -452,6 +452,22 @@ def test_a_live_restore_meets_expiring_fields_and_new_keys(directory, tmp_path):
         assert (said["stored"], said["kept"]) == (count - created, created)
 
 
+@pytest.mark.parametrize("options", [[], ["--prefix", "k"]], ids=["whole", "copied"])
+def test_a_restore_does_not_count_expired_keys_as_stored(directory, tmp_path, options):
+    path = str(tmp_path / "all.qb")
+    with Cluster(directory, count=1, settings={"cluster.partitions": 1}) as cluster:
+        client = redis.Redis(port=cluster.start().nodes[1].resp, socket_timeout=30)
+        cluster.wait(lambda: "" if client.info()["redis_version"] >= "7.4" else "it is at level 0")
+        client.pipeline().set("k1", 1).sadd("k2", 1).set("k3", 1, ex=3).execute()
+        if options:
+            client.pipeline().hset("k4", "f", 1).hexpire("k4", 3, "f").execute()
+        assert run(cluster, "backup", path).returncode == 0
+        cluster.wait(lambda: "" if client.dbsize() == 2 else "the keys have not expired")
+        client.flushall()
+        done = run(cluster, "restore", path, "--json", *options)
+        assert json.loads(done.stdout)["stored"] == len(client.keys()) == 2, done
+
+
 @pytest.mark.soak
 def test_a_slow_backup_keeps_its_snapshots_on_all_nodes(directory):
     with Cluster(directory, settings={**STEADY, "cluster.replication": 1}) as cluster:

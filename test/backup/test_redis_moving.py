@@ -430,7 +430,7 @@ def test_a_restore_keeps_scripts_settings_and_times_of_delivery(directory, tmp_p
 
         send(other, "SELECT 9", "DEL a:1", "DEL b", "SADD a:2 new")
         said = run(target, "restore", str(archive), "--keyspace", "db9", "--prefix", "a:")
-        assert b"1 stored, 1 exist and were kept" in said.stdout, said
+        assert b"1 stored, 1 kept with the current value" in said.stdout, said
         assert send(other, "SELECT 9", "SCARD a:1", "SCARD a:2", "SCARD b")[1:] == [1, 2, 0]
 
 

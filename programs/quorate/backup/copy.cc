@@ -88,28 +88,35 @@ const std::string& tag_in_slot_of(std::string_view key) {
   return kTags[slot_of(key)];
 }
 
-// Counts the keys that were not stored, because a client created them during the restore.
-class CollisionCounter final : public Peer {
+// Counts the keys that an AtomicWriter has stored, and those that it has left alone because a
+// client created them during the restore.
+class KeyCounter final : public Peer {
  public:
-  explicit CollisionCounter(Peer& target) : target_(target) {}
+  explicit KeyCounter(Peer& target) : target_(target) {}
 
   Result<std::vector<ReplyTree>> run(const std::vector<Strings>& commands) override {
     Result<std::vector<ReplyTree>> replies = target_.run(commands);
     for (size_t at = 0; replies.ok() && at < commands.size(); ++at) {
       const std::string& name = commands[at].front();
       const ReplyTree& reply = (*replies)[at];
-      if ((name == "SET" && reply.is_null()) ||
-          (name == "RENAMENX" && !reply.is_error() && reply.number == 0)) {
-        ++count_;
+      if (reply.is_error() || (name != "SET" && !name.starts_with("RENAME"))) {
+        continue;
+      }
+      if (reply.is_null() || (name == "RENAMENX" && reply.number == 0)) {
+        ++kept_;
+      } else {
+        ++stored_;
       }
     }
     return replies;
   }
-  [[nodiscard]] uint64_t count() const { return count_; }
+  [[nodiscard]] uint64_t stored() const { return stored_; }
+  [[nodiscard]] uint64_t kept() const { return kept_; }
 
  private:
   Peer& target_;
-  uint64_t count_ = 0;
+  uint64_t stored_ = 0;
+  uint64_t kept_ = 0;
 };
 
 // AtomicWriter: writes keys into a cluster that may be in use, so that each appears as a whole or
@@ -464,13 +471,14 @@ Status Copier::copy_page(Peer& source, const std::string& keyspace, Strings keys
     restored_.kept += std::erase_if(
         keys, [&](const std::string& key) { return std::ranges::binary_search(*kept, key); });
   }
-  CollisionCounter collisions(target);
-  AtomicWriter writer(collisions, options_.keeps_existing,
+  KeyCounter counter(target);
+  AtomicWriter writer(counter, options_.keeps_existing,
                       options_.shifts_ends ? (wall_time() - then_).millis() : 0, progress_);
   RETURN_IF_ERROR(read_keys(source, keys, writer));
   RETURN_IF_ERROR(writer.finish());
-  restored_.kept += collisions.count();
-  restored_.keys += keys.size() - writer.failures.size() - collisions.count();
+  restored_.kept += counter.kept();
+  restored_.keys += counter.stored();
+  restored_.expired += keys.size() - writer.failures.size() - counter.kept() - counter.stored();
   if (const auto first = writer.failures.begin();
       restored_.failed == 0 && !writer.failures.empty()) {
     restored_.first_failure = shown(first->first) + " in " + keyspace + ": " + first->second;

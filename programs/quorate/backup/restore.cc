@@ -188,6 +188,22 @@ void remove_principals(Rebuilt& group) {
   }
 }
 
+// Counts the keys of a group whose image has been sent. The cluster removes the expired ones at
+// once.
+void count_keys(Rebuilt& group, Progress& progress, Restored& restored) {
+  const auto& keys = group.service<kv::State>(state::ServiceId::kKv);
+  const Stamp now = std::max(group.stamp, Stamp::from_millis(static_cast<int64_t>(now_millis())));
+  std::string expire;
+  kv::encode(kv::Command(kv::ExpireDue{now, limits::kExpireItemsMax}), expire);
+  for (uint64_t before = 0; before != keys.usage().keys;) {
+    before = keys.usage().keys;
+    (void)group.apply(state::ServiceId::kKv, expire, now);
+    restored.expired += before - keys.usage().keys;
+    progress.add(0);  // keeps the restore alive
+  }
+  restored.keys += keys.usage().keys;
+}
+
 // Installs the images of all groups. Fails with kAlreadyExists if the cluster is not empty.
 Status install_all(Session& session, const Plan& plan, const CopyOptions& options,
                    Progress& progress, Restored& restored) {
@@ -199,7 +215,6 @@ Status install_all(Session& session, const Plan& plan, const CopyOptions& option
     Result<Rebuilt> rebuilt = plan.rebuild(group, progress);
     RETURN_IF_ERROR(rebuilt);
     if (group != 0) {
-      restored.keys += rebuilt->service<kv::State>(state::ServiceId::kKv).usage().keys;
       list_queues(*rebuilt, restored.queues);
       restored.jobs += cancel_jobs(*rebuilt);
       RETURN_IF_ERROR(raise_revision(session, group, *rebuilt));
@@ -207,6 +222,9 @@ Status install_all(Session& session, const Plan& plan, const CopyOptions& option
       remove_principals(*rebuilt);
     }
     RETURN_IF_ERROR(installer.load(group, *rebuilt->machine));
+    if (group != 0) {
+      count_keys(*rebuilt, progress, restored);
+    }
   }
   return installer.commit();
 }
@@ -271,15 +289,16 @@ Status restore_all(Session& session, const Plan& plan, const CopyOptions& option
   std::string why = why_copied(plan.header(), options);
   const Status status = why.empty() ? install_all(session, plan, options, progress, restored)
                                     : check_groups_empty(session, groups, progress);
+  if (!status.ok()) {
+    restored = {};
+  }
   if (status.code() == Code::kAlreadyExists) {
     RETURN_IF_ERROR(session.arguments().has("--force") ? Status::success()
                                                        : not_empty("the cluster"));
     why = "the cluster is not empty";
   } else if (!status.ok() || why.empty()) {
-    restored = status.ok() ? restored : Restored();
     return status;
   }
-  restored = {};
   RETURN_IF_ERROR(prepare_copy(session, plan, options, progress));
   progress.clear();
   session.io().error("quorate: " + why +
@@ -357,8 +376,8 @@ std::string summary_of(const Plan& plan, const Restored& restored) {
   const auto add = [&text](uint64_t count, const char* what) {
     text += count == 0 ? "" : ", " + std::to_string(count) + what;
   };
-  add(restored.kept, " exist and were kept");
-  add(restored.expired, " have expired since");
+  add(restored.kept, " kept with the current value");
+  add(restored.expired, " expired since (see --shift-ends)");
   add(restored.queues.size(), restored.queues.size() == 1 ? " queue" : " queues");
   add(restored.jobs, restored.jobs == 1 ? " stream job" : " stream jobs");
   text += ", as of " + time_text(plan.as_of_ms()) + "\n";
@@ -404,11 +423,9 @@ Exit restore(Session& session) {
     session.tell_done("stored", restored.keys);
     return session.fail(status);
   }
-  const boost::json::object said = {{"stored", restored.keys},
-                                    {"kept", restored.kept},
-                                    {"queues", restored.queues.size()},
-                                    {"jobs", restored.jobs},
-                                    {"as_of_ms", plan->as_of_ms()}};
+  const boost::json::object said = {
+      {"stored", restored.keys},          {"kept", restored.kept}, {"expired", restored.expired},
+      {"queues", restored.queues.size()}, {"jobs", restored.jobs}, {"as_of_ms", plan->as_of_ms()}};
   session.print(session.json() ? boost::json::serialize(said) + "\n" : summary_of(*plan, restored));
   return Exit::kDone;
 }

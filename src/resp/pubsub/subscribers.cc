@@ -407,9 +407,9 @@ void Subscribers::renew_audiences() {
   for (const kv::KeyspaceId keyspace : ended) {
     const size_t before = members_.size();
     close_audience(keyspace, nullptr);
-    report_dropped(
-        before - members_.size(),
-        "this node has missed messages or cannot reach a leader, or the keyspace was dropped");
+    report_dropped(before - members_.size(),
+                   "this node has missed messages or cannot reach a leader, or the keyspace was "
+                   "dropped or restored");
   }
 }
 
