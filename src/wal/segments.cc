@@ -18,6 +18,9 @@ constexpr std::string_view kFillingSuffix = ".new";
 // A spare segment is zeroed in pieces of this size. One piece occupies the disk for less than twice
 // as long as a small flush.
 constexpr size_t kPieceBytes = env::File::kZeroBytesMax;
+// The zeros are synced after this many bytes. Otherwise they collect in the write cache of the
+// device, and the next flush of the log has to wait for all of them.
+constexpr size_t kUnsyncedBytesMax = 8 * kPieceBytes;
 // The pause between two pieces, which leaves the disk free for the log's flushes most of the time.
 constexpr Duration kPause = Duration::millis(1);
 // How often a paused preallocation checks whether it must continue.
@@ -205,7 +208,8 @@ void Segments::wait_and_write_ahead() {
 void Segments::write_ahead() {
   const uint64_t left = options_.segment_bytes - filled_;
   const auto piece = static_cast<size_t>(std::min<uint64_t>(left, kPieceBytes));
-  filling_->zero(filled_, piece, piece == left ? env::Sync::kData : env::Sync::kNone,
+  const bool syncs = piece == left || (filled_ + piece) % kUnsyncedBytesMax == 0;
+  filling_->zero(filled_, piece, syncs ? env::Sync::kData : env::Sync::kNone,
                  [this, piece](Status status) {
                    filled_ += piece;
                    if (!status.ok()) {
