@@ -49,13 +49,15 @@ _STEPS = {"map": ["row = {}(row)", _NO_ROW], "filter": ["if not {}(row): {skip}"
           "text_key": ["row = dict(row, key=_step_key({}(row)))"]}
 # Helpers for the generated code. A step may modify its row, so each step gets its own copy.
 _HELPERS = LOADER + """\
+import datetime as _step_times
 def _step_reduce(function, rows):
     import functools
     row = functools.reduce(function, rows)
     if row is None: raise TypeError('reduce() needs a row, and got None')
     return row
 def _step_copy(value, _nested=(dict, list, tuple, set, bytearray),
-               _plain=frozenset((str, int, float, bool, bytes, None.__class__))):
+               _plain=frozenset((str, int, float, bool, bytes, None.__class__,
+                                 _step_times.datetime, _step_times.date))):
     if value.__class__ is dict:
         for one in value.values():
             if one.__class__ not in _plain:

@@ -104,6 +104,23 @@ class Numbers(Column):
         return array.array(self.code, values).tobytes()
 
 
+class Times(Numbers):
+    """Nearly every stream has such a column, so it avoids a function call for each value."""
+
+    def __init__(self, epoch):
+        super().__init__("q")
+        self.epoch = epoch
+
+    def read_values(self, source, count):
+        epoch = self.epoch
+        return [epoch + MICROSECOND * micros for micros in super().read_values(source, count)]
+
+    def write_values(self, values):
+        require(values, datetime.datetime)
+        spans = [one - (EPOCH if one.utcoffset() is None else ZONED_EPOCH) for one in values]
+        return super().write_values([span // MICROSECOND for span in spans])
+
+
 class WideNumbers(Column):
     def __init__(self, size):
         self.size = size
@@ -191,12 +208,6 @@ def store_boolean(value):
     return int(value)
 
 
-def store_time(value):
-    if not isinstance(value, datetime.datetime):
-        raise TypeError(f"expected datetime, not {type(value).__name__}")
-    return (value - (EPOCH if value.utcoffset() is None else ZONED_EPOCH)) // MICROSECOND
-
-
 def store_map(value):
     if None in dict.keys(value):
         raise TypeError("a key of a MAP must not be None")
@@ -231,9 +242,8 @@ COLUMNS = {
                               detached),
     "DATE": lambda: Converted(Numbers("i"), lambda days: EPOCH.date() + datetime.timedelta(days),
                               lambda day: datetime.date.toordinal(day) - EPOCH.toordinal()),
-    "TIMESTAMP": lambda: Converted(Numbers("q"), lambda n: EPOCH + n * MICROSECOND, store_time),
-    "TIMESTAMPTZ": lambda: Converted(Numbers("q"), lambda n: ZONED_EPOCH + n * MICROSECOND,
-                                     store_time),
+    "TIMESTAMP": lambda: Times(EPOCH),
+    "TIMESTAMPTZ": lambda: Times(ZONED_EPOCH),
     "LIST": lambda element: Lists(column_of(element)),
     "STRUCT": lambda fields: Structs({urllib.parse.unquote(name): column_of(kind)
                                       for name, kind in fields.items()}),
