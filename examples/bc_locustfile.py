@@ -14,6 +14,9 @@ from locust import FastHttpUser, between, task
 
 RESOURCES, QUEUES, KEYS = 100, 10, 100
 PAUSE_MAX = float(os.environ.get("PAUSE", 1))  # seconds
+# Locust may stop a user that has just acquired a lock, which then stays held until its lease
+# expires. Each run has its own names, so that the next one does not wait for that.
+RUN = uuid.uuid4().hex[:8]
 
 
 class Client(FastHttpUser):
@@ -24,7 +27,7 @@ class Client(FastHttpUser):
 
     @task(433)
     def lock_and_unlock(self):
-        claim = {"resource": f"resource-{random.randrange(RESOURCES)}", "client_id": self.owner}
+        claim = {"resource": f"{RUN}-{random.randrange(RESOURCES)}", "client_id": self.owner}
         if self.client.post("/lock", json=claim).status_code == 200:
             self.client.post("/unlock", json=claim)
 

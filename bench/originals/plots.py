@@ -3,9 +3,10 @@
 from matplotlib import ticker
 from matplotlib.figure import Figure
 
-from published import TABLES
+from published import HIGHER, LOWER, TABLES
 from results import save_plot
 
+TITLES = {LOWER: "lower is better", HIGHER: "higher is better", None: "the loads differ"}
 # The panels of each image: the table, the numbers of its rows, and the label of the x axis.
 IMAGES = {
     "a": [("a-latency", (0, 3, 6), "nodes"), ("a-rate", (0, 1, 2, 3), "nodes")],
@@ -19,7 +20,7 @@ IMAGES = {
 
 def finish(axes, x_label, y_label):
     axes.set(xlabel=x_label, ylabel=y_label)
-    axes.set_ylim(bottom=0)
+    axes.set_ylim(0, axes.get_ylim()[1] * 1.05)
     axes.yaxis.set_major_formatter(ticker.StrMethodFormatter("{x:,.10g}"))
     axes.grid(alpha=0.3)
     axes.legend(loc="upper center", bbox_to_anchor=(0.5, -0.2), frameon=False)
@@ -37,7 +38,7 @@ def draw_curves(axes, figures, name, numbers, x_label):
         elif at == 0:
             axes.plot(columns, theirs, "kx--", label="published")
     axes.set_xticks(list(table.columns))
-    axes.set_title(f"{'higher' if 'a second' in table.title else 'lower'} is better", size="medium")
+    axes.set_title(TITLES[rows[0].better], size="medium")
     finish(axes, x_label, table.title)
 
 

@@ -59,6 +59,7 @@ def growth(value, base):
 ONE = {"": "Quorate (published)"}
 SYNC = "waits for the one disk that all nodes share"
 CORES = "all nodes and the load share the cores"
+BACKLOG = "at B's rate, the nodes and the load nearly saturate the cores"
 HEADLINE = "the published figure is 1,000 times too high"
 MODES = (("unsynced", CORES), ("synced", SYNC))
 
@@ -118,8 +119,8 @@ B = {
         Row("acquire a lock, mean", "nodes{}_paced_locks_mean", (3.2, 8.3), cause=CORES),
         *(Row(f"acquire a lock, {part}", f"nodes{{}}_paced_locks_{part}", (None, published),
               cause=CORES) for part, published in (("p50", 7.2), ("p90", 12.5), ("p99", 15.8))),
-        Row("enqueue, mean", "nodes{}_paced_queue_mean", (1.5, 2.1), cause=CORES),
-        Row("dequeue, mean", "nodes{}_paced_queue_dequeue", (None, 3.4), cause=CORES),
+        Row("enqueue, mean", "nodes{}_paced_queue_mean", (1.5, 2.1), cause=BACKLOG),
+        Row("dequeue, mean", "nodes{}_paced_queue_dequeue", (None, 3.4), cause=BACKLOG),
         Row("cache read, mean of hits and misses, against B's hits", "nodes{}_paced_cache_read",
             (None, 0.8), cause=CORES)]),
     "b-stages": Table("one client, mean, ms", {"lock": "acquire", "enqueue": "enqueue"}, [
@@ -156,11 +157,11 @@ B = {
         Row("messages that were delivered twice", "nodes3_failure_duplicates"),
         Row("node down: messages a second", "nodes3_failure_down_saturated_rate", (4200,), HIGHER,
             CORES),
-        Row("node down: enqueue, ms", "nodes3_failure_down_paced_mean", (8.5,), cause=CORES),
+        Row("node down: enqueue, ms", "nodes3_failure_down_paced_mean", (8.5,), cause=BACKLOG),
         Row("restart until caught up, s", "nodes3_failure_back", (2.5,)),
         Row("afterwards: messages a second", "nodes3_failure_after_saturated_rate", (6450,), HIGHER,
             CORES),
-        Row("afterwards: enqueue, ms", "nodes3_failure_after_paced_mean", (2.3,), cause=CORES),
+        Row("afterwards: enqueue, ms", "nodes3_failure_after_paced_mean", (2.3,), cause=BACKLOG),
         Row("a silent leader is replaced (D's load), s", "failover_3_paused_gap", (3.5,))]),
 }
 
@@ -169,8 +170,10 @@ C_ROUTES = named("{}", "GET /cache", "POST /cache", "POST /lock", "POST /unlock"
 C = {
     "c-routes": Table("by route", C_ROUTES, [
         Row("mean, ms", "locust {} mean", (3, 6, 38, 59, 8, 5, 22)),
-        Row("minimum, ms", "locust {} min", (1, 2, 8, 10, 2, 1, 1)),
-        Row("maximum, ms", "locust {} max", (15, 22, 95, 101, 28, 18, 101)),
+        Row("minimum, ms", "locust {} min", (1, 2, 8, 10, 2, 1, 1),
+            cause="a consume is two synced writes: the delivery and its acknowledgement"),
+        Row("maximum, ms", "locust {} max", (15, 22, 95, 101, 28, 18, 101),
+            cause="a single request, probably delayed because Locust shares the cores"),
         Row("requests a second", "locust {} rate", (25.06, 2.62, 14.53, 14.53, 14.16, 3.93, 74.83),
             None),
         Row("failures", "locust {} failures", (0,) * 7, None)]),
@@ -242,7 +245,7 @@ D = {
         Row("more queries a second, %", (growth, "pool_3_{}_rate", "pool_3_0_rate"), (85, 240, 320),
             HIGHER, "a new connection is cheap on loopback, and the leader's core is saturated"),
         Row("queries per processor second", "pool_3_{}_per_cpu")]),
-    "d-compaction": Table("a snapshot after", named("{} MiB of log", 1, 2, 10) | {1024: "never"}, [
+    "d-compaction": Table("a snapshot after", named("{} MiB of log", 1, 2, 10) | {1024: "1 GiB"}, [
         Row("snapshots per 100,000 writes", "compaction_1_{}_snapshots", (20, 10, 2, 0), None),
         Row("memory, MB", "compaction_1_{}_memory"),
         Row("change of memory, %", (growth, "compaction_1_{}_memory", "compaction_1_1024_memory"),
@@ -260,9 +263,11 @@ E = {
     "e-rate": Table("records", named("{}", "simple", "stateful", "chained"), [
         Row("a second", "kafka_{}_rate", (45_000, 30_000, 100_000), HIGHER,
             "the broker, the engine and Python share the cores"),
-        Row("per processor second", "kafka_{}_per_cpu", (50_000, 50_000, 50_000), HIGHER)]),
+        Row("per processor second", "kafka_{}_per_cpu", (50_000, 50_000, 50_000), HIGHER,
+            "Python handles each record, and the time includes the start")]),
     "e-failures": Table("seconds", ONE, [
-        Row("a checkpoint of 1 GB of state, mean", "checkpoint_seconds", (1,)),
+        Row("an incremental checkpoint, while the state grows to 1 GB and changes; mean",
+            "checkpoint_seconds", (1,)),
         Row("a worker is killed: the longest delay of a record", "kafka_recovery", (10,))]),
 }
 

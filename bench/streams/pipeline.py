@@ -31,7 +31,7 @@ def is_kept(row):
 def producer_of(brokers):
     import confluent_kafka  # pylint: disable=import-outside-toplevel
     return confluent_kafka.Producer({"bootstrap.servers": brokers, "enable.idempotence": True,
-                                     **PROMPT})
+                                     "delivery.report.only.error": True, **PROMPT})
 
 
 def messages_of(brokers, topic):
@@ -40,8 +40,10 @@ def messages_of(brokers, topic):
                                          "enable.auto.commit": False, "socket.nagle.disable": True})
     consumer.assign([confluent_kafka.TopicPartition(topic, 0, 0)])
     while True:
-        if (message := consumer.poll(1)) is not None and not message.error():
-            yield json.loads(message.value())
+        # Waits for one message, and then takes all that have arrived.
+        messages = consumer.consume(1, 1) + consumer.consume(1000, 0)
+        values = [message.value() for message in messages if not message.error()]
+        yield from json.loads(b"[%b]" % b",".join(values))
 
 
 def send(brokers, topic, count):
@@ -60,7 +62,6 @@ def relay(brokers, source, target):
     producer = producer_of(brokers)
     for row in filter(is_kept, map(double, messages_of(brokers, source))):
         producer.produce(target, json.dumps(row))
-        producer.poll(0)
 
 
 def receive(brokers, topic, count):
