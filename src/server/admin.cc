@@ -347,7 +347,12 @@ void NodeAdmin::add_warnings(const meta::Map& known, http::ClusterStatus& status
     }
   }
   for (const meta::Node& node : known.nodes) {
-    if (parts_.node.peers().report_of(node.id).is_short_of_disk) {
+    const auto& report = parts_.node.peers().report_of(node.id);
+    if (report.memory.short_services != 0 && !node.dead) {
+      status.warnings.push_back("Node " + std::to_string(node.id.value()) +
+                                " is at its memory limit, so writes that add data are refused.");
+    }
+    if (report.is_short_of_disk) {
       status.warnings.push_back("The disk of node " + std::to_string(node.id.value()) +
                                 " is nearly full, so writes that add data are refused there.");
     }

@@ -468,6 +468,26 @@ def test_a_restore_does_not_count_expired_keys_as_stored(directory, tmp_path, op
         assert json.loads(done.stdout)["stored"] == len(client.keys()) == 2, done
 
 
+def test_a_restore_that_meets_the_memory_limit_leaves_no_temporary_key(directory, tmp_path):
+    path = str(tmp_path / "all.qb")
+    with Cluster(directory, count=1, settings={"cluster.partitions": 1}) as cluster:
+        client = redis.Redis(port=cluster.start().nodes[1].resp, socket_timeout=30)
+        for _ in range(120):
+            client.rpush("list", *(os.urandom(8_000) for _ in range(100)))
+        assert run(cluster, "backup", path).returncode == 0
+        client.config_set("maxmemory", "16mb")
+
+        def wait_for_warning(is_shown):
+            cluster.wait(lambda: "" if is_shown == (
+                b"memory limit" in run(cluster, "cluster", "status").stdout) else "wrong status")
+        wait_for_warning(True)
+        client.flushall()
+        wait_for_warning(False)
+        done = run(cluster, "restore", path, "--prefix", "list", "--timeout", "2s")
+        assert client.keys() == []
+        assert done.returncode == 4 and b"the restore is incomplete" in done.stderr, done
+
+
 @pytest.mark.soak
 def test_a_slow_backup_keeps_its_snapshots_on_all_nodes(directory):
     with Cluster(directory, settings={**STEADY, "cluster.replication": 1}) as cluster:

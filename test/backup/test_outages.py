@@ -86,7 +86,7 @@ def test_deleted_keys_come_back_into_a_cluster_that_is_in_use(cluster, tmp_path)
     done = run(cluster, "restore", night)
     assert done.returncode == 1 and b"--prefix" in done.stderr, done
     done = run(cluster, "restore", night, "--prefix", "k17")
-    assert done.returncode == 0 and b"2 stored, 109 kept with the current value" in done.stdout, done
+    assert done.returncode == 0 and b"2 stored, 109 kept" in done.stdout, done
     assert contents(cluster) == {**now, "k17": ("value 17", True), "k170": ("value 170", True)}
     done = run(cluster, "restore", night, "--prefix", "k171", "--force")
     assert done.returncode == 0 and contents(cluster)["k171"] == ("value 171", True), done
@@ -94,7 +94,7 @@ def test_deleted_keys_come_back_into_a_cluster_that_is_in_use(cluster, tmp_path)
     done = run(cluster, "restore", night, "--prefix", "nothing")
     assert done.returncode == 1 and b"no key began with 'nothing'" in done.stderr, done
     done = run(cluster, "restore", night, "--prefix", "1", "--keyspace", "orders")
-    assert b"0 stored, 1 exist" in done.stdout, done
+    assert b"0 stored, 1 kept" in done.stdout, done
 
 
 def test_nodes_that_joined_later_come_back_where_all_have_moved(cluster):

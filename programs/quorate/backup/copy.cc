@@ -192,6 +192,18 @@ class AtomicWriter final : public KeySink {
     return Status::success();
   }
 
+  // Deletes the temporary keys after an error. They may be what keeps the cluster at its memory
+  // limit.
+  void discard() {
+    std::vector<Strings> commands;
+    for (const Staged& staged : staged_) {
+      commands.push_back({"DEL", staged.name});
+      if (commands.size() == kKeysAtOnce || &staged == &staged_.back()) {
+        (void)target_.run(std::exchange(commands, {}));
+      }
+    }
+  }
+
  private:
   static constexpr const char* kTemporaryTtlMillis = "86400000";
 
@@ -458,7 +470,11 @@ Status Copier::copy_keys(Rebuilt& group, const kv::Keyspace& keyspace) {
     }
     has_more = !page.resume.empty();
     begin = std::string(page.resume) + '\0';
-    RETURN_IF_ERROR(copy_page(source, keyspace.name, std::move(keys)));
+    const Status status = copy_page(source, keyspace.name, std::move(keys));
+    if (status.code() == Code::kNotFound) {
+      return status.saying(status.message() + " in the cluster; create it first");
+    }
+    RETURN_IF_ERROR(status);
   }
   return Status::success();
 }
@@ -474,10 +490,16 @@ Status Copier::copy_page(Peer& source, const std::string& keyspace, Strings keys
   KeyCounter counter(target);
   AtomicWriter writer(counter, options_.keeps_existing,
                       options_.shifts_ends ? (wall_time() - then_).millis() : 0, progress_);
-  RETURN_IF_ERROR(read_keys(source, keys, writer));
-  RETURN_IF_ERROR(writer.finish());
+  Status status = read_keys(source, keys, writer);
+  if (status.ok()) {
+    status = writer.finish();
+  }
   restored_.kept += counter.kept();
   restored_.keys += counter.stored();
+  if (!status.ok()) {
+    writer.discard();
+    return status;
+  }
   restored_.expired += keys.size() - writer.failures.size() - counter.kept() - counter.stored();
   if (const auto first = writer.failures.begin();
       restored_.failed == 0 && !writer.failures.empty()) {
@@ -688,7 +710,12 @@ Strings selected_databases(const CopyOptions& options) {
 
 Status copy_into_cluster(Session& session, const Plan& plan, const CopyOptions& options,
                          Progress& progress, Restored& restored) {
-  return Copier(session, plan, options, progress, restored).run();
+  const Status status = Copier(session, plan, options, progress, restored).run();
+  if (exit_of(status.code()) ==
+      Exit::kUnavailable) {  // this code would claim that nothing was done
+    return Status(Code::kUnknownOutcome, "the restore is incomplete: " + status.message());
+  }
+  return status;
 }
 
 }  // namespace quorate::cli

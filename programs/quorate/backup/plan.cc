@@ -237,7 +237,8 @@ Status Plan::extend(const Archive& archive, uint64_t base, std::optional<uint64_
   const std::string why = !cause.ok()            ? cause.message()
                           : archived.has_value() ? "its last log files are missing"
                                                  : "its file 'archived' is missing or damaged";
-  return Status(Code::kCorrupted, "the archive has a gap: " + why + "; " + limit);
+  return Status(Code::kCorrupted,
+                "the archive has a gap: " + why + "; " + limit + ", or after a later base backup");
 }
 
 // Returns kNotFound if entries are missing before a block of this file.

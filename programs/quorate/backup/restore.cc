@@ -74,11 +74,10 @@ class Installer {
     while (!groups_.empty()) {
       const uint32_t group = groups_.rbegin()->first;
       if (const Status status = send(target_of_step("commit", group)); !status.ok()) {
-        // kAlreadyExists would tell the caller that nothing has changed.
-        const Code code =
-            status.code() == Code::kAlreadyExists ? Code::kPreconditionFailed : status.code();
-        return Status(code, status.message() + "; the cluster may have a part of the backup. " +
-                                "Restore into an empty cluster again");
+        // Other codes would tell the caller that nothing has changed.
+        return Status(Code::kUnknownOutcome, status.message() +
+                                                 "; the cluster may have a part of the backup. " +
+                                                 "Restore into an empty cluster again");
       }
       groups_.erase(group);
     }
