@@ -51,4 +51,6 @@ def main(name, brokers=None, nodes=None):
 
 
 if __name__ == "__main__":
+    if len(sys.argv) not in (2, 4):
+        sys.exit(__doc__)
     main(*sys.argv[1:])

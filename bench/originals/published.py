@@ -59,8 +59,8 @@ def growth(value, base):
 ONE = {"": "Quorate (published)"}
 SYNC = "waits for the one disk that all nodes share"
 CORES = "all nodes and the load share the cores"
-BACKLOG = "at B's rate, the nodes and the load nearly saturate the cores"
-HEADLINE = "the published figure is 1,000 times too high"
+BACKLOG = "the nodes and the load share the cores, which three nodes saturate at B's rate"
+HEADLINE = "the published figure appears to be 1,000 times too high"
 MODES = (("unsynced", CORES), ("synced", SYNC))
 
 A_LATENCIES = {"put": (190, 780, 1250, 1750), "delete": (180, 750, 1200), "touch": (200, 800, 1300)}
@@ -134,7 +134,7 @@ B = {
         Row("an empty HTTP request to the same node, ms", "nodes3_stage_http", (0.2,), None),
         Row("a miss, one client, ms", "nodes3_stage_miss", (12.5,)),
         Row("hit rate, Zipf 0.99, %", "nodes3_hits_mixed_99_share", (85,), HIGHER,
-            "writes invalidate the popular keys; see below"),
+            "the cache holds a tenth of the keys, and writes invalidate the popular ones"),
         *(Row(f"{name} per 100 operations", f"nodes3_hits_mixed_99_{name}", (published,),
               cause="each miss and each write of a cached key needs messages")
           for name, published in (("messages", 2), ("invalidations", 1))),
@@ -183,20 +183,20 @@ C = {
                     {end: f"{end - 5} to {end} s" for end in range(5, 35, 5)}, [
         Row("all routes", "locust rate until {}", (72.4, 75.8, 76.2, 74.1, 73.9, 75.3), None)]),
     "c-nodes": Table("one node against three", nodes(1, 3), [
-        Row("requests a second, without pauses", "locust unpaused {}", (200, 74.83), HIGHER),
+        Row("requests a second, without pauses", "locust unpaused {}", (200, 74.83), None),
         Row("lock, one client, ms", "nodes{}_stage_lock", (5, 38)),
         Row("produce, one client, ms", "nodes{}_stage_enqueue", (2, 5)),
         Row("cache hit, one client, ms", "nodes{}_stage_hit", (0.5, 3)),
         Row("first read of a key, one client, ms", "nodes{}_stage_miss", (None, 12))]),
     "c-usage": Table("the busiest node", ONE, [
-        Row("% of a core", "locust cpu", (40,)),
+        Row("% of a core", "locust cpu", (40,), None),
         Row("memory, MB", "locust memory", (180,)),
         Row("Mbit/s to other nodes", "locust mbit", (6,), None)]),
 }
 
 D_OPERATIONS = (("register", "register a worker", (5.2, 12.8, 18.4), (5120, 4280, 3850)),
                 ("submit", "submit a task", (8.7, 17.5, 26.2), (3960, 3320, 2980)),
-                ("status", "update a status", (4.1, 9.8, 14.7), (6250, 5240, 4720)),
+                ("status", "update a status (not logged)", (4.1, 9.8, 14.7), (6250, 5240, 4720)),
                 ("query", "query a task", (3.2, 3.5, 3.8), (15_400, 42_800, 68_500)))
 D_LOADS = ((0, (2, 3, 4), (None, 5, 8, 11)), (100, (15, 18, 20), (None, 120, 180, 240)),
            (1000, (30, 35, 40), (None, 450, 720, 980)),
@@ -206,7 +206,8 @@ D = {
         Row(what, f"operations_{{}}_{name}_p50", published, cause=CORES)
         for name, what, published, _ in D_OPERATIONS]),
     "d-rate": Table("operations a second", nodes(1, 3, 5, 7), [
-        *(Row(what, f"operations_{{}}_{name}_rate", published, HIGHER, CORES)
+        *(Row(what, f"operations_{{}}_{name}_rate", published, HIGHER,
+              "the leader serves all clients with one core; D spreads queries over its machines")
           for name, what, _, published in D_OPERATIONS),
         Row("query a task, per processor second", "operations_{}_query_per_cpu")]),
     "d-failover": Table("failover, s", nodes(3, 5, 7), [
