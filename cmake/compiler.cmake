@@ -30,7 +30,8 @@ add_compile_options(-Wno-restrict -Wno-maybe-uninitialized -Wno-stringop-overflo
                     -Wno-stringop-overread -Wno-array-bounds)
 if(QUORATE_SANITIZE STREQUAL "address")
   add_compile_options(-fsanitize=address,undefined -fno-sanitize-recover=undefined)
-  add_link_options(-fsanitize=address,undefined)
+  # Without -no-pie, each start would relocate 90 MB of the sanitizers' data.
+  add_link_options(-fsanitize=address,undefined -no-pie)
 elseif(QUORATE_SANITIZE STREQUAL "fuzzer")
   # Only the fuzzers are built with Clang, so its warnings are turned off.
   add_compile_options(-w -Xclang -fno-pch-timestamp

@@ -31,6 +31,11 @@ MEMORY_BYTES_MIN = 3 << 30
 # Seconds. On an idle machine, every test of the gate takes less than a tenth of this.
 HANGS_AFTER = 600
 IS_SANITIZED = pathlib.Path(BINARY).parent.name in ("asan", "tsan")
+ASAN_OPTIONS = ":".join([
+    "verify_asan_link_order=0",  # allows the library that machine.py preloads
+    "handle_abort=1",  # GCC's UBSan writes only to stderr, so it aborts, and this reports the stack
+    "detect_leaks=0",  # would double the time of each command; the unit tests look for leaks
+    "quarantine_size_mb=32", "malloc_context_size=8"])  # dozens of nodes run at once
 
 
 def is_gate(config):
@@ -69,9 +74,7 @@ def pytest_configure(config):
 def sanitizer_reports():
     """Fails if a process has written a report. Many tests would not notice that a node has died."""
     with tempfile.TemporaryDirectory() as folder, pytest.MonkeyPatch.context() as patch:
-        # AddressSanitizer would refuse the library that machine.py preloads. GCC's UBSan writes
-        # only to stderr, so it aborts, and AddressSanitizer reports the stack of that signal.
-        patch.setenv("ASAN_OPTIONS", f"log_path={folder}/a:verify_asan_link_order=0:handle_abort=1")
+        patch.setenv("ASAN_OPTIONS", f"log_path={folder}/a:{ASAN_OPTIONS}")
         patch.setenv("UBSAN_OPTIONS", f"log_path={folder}/u:abort_on_error=1")
         patch.setenv("TSAN_OPTIONS", f"log_path={folder}/t")
         yield
