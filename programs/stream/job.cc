@@ -704,7 +704,7 @@ struct Job::Image {
     std::string_view rows;
   };
   std::string_view engine;
-  std::optional<uint64_t> taken_at;  // stored as a first source without a name; may be missing
+  uint64_t taken_at = 0;  // stored as a first source without a name; 0, so very old, if missing
   std::vector<Source> sources;
   std::vector<Query> queries;
   std::string_view log;
@@ -926,7 +926,7 @@ Status Job::restore_queries(const Checkpoint& checkpoint, const Image& image) {
       // The previous process may have died before it wrote these rows.
       const auto table = tables_.find(std::string(query.target));
       const auto choice = table == tables_.end() ? "" : option(table->second, "if_unconfirmed");
-      const auto age = image.taken_at ? clock_time() - static_cast<int64_t>(*image.taken_at) : 0;
+      const auto age = clock_time() - static_cast<int64_t>(image.taken_at);
       RETURN_IF_ERROR((*found)->at_sink(put_out_again(*(*found)->sink, query.rows, age, choice)));
     }
   }

@@ -128,16 +128,21 @@ def test_a_restart_without_its_counter_is_refused(tmp_path, cluster, client, cho
 
 
 def age_checkpoints(directory, days):
-    """Moves back the time in each checkpoint, which follows the version of DuckDB."""
+    """Moves back the time in each checkpoint, which follows the version of DuckDB. Without
+    `days`, it removes the time, which early builds did not write."""
     for path in directory.glob("checkpoint*"):
         body = bytearray(path.read_bytes()[4:])
         at = body.index(b"\0\0\x08") + 3
-        struct.pack_into("<q", body, at, struct.unpack_from("<q", body, at)[0] - days * 864 * 10**8)
+        if days:
+            struct.pack_into("<q", body, at,
+                             struct.unpack_from("<q", body, at)[0] - days * 864 * 10**8)
+        else:
+            body[at - 4:at + 8] = [body[at - 4] - 1]  # the number of sources
         path.write_bytes(crc32c(body) + body)
 
 
-@pytest.mark.parametrize("choice, count", [("write", 5), ("skip", 0)])
-def test_a_queue_gets_no_rows_that_it_may_have_forgotten(tmp_path, cluster, client, choice, count):
+@pytest.mark.parametrize("choice, days", [("write", 8), ("skip", None)])
+def test_a_queue_gets_no_rows_that_it_may_have_forgotten(tmp_path, cluster, client, choice, days):
     """Another queue stands for one that has forgotten the job."""
     def run_job(options):
         return run(cluster, tmp_path, f"""
@@ -145,10 +150,11 @@ def test_a_queue_gets_no_rows_that_it_may_have_forgotten(tmp_path, cluster, clie
             AS FROM range(5) t(n);""",
                    "--checkpoints", "state", "--interval", "3600000")
     assert run_job("").returncode == 0
-    age_checkpoints(tmp_path / "state", 8)
+    age_checkpoints(tmp_path / "state", days)
     assert "cannot tell whether its last rows were written" in run_job("").stderr
     client.execute_command("QUEUE.PRODUCE", choice, "first")
     assert run_job(f", queue = '{choice}', if_unconfirmed = '{choice}'").returncode == 0
+    count = 5 if choice == "write" else 0
     assert str(client.execute_command("QUEUE.PEEK", choice)).count('{"n":') == count
 
 
