@@ -43,6 +43,13 @@ def test_a_source_refuses_an_option_that_it_would_ignore(tmp_path, options, said
                                      f"brokers = '127.0.0.1:1', {options}); FROM t;")
 
 
+@pytest.mark.parametrize("kind, value", [("BLOB", r"a\x00\xFF"),
+                                         ("STRUCT(parts BLOB[])", {"parts": [r"\x5C"]})])
+def test_a_source_reads_bytes_as_a_sink_writes_them(tmp_path, kind, value):
+    done = run(tmp_path, STDIN.replace("BIGINT", kind) + "FROM e;", json.dumps({"n": value}))
+    assert json.loads(done.stdout) == {"n": value}
+
+
 def test_local_checkpoints_cannot_be_in_s3(tmp_path):
     (tmp_path / "job.sql").write_text("SELECT 1")
     done = subprocess.run([BINARY, "stream", "run", "--checkpoints", "s3://b/c", "job.sql"],
