@@ -35,9 +35,6 @@ WITHIN = 600
 SETTINGS = """
 heartbeat.interval: 2 s
 pekko.ask.timeout: 120 s
-restart-strategy.type: fixed-delay
-restart-strategy.fixed-delay.attempts: 10
-restart-strategy.fixed-delay.delay: 8 s
 taskmanager.memory.managed.size: 256m
 taskmanager.memory.network.min: 256m
 taskmanager.memory.network.max: 256m
@@ -66,10 +63,10 @@ class Site:
         self.producer = self.broker.producer()
         self.topic = f"connector = 'kafka', brokers = '{self.broker.address}'"
 
-    def submit(self, name, script):
+    def submit(self, name, script, *options):
         """Returns the path of the job in Flink's API."""
         submit(self.cluster, self.directory, name, script, "--runner", f"flink={self.gateway}",
-               "--parallel", "2", "--interval", "3s")
+               "--parallel", "2", "--interval", "3s", *options)
         self.wait(name, lambda: status(self.cluster, name).get("checkpoint"))
         return next(f"/jobs/{job['jid']}" for job in self.flink.ask("/jobs/overview")["jobs"]
                     if f"/{name}@" in job["name"])
@@ -151,6 +148,16 @@ def refusal_of(script):
     return re.sub(r".*?job\.sql:\d+:\d+: ", "", done.stderr.split("\n")[0]) * done.returncode
 
 
+@pytest.mark.parametrize("query, said", [
+    ("SELECT k COLLATE nocase AS k FROM e EXCEPT SELECT k FROM e", "a collation in EXCEPT"),
+    (f"FROM e WHERE n < {10 ** 38}", "the value 1000"),
+    ("SELECT (SELECT max(n) FROM e WHERE k = a.k GROUP BY id) FROM e a", "a correlated subquery")])
+def test_a_query_that_flink_would_get_wrong_is_refused(query, said):
+    topic = "WITH (connector = 'kafka', brokers = 'kafka:9092')"
+    assert f"does not support {said}" in refusal_of(
+        f"CREATE TABLE e ({COLUMNS}) {topic}; CREATE MATERIALIZED VIEW v {topic} AS {query};")
+
+
 def check_random_job(site, seed, refusals):
     """Returns how many queries were accepted. With an odd seed, a task manager is killed."""
     events = FlinkEvents(seed, site.directory, site.topic)
@@ -198,7 +205,7 @@ VALUES = """n + 1, n * id, -n, n / 2, n // 2, n % 3, abs(n), x / n, x * 2 - 1, r
   nullif(n, 2), CASE WHEN n > 0 THEN 'a' ELSE 'long' END, NOT (n > 1 OR x < 0), t,
   year(t), month(t), day(t), hour(t), minute(t), second(t), t::DATE, date_trunc('hour', t),
   epoch_ms(t), epoch_ms(id), t + INTERVAL 36 HOUR, t - INTERVAL 1500 MILLISECOND,
-  t > TIMESTAMP '2026-01-01 10:00:09.0005'"""
+  t > TIMESTAMP '2026-01-01 10:00:09.0005', k < 'Ａ'"""
 VIEWS = """CREATE VIEW whole AS FROM e WHERE id % 3 > 0;
   CREATE VIEW twice AS FROM e UNION ALL SELECT * REPLACE (-id AS id) FROM e;
   CREATE TABLE names AS SELECT i::INT AS n, 'name ' || i AS name FROM range(32) r(i);"""
@@ -242,6 +249,10 @@ QUERIES = {
                     "RANGE INTERVAL 12 SECOND PRECEDING) FROM whole"),
     "first": ("", "SELECT id FROM e QUALIFY row_number() OVER (PARTITION BY k ORDER BY t) = 1"),
     "kept": ("", "SELECT a.id, b.id, a.t, b.t FROM e a JOIN e b ON a.id = b.id + 1"),
+    "members": ("", "SELECT id, n IN (SELECT n FROM e WHERE id < 2), n NOT IN (SELECT n FROM e "
+                    "WHERE id < 4), n IN (SELECT n FROM e WHERE id < 0) FROM e"),
+    "scalars": ("", "SELECT id, (SELECT count(*) FROM e WHERE n = a.n + 1), "
+                    "(SELECT max(id) FROM e WHERE k < a.k) FROM e a"),
     "unpaid": ("", "SELECT id FROM e a WHERE NOT EXISTS (FROM e b WHERE b.n = a.n AND b.id > a.id "
                    "AND b.t BETWEEN a.t AND a.t + INTERVAL 7 SECOND)")}
 
@@ -287,28 +298,72 @@ def test_functions_and_options_mean_the_same_over_tls(site):
 
 
 @pytest.mark.soak
+def test_change_events_replace_rows_by_their_key(site):
+    site.broker.create("changes")
+    site.broker.create("current")
+    for operation, before, after in [("r", None, 1), ("c", None, 2), ("c", None, 2), ("u", 1, 3),
+                                     ("c", None, 4), ("d", 4, None)]:
+        event = json.dumps({"op": operation, "before": before and {"id": before},
+                            "after": after and {"id": after, "m": "M"}})
+        site.producer.send("changes", event.replace('"M"', "1234567890123456.01").encode())
+    site.producer.send("changes", key=b'{"id": 4}').get()
+    site.submit("changes", f"""
+      CREATE TABLE changes (id BIGINT PRIMARY KEY, m DECIMAL(18, 2), unused INT)
+        WITH ({site.topic}, format = 'debezium');
+      CREATE MATERIALIZED VIEW current WITH ({site.topic}, key = 'id')
+        AS SELECT id, m - floor(m) AS cents FROM changes WHERE m > 0;""")
+    expected = {"2": (2, 0.01), "3": (3, 0.01)}
+    site.wait("changes", lambda: site.rows("current") == expected, within=60)
+    site.cancel("changes")
+    assert site.rows("current") == expected
+
+
+def error_of(site, options, row, value, failures_max=0):
+    """Waits until a job over one message has failed, and returns the errors that Flink has seen."""
+    name = f"bad{time.time_ns()}"
+    site.broker.create(name, 2)
+    site.broker.create(f"{name}_out")
+    job = site.submit(name, f"""
+      CREATE TABLE {name} ({COLUMNS}{", PRIMARY KEY (id)" * ("debezium" in options)})
+        WITH ({site.topic}, {options});
+      CREATE MATERIALIZED VIEW {name}_out WITH ({site.topic})
+        AS SELECT {value} AS v FROM {name};""", "--failures-max", str(failures_max))
+    site.send(name, [row])
+    try:
+        wait_until(lambda: status(site.cluster, name)["state"] == "failed", within=60)
+    finally:
+        quorate(site.cluster, "cancel", name)
+    return str(site.flink.ask(job + "/exceptions")["exceptionHistory"]["entries"])
+
+
+@pytest.mark.soak
+def test_a_job_that_keeps_failing_is_reported_as_failed(site):
+    assert "invalid date" in error_of(site, "format = 'json'", {"t": "2026-02-30 10:00:00"}, "t",
+                                      failures_max=2)
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("row, said", [({"K": "a"}, "at field: after"),
+                                       ({"k": "__debezium_unavailable_value"}, "incomplete")])
+def test_a_change_event_without_a_value_fails_the_job(site, row, said):
+    event = {"op": "c", "before": None, "after": {"id": 1, **row}}
+    assert said in error_of(site, "format = 'debezium'", event, "k")
+
+
+@pytest.mark.soak
 @pytest.mark.parametrize("row, value, said", [
     ({"id": 1 << 62}, "id * 2", "9223372036854775808"),
     ({"id": 1 << 31}, "id::INT", "2147483648"),
     ({"m": 99.96}, "m::DECIMAL(3, 1)", "overflow of DECIMAL(3,1)"),
     ({"id": 1 << 62}, "id::HUGEINT * id * id", "overflow of DECIMAL(38, 0)"),
     ({"x": "NaN"}, "x > 0", "cannot compare NaN"),
+    ({"N": 1}, "n", "field is missing"),
     ({"n": 1.5}, "n", "has the fraction .5"),
     ({"m": 1.005}, "m", "does not fit"),
     ({"t": -5}, "count(*) OVER (ORDER BY t)", "after the start of 1970"),
     ({"t": 1.0005}, "count(*) OVER (ORDER BY t)", "has the fraction .000500")])
 def test_a_value_that_flink_would_get_wrong_fails_the_job(site, row, value, said):
-    name = f"bad{time.time_ns()}"
-    site.broker.create(name, 2)
-    site.send(name, [{"t": 1, **row}])
-    job = site.submit(name, f"""
-      CREATE TABLE {name} ({COLUMNS}) WITH ({site.topic}, timestamps = 's', watermark = 't');
-      CREATE MATERIALIZED VIEW result WITH (connector = 'file', path = '{site.directory}/{name}')
-        AS SELECT {value} AS v FROM {name};""")
-    errors = site.wait(
-        name, lambda: site.flink.ask(job + "/exceptions")["exceptionHistory"]["entries"], 60)
-    site.cancel(name)
-    assert said in str(errors)
+    assert said in error_of(site, "timestamps = 's', watermark = 't'", {"t": 1, **row}, value)
 
 
 def main(first, jobs):

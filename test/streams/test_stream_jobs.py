@@ -328,12 +328,14 @@ def test_flink_gets_all_of_a_job_or_nothing(tmp_path, directory, keep):
         workers.start()
         submit(cluster, tmp_path, "pages", FLINK.replace(
             "watermark =", "idle = 9, state_ttl = '1 hour', watermark ="),
-               *runner, "--parallel", "8")
+               *runner, "--parallel", "8", "--failures-max", "3")
         wait_until(lambda: flink.jobs)
         statements = "\n".join(flink.statements)
         assert flink.settings["parallelism.default"] == "8"
         assert "'scan.watermark.idle-timeout' = '9 s'" in statements
         assert "SET 'table.exec.state.ttl' = '3615000 ms'" in statements
+        assert "attempts-before-reset-backoff' = '3'" in statements
+        assert "'json.fail-on-missing-field' = 'true'" in statements
         assert "TABLE(HOP(" in statements and "'quorate-default/pages/pages'" in statements
         assert "cannot be rescaled" in quorate(cluster, "rescale", "pages", "2").stderr
         done = quorate(cluster, "submit", str(tmp_path / "pages.sql"), "--name", "other", "--from",

@@ -162,11 +162,15 @@ std::string flink_operand(const duckdb::Expression& operand, const FlinkNames& n
 
 std::string flink_comparison(duckdb::ExpressionType type, const duckdb::Expression& left,
                              const duckdb::Expression& right, const FlinkNames& names) {
+  // Flink's operators would order text by UTF-16, and not by its bytes.
+  const std::string sign = duckdb::ExpressionTypeToOperator(type);
+  if (letter_of(left.GetReturnType()) == 's' && (sign[0] == '<' || sign[0] == '>')) {
+    return "(HEX(" + flink_value(left, names) + ") " + sign + " HEX(" + flink_value(right, names) +
+           "))";
+  }
   return "(" + flink_operand(left, names) + " " +
-         (type == duckdb::ExpressionType::COMPARE_NOTEQUAL
-              ? "<>"
-              : duckdb::ExpressionTypeToOperator(type)) +
-         " " + flink_operand(right, names) + ")";
+         (type == duckdb::ExpressionType::COMPARE_NOTEQUAL ? "<>" : sign) + " " +
+         flink_operand(right, names) + ")";
 }
 
 // Returns the length to which a call of date_trunc() or of a window rounds down, or 0.
@@ -314,6 +318,7 @@ std::string flink_constant(const duckdb::Value& value) {
   const std::string text = value.ToString();
   const bool is_time = letter == 't' || letter == 'a';
   if ((is_time && (text.find('-') != 4 || text.ends_with(')'))) ||
+      (value.type().IsIntegral() && text.size() - text.starts_with('-') > 38) ||
       (letter == 'd' && !std::isfinite(value.GetValue<double>()))) {
     refuse_for_flink("the value " + text);
   }

@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "programs/stream/kernel/flink_plan.h"
 
+#include <duckdb/planner/expression_binder.hpp>
+
 #include <algorithm>
 #include <cmath>
 
@@ -774,6 +776,11 @@ FlinkRelation FlinkPlanner::set_operation(duckdb::LogicalSetOperation& clause) {
   rows.fields.pop_back();
   const size_t count = rows.fields.size();
   for (size_t i = 0; i < count && !clause.setop_all; ++i) {
+    // DuckDB's binder has applied the collations of all other clauses.
+    duckdb::unique_ptr<duckdb::Expression> key = constant(duckdb::Value(clause.types[i]));
+    if (duckdb::ExpressionBinder::PushCollation(*connection_.context, key, clause.types[i])) {
+      refuse_for_flink("a collation in " + clause.GetName());
+    }
     (void)make_comparable(rows, i);
   }
   if (!is_union) {
@@ -800,7 +807,8 @@ FlinkRelation FlinkPlanner::outer_values() {
     return one->type != LOGICAL_PROJECTION && one->type != LOGICAL_FILTER &&
            one->type != LOGICAL_COMPARISON_JOIN && one->type != LOGICAL_CROSS_PRODUCT;
   });
-  if ((*above)->type != LOGICAL_DELIM_JOIN || outer_.size() > 1) {
+  if ((*above)->type != LOGICAL_DELIM_JOIN || !asks_existence(type_of_join(**above)) ||
+      outer_.size() > 1) {
     rows.distinct();
   }
   rows.rename();
@@ -900,6 +908,71 @@ void join_existing(duckdb::JoinType type, FlinkRelation& left, FlinkRelation rig
   (void)left.add(has_match, "BOOLEAN");
 }
 
+// Appends the value of `x IN (subquery)`. Without a match, a NULL on either side makes it NULL,
+// unless the subquery is empty.
+void join_membership(FlinkRelation& left, FlinkRelation right, const FlinkRelation::Join& join) {
+  const FlinkRelation::Equality key = join.keys.front();
+  right.flush();
+  FlinkRelation nulls = right;
+  const FlinkField is_null = nulls.add(right.fields[key.right].name + " IS NULL", "BOOLEAN");
+  nulls.group({}, {{"MAX(", is_null, "BOOLEAN"}});
+  join_existing(duckdb::JoinType::MARK, left, std::move(right), join);
+  join_groups(left, {}, std::move(nulls));
+  const std::string has_null = left.fields.back().name;
+  (void)left.add("CASE WHEN " + left.fields.end()[-2].name + " THEN TRUE WHEN " + has_null +
+                     " IS NULL OR NOT " + has_null + " AND " + left.fields[key.left].name +
+                     " IS NOT NULL THEN FALSE END",
+                 "BOOLEAN");
+}
+
+bool has_one_match(duckdb::LogicalOperator& join);
+
+// Returns true if no two rows of the clause can be equal in all of these expressions.
+bool is_unique_by(duckdb::LogicalOperator& clause,
+                  const std::vector<const duckdb::Expression*>& keys) {
+  using enum duckdb::LogicalOperatorType;
+  auto columns = clause.GetColumnBindings();
+  const auto is_key = [&keys](const duckdb::ColumnBinding& column) {
+    return std::ranges::any_of(keys, [&column](const duckdb::Expression* key) {
+      return key->GetExpressionClass() == duckdb::ExpressionClass::BOUND_COLUMN_REF &&
+             key->Cast<duckdb::BoundColumnRefExpression>().Binding() == column;
+    });
+  };
+  switch (clause.type) {
+    case LOGICAL_PROJECTION: {
+      std::vector<const duckdb::Expression*> below;
+      for (size_t i = 0; i < columns.size(); ++i) {
+        if (is_key(columns[i])) {
+          below.push_back(clause.expressions[i].get());
+        }
+      }
+      return is_unique_by(*clause.children[0], below);
+    }
+    case LOGICAL_AGGREGATE_AND_GROUP_BY: {
+      const auto& aggregate = clause.Cast<duckdb::LogicalAggregate>();
+      columns.resize(aggregate.groups.size());
+      return aggregate.grouping_sets.size() <= 1 && std::ranges::all_of(columns, is_key);
+    }
+    case LOGICAL_DELIM_GET: return std::ranges::all_of(columns, is_key);
+    case LOGICAL_COMPARISON_JOIN:
+      return (type_of_join(clause) == duckdb::JoinType::LEFT ||
+              type_of_join(clause) == duckdb::JoinType::INNER) &&
+             has_one_match(clause) && is_unique_by(*clause.children[0], keys);
+    default: return false;
+  }
+}
+
+// Returns true if a left row cannot match two right rows. A scalar subquery would fail on those.
+bool has_one_match(duckdb::LogicalOperator& join) {
+  std::vector<const duckdb::Expression*> keys;
+  for (const auto& condition : join.Cast<duckdb::LogicalComparisonJoin>().conditions) {
+    if (is_equality(condition)) {
+      keys.push_back(&condition.GetRHS());
+    }
+  }
+  return is_unique_by(*join.children[1], keys);
+}
+
 bool FlinkPlanner::is_fixed(const duckdb::LogicalOperator& clause) const {
   return stream_of(clause, tables_) == nullptr &&
          clause.type != duckdb::LogicalOperatorType::LOGICAL_DELIM_GET &&
@@ -973,7 +1046,8 @@ duckdb::unique_ptr<duckdb::Expression> condition_of(const duckdb::LogicalOperato
       keys.push_back((side == 0 ? condition.GetLHS() : condition.GetRHS()).Copy());
     }
   }
-  return duckdb::JoinCondition::CreateExpression(std::move(all));
+  return all.empty() ? constant(duckdb::Value(true))
+                     : duckdb::JoinCondition::CreateExpression(std::move(all));
 }
 
 // Joins the stream on this side with a fixed table, without any state. The table is split into
@@ -1099,13 +1173,12 @@ FlinkRelation FlinkPlanner::join(duckdb::LogicalOperator& clause) {
   using duckdb::JoinType;
   static const std::map<JoinType, std::string> kTypes = {{JoinType::INNER, "INNER"},
                                                          {JoinType::LEFT, "LEFT"},
+                                                         {JoinType::SINGLE, "LEFT"},
                                                          {JoinType::RIGHT, "RIGHT"},
                                                          {JoinType::OUTER, "FULL"}};
   const JoinType type = type_of_join(clause);
   const bool is_correlated = clause.type == duckdb::LogicalOperatorType::LOGICAL_DELIM_JOIN;
-  const bool is_mark = type == JoinType::MARK &&
-                       clause.type != duckdb::LogicalOperatorType::LOGICAL_ANY_JOIN &&
-                       is_null_safe(clause.Cast<duckdb::LogicalComparisonJoin>());
+  const bool is_mark = type == JoinType::MARK;
   for (const size_t side : {0, 1}) {
     const bool follows_side =
         type == JoinType::INNER ||
@@ -1114,11 +1187,10 @@ FlinkRelation FlinkPlanner::join(duckdb::LogicalOperator& clause) {
       return look_up(clause, side);
     }
   }
-  if (type == JoinType::MARK && !is_mark) {
-    refuse_for_flink("NOT IN with a subquery, or IN as a value. Write EXISTS");
-  }
-  if (!asks_existence(type) && (is_correlated || !kTypes.contains(type))) {
-    refuse_for_flink("a correlated subquery other than EXISTS and IN");
+  const bool is_scalar = is_correlated && type == JoinType::SINGLE && has_one_match(clause);
+  if (!asks_existence(type) && !is_scalar &&
+      (is_correlated || type == JoinType::SINGLE || !kTypes.contains(type))) {
+    refuse_for_flink("a correlated subquery other than EXISTS, IN and an aggregate");
   }
   FlinkRelation left = input_of(clause, 0);
   if (is_correlated) {
@@ -1134,12 +1206,19 @@ FlinkRelation FlinkPlanner::join(duckdb::LogicalOperator& clause) {
   FlinkRelation::Join conditions = conditions_of(clause, left, right);
   const ptrdiff_t with_keys = std::ssize(left.fields);
   if (asks_existence(type)) {
-    join_existing(type, left, std::move(right), std::move(conditions));
+    if (!is_mark || std::ranges::all_of(conditions.keys, &FlinkRelation::Equality::matches_null)) {
+      join_existing(type, left, std::move(right), std::move(conditions));
+    } else if (conditions.keys.size() == 1 && !is_correlated) {
+      join_membership(left, std::move(right), conditions);
+    } else {
+      refuse_for_flink("NOT IN, or IN as a value, with a correlated subquery or several columns");
+    }
     left.fields.back().binding = clause.GetColumnBindings().back();
     left.fields.erase(left.fields.begin() + counts[0], left.fields.end() - (is_mark ? 1 : 0));
     return left;
   }
   conditions.type = kTypes.at(type);
+  conditions.ignores_keep = !outer_.empty();
   left.join(std::move(right), std::move(conditions));
   left.fields.erase(left.fields.begin() + with_keys + counts[1], left.fields.end());
   left.fields.erase(left.fields.begin() + counts[0], left.fields.begin() + with_keys);

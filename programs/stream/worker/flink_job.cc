@@ -239,10 +239,24 @@ OpenGateway open(const Assignment& assignment) {
         std::to_string(std::max(assignment.interval_ms, kIntervalMillisMin)) + " ms"}});
 }
 
+// By default, Flink restarts a failing job forever, and its gateway reports that job as running.
+std::vector<std::string> restart_settings(uint64_t failures_max) {
+  const std::string delay = "restart-strategy.exponential-delay.";
+  return {flink::setting("restart-strategy.type", failures_max == 0 ? "none" : "exponential-delay"),
+          flink::setting(delay + "attempts-before-reset-backoff",
+                         std::to_string(std::min<uint64_t>(failures_max, INT32_MAX))),
+          flink::setting(delay + "backoff-multiplier", "2"),
+          // This includes the five minutes for which a restarted job may wait for slots.
+          flink::setting(delay + "reset-backoff-threshold", "10 min"),
+          // With this value, a job that has failed keeps its last checkpoint.
+          flink::setting("execution.checkpointing.externalized-checkpoint-retention",
+                         "DELETE_ON_CANCELLATION")};
+}
+
 // Submits the job and returns its id. A previous attempt may have submitted it and died before
 // recording the id, so an existing job is reused. A job of an earlier submission is stopped first:
 // it may still be running if all workers were down.
-Result<std::string> start(flink::Gateway& gateway, const Assignment& assignment) {
+Result<std::string> start(Client& client, flink::Gateway& gateway, const Assignment& assignment) {
   const auto jobs = gateway.jobs();
   RETURN_IF_ERROR(jobs);
   for (const flink::FlinkJob& job : *jobs) {
@@ -258,7 +272,11 @@ Result<std::string> start(flink::Gateway& gateway, const Assignment& assignment)
   const auto translated = flink::translate({{assignment.job, assignment.script}},
                                            assignment.worker.pool + "/" + assignment.job);
   RETURN_IF_ERROR(translated);
-  return gateway.submit(*translated);
+  const auto submitted = ask(client, verbs::Info{assignment.job, assignment.worker.pool}).wait();
+  RETURN_IF_ERROR(submitted);
+  std::vector<std::string> statements = restart_settings(submitted->failures_max);
+  statements.insert(statements.end(), translated->begin(), translated->end());
+  return gateway.submit(statements);
 }
 
 // Polls the job until it has ended or this process is told to stop.
@@ -330,7 +348,7 @@ Status follow_in_flink(Client& client, const Assignment& assignment) {
     id->resize(id->size() - owner.size());
   } else {
     RETURN_IF_ERROR(gateway);
-    id = start(**gateway, assignment);
+    id = start(client, **gateway, assignment);
     RETURN_IF_ERROR(id);
     const Status told =
         cluster_checkpoints(client, assignment)

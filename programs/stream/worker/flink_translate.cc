@@ -3,7 +3,6 @@
 
 #include <algorithm>
 #include <fstream>
-#include <limits>
 #include <map>
 #include <set>
 #include <sstream>
@@ -26,10 +25,6 @@ constexpr kernel::Time kDefaultAhead = kernel::Time{86'400} * 1'000'000;
 
 Status unsupported(const std::string& feature) {
   return Status(Code::kInvalidArgument, kernel::flink_lacks(feature));
-}
-
-std::string setting(const std::string& name, const std::string& value) {
-  return "SET " + flink_string(name) + " = " + flink_string(value);
 }
 
 // Returns the login for Kafka's Java client. Flink's connector has that client in a package of its
@@ -167,7 +162,10 @@ std::string primary_key(const std::vector<std::string>& key) {
 // Returns an expression for the text of the time in a field.
 std::string time_in_field(const kernel::Table& table, const std::string& field) {
   if (timestamps_of(table) == "zoned") {
-    return "REGEXP_REPLACE(REPLACE(" + field + ", 'T', ' '), '(Z|[+]00(:00)?)$', '')";
+    // Flink's cast to a time would turn February 30 into the last day of that month.
+    return "CASE WHEN TRY_CAST(SUBSTR(" + field +
+           ", 1, 10) AS DATE) IS NULL THEN 'invalid date: ' || " + field +
+           " ELSE REGEXP_REPLACE(REPLACE(" + field + ", 'T', ' '), '(Z|[+]00(:00)?)$', '') END";
   }
   const std::string micros = "CAST(ROUND(CAST(" + field + " AS DOUBLE) * " +
                              (timestamps_of(table) == "s" ? "1000000" : "1000") + ", 0) AS BIGINT)";
@@ -176,10 +174,18 @@ std::string time_in_field(const kernel::Table& table, const std::string& field) 
          ", 1000) + 1000, 1000) AS STRING), 3, '0')";
 }
 
-// Returns the definitions for a column of a source: the text of its field, and the parsed value.
-// Flink's JSON format would cut off a value that does not fit, so casts do the parsing.
-std::string source_columns(const kernel::Table& table, const kernel::Column& column) {
-  const std::string field = flink_name(column.name);
+// Flink's JSON format would cut off a value that does not fit, so it reads most fields as text.
+std::string field_definition(const kernel::Column& column) {
+  return flink_name(column.name) + (column.type == "DATE" ? " DATE" : " STRING");
+}
+
+std::string value_name(const kernel::Column& column) {
+  return flink_name(column.name + kernel::kFlinkValueSuffix);
+}
+
+// Returns an expression that converts a field to the type of its column.
+std::string parsed_field(const kernel::Table& table, const kernel::Column& column,
+                         const std::string& field) {
   const std::string type = kernel::flink_type(column.type);
   const std::string text = column.type == "TIMESTAMP" ? time_in_field(table, field) : field;
   std::string value = "CAST(" + text + " AS " + type + ")";
@@ -192,12 +198,54 @@ std::string source_columns(const kernel::Table& table, const kernel::Column& col
             kernel::flink_error("the value does not fit " + type, field, type) + " ELSE " + value +
             " END";
   }
-  std::string columns = ", " + field + (type == "DATE" ? " DATE, " : " STRING, ") +
-                        flink_name(column.name + kernel::kFlinkValueSuffix) + " AS " + value;
-  if (column.name == table.event_time && !table.is_changing) {
-    columns += ", " + flink_name(kernel::kFlinkRowtime) + " AS CAST(" + text + " AS TIMESTAMP(3))";
+  return value;
+}
+
+// Returns the statements that define a changing table: a source of Debezium's events, and a view
+// with the last row of each key. Flink's own format for these events would read a missing field as
+// NULL, round decimals, and keep the old row if an update changes the key.
+std::vector<std::string> changing_source(const kernel::Table& table,
+                                         const std::vector<kernel::Column>& columns,
+                                         const Properties& options) {
+  std::string before;
+  std::string after;
+  std::string values;
+  std::string keys;
+  std::string changes_key = "FALSE";
+  std::string is_complete = "e.`after` IS NOT NULL";
+  for (const kernel::Column& column : columns) {
+    std::string field = "e.`after`." + flink_name(column.name);
+    after += ", " + field_definition(column);
+    if (column.type == "VARCHAR") {
+      is_complete += " AND " + field + " IS DISTINCT FROM '__debezium_unavailable_value'";
+    }
+    if (std::ranges::count(table.key, column.name) > 0) {
+      const std::string old = "e.`before`." + flink_name(column.name);
+      before += ", " + field_definition(column);
+      keys += ", " + value_name(column);
+      changes_key += " OR " + old + " <> " + field;
+      is_complete += " AND " + field + " IS NOT NULL";
+      field = "(CASE WHEN deletes THEN " + old + " ELSE " + field + " END)";
+    }
+    values += ", " + parsed_field(table, column, field) + " AS " + value_name(column);
   }
-  return columns;
+  const std::string events = table.name + "$events";
+  const std::string changes =
+      "SELECT deletes" + values + " FROM " + flink_name(events) +
+      " AS e CROSS JOIN UNNEST(CASE WHEN op = 'd' AND e.`before` IS NOT NULL THEN ARRAY[TRUE] "
+      "WHEN op IN ('c', 'r', 'u') AND " +
+      is_complete + " THEN CASE WHEN " + changes_key +
+      " THEN ARRAY[TRUE, FALSE] ELSE ARRAY[FALSE] END ELSE ARRAY[" +
+      kernel::flink_error("incomplete or unsupported change event", "IFNULL(op, '')", "BOOLEAN") +
+      "] END) AS u(deletes)";
+  return {create_table(events,
+                       ", op STRING, `before` ROW<" + before.substr(2) + ">, `after` ROW<" +
+                           after.substr(2) + ">",
+                       options),
+          "CREATE TEMPORARY VIEW " + flink_name(table.name) +
+              " AS SELECT * FROM (SELECT *, ROW_NUMBER() OVER (PARTITION BY " + keys.substr(2) +
+              " ORDER BY PROCTIME() DESC) AS age FROM (" + changes +
+              ")) WHERE age = 1 AND NOT deletes"};
 }
 
 // In Flink, a row that is exactly at the watermark is late, and a window closes a millisecond
@@ -209,7 +257,8 @@ Result<std::string> watermark_of(const kernel::Table& table, bool has_session) {
                        ", which must be a column minus a constant number of milliseconds");
   }
   const std::string time = flink_name(kernel::kFlinkRowtime);
-  return ", WATERMARK FOR " + time + " AS CASE WHEN " + time +
+  return ", " + time + " AS CAST(" + time_in_field(table, flink_name(table.event_time)) +
+         " AS TIMESTAMP(3)), WATERMARK FOR " + time + " AS CASE WHEN " + time +
          " <= TIMESTAMP '1970-01-01 00:00:00' THEN " +
          kernel::flink_error("an event time must be after the start of 1970", time,
                              "TIMESTAMP(3)") +
@@ -219,29 +268,35 @@ Result<std::string> watermark_of(const kernel::Table& table, bool has_session) {
          flink_interval(*table.delay + (has_session ? 2 : 1) * kernel::kFlinkTimeUnit) + " END";
 }
 
-// A column whose type Flink lacks is left out. A query that uses it has been refused.
-Result<std::string> source_of(const kernel::Table& table, const std::string& job,
-                              bool has_session) {
-  auto options = connector_of(table, job);
-  RETURN_IF_ERROR(options);
-  (*options)["format"] = table.is_changing ? "debezium-json" : "json";
-  std::string columns;
+// Returns the columns of a source that the translated queries need, and at least one.
+Result<std::vector<kernel::Column>> needed_columns(const kernel::Table& table,
+                                                   const std::string& queries) {
+  std::vector<kernel::Column> columns;
   for (const kernel::Column& column : table.columns) {
-    const std::string type = kernel::flink_type(column.type);
-    if (std::ranges::count(table.key, column.name) > 0 &&
-        (type.empty() || column.type == "TIMESTAMP")) {
+    const bool has_type = !kernel::flink_type(column.type).empty();
+    const bool is_key = std::ranges::count(table.key, column.name) > 0;
+    if (is_key && (!has_type || column.type == "DOUBLE")) {
       return unsupported("the type " + column.type + " in the PRIMARY KEY of table " + table.name);
     }
-    // Flink's format for Debezium reads a fraction as a DOUBLE before it becomes text.
-    if (table.is_changing && column.type.starts_with("DECIMAL") && !type.ends_with(",0)") &&
-        std::stoi(type.substr(type.find('(') + 1)) > std::numeric_limits<double>::digits10) {
-      return unsupported("a DECIMAL with more than 15 digits in the changing table " + table.name);
+    if (has_type && (is_key || column.name == table.event_time ||
+                     queries.find(value_name(column)) != std::string::npos)) {
+      columns.push_back(column);
     }
-    columns += type.empty() ? "" : source_columns(table, column);
   }
   if (columns.empty()) {
-    return unsupported("the types of table " + table.name);
+    columns.push_back({table.columns.front().name, "VARCHAR"});
   }
+  return columns;
+}
+
+Result<std::vector<std::string>> source_of(const kernel::Table& table, const std::string& job,
+                                           const std::string& queries, bool has_session) {
+  auto options = connector_of(table, job);
+  RETURN_IF_ERROR(options);
+  // Flink cannot tell a missing field from one whose name differs in case, which is not NULL.
+  options->insert({{"format", "json"}, {"json.fail-on-missing-field", "true"}});
+  const auto columns = needed_columns(table, queries);
+  RETURN_IF_ERROR(columns);
   const bool has_time = !table.event_time.empty() && !table.is_changing;
   const auto watermark =
       has_time ? watermark_of(table, has_session) : Result<std::string>(std::string());
@@ -259,9 +314,15 @@ Result<std::string> source_of(const kernel::Table& table, const std::string& job
           idle == "0" ? "1 ms" : (idle.empty() ? "5" : idle) + " s";
     }
   }
-  return create_table(table.name,
-                      columns + *watermark + (table.is_changing ? primary_key(table.key) : ""),
-                      *options);
+  if (table.is_changing) {
+    return changing_source(table, *columns, *options);
+  }
+  std::string definitions;
+  for (const kernel::Column& column : *columns) {
+    definitions += ", " + field_definition(column) + ", " + value_name(column) + " AS " +
+                   parsed_field(table, column, flink_name(column.name));
+  }
+  return std::vector{create_table(table.name, definitions + *watermark, *options)};
 }
 
 // Adds the key of the messages, in the form that our own sink writes. Returns its columns.
@@ -366,13 +427,11 @@ class Translation {
       return Status(Code::kInvalidArgument, "the script has no INSERT INTO, so there is no job");
     }
     for (const std::string& name : sources_) {
-      const auto source = source_of(*tables_.at(name), job_, all_.has_session);
+      const auto source = source_of(*tables_.at(name), job_, inserts_, all_.has_session);
       RETURN_IF_ERROR(source);
-      statements_.push_back(*source);
+      statements_.insert(statements_.end(), source->begin(), source->end());
     }
     RETURN_IF_ERROR(add_state_ttl());
-    // Debezium may repeat an event, which must replace its row instead of counting twice.
-    statements_.push_back(setting("table.exec.source.cdc-events-duplicate", "true"));
     statements_.push_back(setting("table.exec.sink.require-on-conflict", "false"));
     statements_.push_back("EXECUTE STATEMENT SET BEGIN\n" + inserts_ + "END");
     return statements_;
@@ -458,6 +517,10 @@ Result<std::vector<std::string>> translate(const std::vector<Script>& scripts,
     RETURN_IF_ERROR(statement.place.empty() ? status : kernel::error_at(statement.place, status));
   }
   return translation.finish();
+}
+
+std::string setting(const std::string& name, const std::string& value) {
+  return "SET " + flink_string(name) + " = " + flink_string(value);
 }
 
 }  // namespace quorate::stream::flink

@@ -18,4 +18,7 @@ namespace quorate::stream::flink {
 [[nodiscard]] Result<std::vector<std::string>> translate(const std::vector<Script>& scripts,
                                                          const std::string& job);
 
+// Returns the statement that changes a setting of Flink.
+[[nodiscard]] std::string setting(const std::string& name, const std::string& value);
+
 }  // namespace quorate::stream::flink
