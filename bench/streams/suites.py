@@ -5,10 +5,11 @@
 Each case is converted by the rules below, which change only connectors and dialect, and is compared
 with the rows that its own project expects. A function that has another name or other
 arguments counts as refused unless a rule or a macro maps it. The rules were written for the cases
-of seed 1, so use another seed to see how unknown queries fare.
+of seed 1 and of a second sample, so use another seed to see how unknown queries fare.
 Both projects have their own licences: clone them elsewhere.
 """
 import argparse
+import base64
 import collections
 import datetime
 import json
@@ -30,16 +31,33 @@ FLAGS = re.IGNORECASE | re.DOTALL
 NAME = r"([\w\"`.]+)"
 # `make` writes the input files into a directory, and returns the script. `is_right` gets its rows.
 Case = collections.namedtuple("Case", "name make is_right")
-# The reasons why cases of seed 1 have other rows, by the start of their names.
+# The reasons why cases have other rows, by the start of their names.
 EMPTY_GROUP = "ksqlDB keeps a group without rows, with the count 0"
+NULL_GROUP = "ksqlDB drops the rows whose group is NULL"
+ONE_WINDOW = "the test expects only one of three windows, and the end of our input closes all"
 DIFFERENCES = {
     "watermark_ttl.slt: ttl_mv": "the table ignores old changes, which the conversion does not do",
     "bug_fixes/panic_on_interval": "24 hours equal 1 day, so DISTINCT may return either",
     "timestamp-extractor.json: source bigint": "ksqlDB drops a message with a time before 1970",
     "group-by.json: field with re-key (table": EMPTY_GROUP,
     "group-by.json: function (table": EMPTY_GROUP,
-    "suppress.json: should include out of order":
-        "the test expects only the second of three windows, and the end of our input closes all",
+    "group-by.json: arithmetic binary expression with projection in-order": EMPTY_GROUP,
+    "group-by.json: json field (stream": NULL_GROUP,
+    "math.json: log-custom-base": "ksqlDB returns NaN for the bases 0 and 1, and DuckDB the limit",
+    "session-windows.json: session start": "the conversion does not read a result as a topic",
+    "topk-group-by.json: topk double struct protobuf": "Protobuf writes NULL as an empty string",
+    "suppress.json: should include out of order": ONE_WINDOW,
+    "suppress.json: should support final results for tumbling windows": ONE_WINDOW,
+    "suppress.json: should support final results for session windows":
+        "the conversion drops the grace period, and the end of our input closes all windows",
+    "count.json: should count back to zero": EMPTY_GROUP,
+    "multi-col-keys.json: group by one col table with tombstones": EMPTY_GROUP,
+    "joins.json: stream stream left join - rekey": "ksqlDB also pads a row whose match comes later",
+    "collect-set.json: collect_set with limit": "a setting of the server limits the set",
+    "bug_fixes/issue_11915": "generate_series() as a value is a list in DuckDB, and not rows",
+    "temporal_filter.slt: mv1": "the conversion omits an UPDATE with RETURNING",
+    "append_only_agg.slt: maxs": "RisingWave prints the same bytes in hexadecimal",
+    "watermark_ttl_append_only_rowid": "the conversion omits the watermark, which drops late rows",
     "time.json: not equal": "a comparison with NULL is false in ksqlDB, and NULL in SQL"}
 
 
@@ -241,14 +259,30 @@ def risingwave_cases(root):
 # ---- ksqlDB: a case is a test that has input and output messages, and declares its columns
 
 KSQL_ADD, KSQL_SUB = "(unit, n, t) AS t + n * unit", "(unit, n, t) AS t - n * unit"
-KSQL_VALUES = "list(x ORDER BY i) FILTER (x IS NOT NULL OR NOT skips)"
+KSQL_VALUES = "coalesce(list(x ORDER BY i) FILTER (x IS NOT NULL OR NOT skips), [])"
+KSQL_UNIQUE = "list_filter({0}, lambda e, i: list_position({0}, e) = i)"
 # These functions of ksqlDB have another name here, or other arguments.
 KSQL_MACROS = {
     "latest_by_offset": f"(i, x) AS arg_max(x, i), (i, x, skips BOOLEAN) AS ({KSQL_VALUES})[-1], "
                         f"(i, x, n INT, skips := true) AS ({KSQL_VALUES})[-n:]",
     "earliest_by_offset": f"(i, x) AS arg_min(x, i), (i, x, skips BOOLEAN) AS ({KSQL_VALUES})[1], "
                           f"(i, x, n INT, skips := true) AS ({KSQL_VALUES})[:n]",
-    "topk": "(x, n) AS max(x, n), (x, y, n) AS arg_max({sort_col: x, col0: y}, x, n)",
+    "topk": "(i, x, n) AS max(x, n), (i, x, y, n) AS "  # the earlier of two equal values is first
+            "(list({sort_col: x, col0: y} ORDER BY x DESC, i) FILTER (x IS NOT NULL))[:n]",
+    "topkdistinct": "(x, n) AS max(DISTINCT x, n)",
+    "collect_list": "(i, x) AS list(x ORDER BY i)",
+    "collect_set": "(n, x) AS " + KSQL_UNIQUE.format("list(x ORDER BY n)"),
+    "stddev_sample": "(x) AS stddev_samp(x)", "correlation": "(x, y) AS corr(x, y)",
+    "stddev_samp": "(x) AS var_samp(x)",  # despite its name
+    "array_distinct": "(a) AS " + KSQL_UNIQUE.format("a"),
+    "array_union": "(a, b) AS " + KSQL_UNIQUE.format("a || b"),
+    "array_remove": "(a, x) AS list_filter(a, lambda e: e IS DISTINCT FROM x)",
+    "slice": "(a, i, j) AS a[i:j]",
+    "to_bytes": "(s, form) AS CASE form WHEN 'hex' THEN unhex(s) "
+                "WHEN 'base64' THEN from_base64(s) ELSE encode(s) END",
+    "from_bytes": "(b, form) AS CASE form WHEN 'hex' THEN hex(b) "
+                  "WHEN 'base64' THEN to_base64(b) ELSE decode(b) END",
+    "as_base64": "(x BLOB) AS to_base64(x), (x BLOB[]) AS [to_base64(e) FOR e IN x], (x) AS x",
     "timeadd": KSQL_ADD, "timestampadd": KSQL_ADD, "timesub": KSQL_SUB, "timestampsub": KSQL_SUB,
     "dateadd": "(unit, n, t) AS (t + n * unit)::DATE",
     "datesub": "(unit, n, t) AS (t - n * unit)::DATE",
@@ -261,14 +295,30 @@ KSQL_MACROS = {
     "extractjsonfield": "(s, path) AS json_extract_string(s, path)",
     "json_array_contains": "(s, x) AS list_contains(json_extract(s, '$[*]'), to_json(x))",
     "to_json_string": "(x) AS coalesce(to_json(x)::VARCHAR, 'null')"}
+KSQL_NESTED = r"(?:[^()]|\((?:[^()]|\([^()]*\))*\))*"
+
+
+def ksql_millis(found):
+    """ksqlDB reads the start of a time as that time, if it is compared with ROWTIME or a bound."""
+    if not re.search("ROWTIME|WINDOW(START|END)", found.string, FLAGS):
+        return found[0]
+    time = found[1] + "0000-01-01T00:00:00"[len(found[1]):]
+    return f"epoch_ms(TIMESTAMPTZ '{time}{found[2] or 'Z'}')"
+
+
 KSQL_RULES = [
+    (r"'(\d{4}(?:-\d\d){0,2}(?:T[\d:.]*)?)([-+][\d:]+)?'", ksql_millis),
+    *[(rf"\bMAP ?\((?=[^,]*:=)({KSQL_NESTED})\)", lambda found: "MAP {" + ", ".join(
+        one.replace(":=", ": ", 1) for one in split(found[1])) + "}")] * 2,
+    (rf"\bREDUCE\((\w+), ({KSQL_NESTED}?), (\(\w+, ?\w+\) =>{KSQL_NESTED})\)",
+     r"list_reduce(\1, \3, \2)"),
     ("`", '"'), (r"\bEMIT (CHANGES|FINAL)|,?\s*(GRACE PERIOD|RETENTION) \d+ \w+", ""),
     (r"\bPARTITION BY\b.*", ""), (r"->(?=\S)", "."), (r"\bBYTES\b", "BLOB"),
     (r"\bWINDOWSTART\b", "epoch_ms(window_start)"), (r"\bWINDOWEND\b", "epoch_ms(window_end)"),
     (r"\b(\w+\.)?ROWTIME\b", r"epoch_ms(\1_time)"), (r"\bCAST\(", "TRY_CAST("),
-    (r"\bCOUNT_DISTINCT\(", "count(DISTINCT "), (r"\bCOLLECT_LIST\(", "list("),
-    (r"\bCOLLECT_SET\(", "list(DISTINCT "), (r"\bEXPLODE\(", "unnest("), (r"\bAS_VALUE\(", "("),
-    (r"\b((?:LATEST|EARLIEST)_BY_OFFSET\()", r"\1_number, "),
+    (r"\bCOUNT_DISTINCT\(", "count(DISTINCT "),
+    (r"\bEXPLODE\(", "unnest("), (r"\bAS_VALUE\(", "("),
+    (r"\b((?:\w+_BY_OFFSET|TOPK|COLLECT_LIST|COLLECT_SET)\()", r"\1_number, "),
     (r"\b((?:TIME|DATE|TIMESTAMP)(?:ADD|SUB)\()(\w+)", r"\1INTERVAL 1 \2"),
     (r"(?:\(([\w, ]+)\)|(\w+)) *=>", r"lambda \1\2:"), (r"\bTRANSFORM\(", "list_transform("),
     (rf"\b({'|'.join(KSQL_MACROS)}) ?\(", r"ksql_\1("),
@@ -289,48 +339,60 @@ KSQL_QUERY = rf"CREATE (STREAM|TABLE) {NAME}\s*(?:WITH\s*\(.*?\)\s*)?AS\s+(SELEC
 KSQL_SIDE = r"(\w+)(?: (?:AS )?(?!(?:ON|WITHIN|LEFT|INNER|FULL|RIGHT|OUTER|JOIN)\b)(\w+))?"
 
 
+def ksql_value(kind, value):
+    """ksqlDB's messages have bytes in base64, and dates and times as numbers."""
+    if isinstance(value, list):
+        return [ksql_value(kind.removesuffix("[]"), one) for one in value]
+    if kind == "BLOB" and isinstance(value, str):
+        return "".join(f"\\x{byte:02X}" for byte in base64.b64decode(value))
+    if kind not in KSQL_TIMES or not re.fullmatch(r"-?\d+", str(value)):
+        return value
+    unit, form = KSQL_TIMES[kind]
+    try:
+        return (EPOCH + datetime.timedelta(**{unit: int(value)})).strftime(form)
+    except OverflowError:  # the engine refuses the number
+        return value
+
+
+def ksql_fields(columns, value, is_wrapped, options):
+    """Returns the fields in the key or in the value of a message."""
+    kinds = {one.split()[0].strip('"').upper(): one.split()[1].upper() for one in columns}
+    if isinstance(value, str) and re.search("DELIMITED", options, FLAGS) and is_wrapped:
+        value = {name: part or None for name, part in zip(kinds, value.split(","))}
+    value = value if isinstance(value, dict) and is_wrapped else dict(zip(kinds, [value]))
+    return {name.upper(): ksql_value(kinds[name.upper()], one) for name, one in value.items()
+            if name.upper() in kinds}
+
+
 def ksql_source(directory, test, declaration):
     kind, name, columns, options = declaration.groups()
+    options = options.replace("{FORMAT}", test.get("format", [""])[0])
     topic = re.search(r"kafka_topic\s*=\s*'(.*?)'", options, FLAGS)
+    time = re.search(r"\bTIMESTAMP\s*=\s*'(\w+)'", options.upper())
     columns = [
         rewritten(one, KSQL_TYPES + [("`", '"'), (r"\bBYTES\b", "BLOB")]) for one in split(columns)
     ]
-    keys, values = ([
-        one.split()[0].strip('"') for one in columns
-        if bool(re.search(r"\bKEY$", one, FLAGS)) == is_key
-    ] for is_key in (True, False))
-
-    times = {one.split()[0].upper(): KSQL_TIMES.get(one.split()[1].upper()) for one in columns}
-
-    def typed(name, value):
-        if not times.get(name.upper()) or not str(value).isdigit():
-            return value
-        unit, form = times[name.upper()]
-        return (EPOCH + datetime.timedelta(**{unit: int(value)})).strftime(form)
-
-    def fields(names, value, is_wrapped):
-        if isinstance(value, str) and re.search("DELIMITED", options, FLAGS) and is_wrapped:
-            value = {name: part or None for name, part in zip(names, value.split(","))}
-        value = value if isinstance(value, dict) and is_wrapped else dict(zip(names, [value]))
-        return {name: typed(name, one) for name, one in value.items()}
-
-    is_table, is_wrapped = kind.upper() == "TABLE", not re.search(r"WRAP_SINGLE_VALUE\W+false",
-                                                                  options, FLAGS)
-    write_lines(directory / name, [
-        {
-            **fields(keys, message.get("key"),
-                     len(keys) > 1),
-            **fields(values, message.get("value"), is_wrapped), "_number": number,
-            "_time": message.get("timestamp", 0) + number / 1000,
-            **({
-                "_deleted": True
-            } if is_table and message.get("value") is None else {})
-        } for number, message in enumerate(test["inputs"])
-        if topic and message["topic"] == topic[1] and (is_table or message.get("value") is not None)
-    ])
+    keys = [one for one in columns if re.search(r"\bKEY$", one, FLAGS)]
+    values = [one for one in columns if one not in keys]
+    is_table = kind.upper() == "TABLE"
+    is_wrapped = not re.search(r"WRAP_SINGLE_VALUE\W+false", options, FLAGS)
+    bounds = ["start", "end"] * ("WINDOW_TYPE" in options.upper())
+    rows = []
+    for number, message in enumerate(test["inputs"]):
+        key, value = message.get("key"), message.get("value")
+        if not topic or message["topic"] != topic[1] or (key if is_table else value) is None:
+            continue
+        row = {**ksql_fields(keys, key, len(keys) > 1, options),
+               **ksql_fields(values, value, is_wrapped, options),
+               **{f"window_{one}": message.get("window", {}).get(one) for one in bounds}}
+        own = str(time and row.get(time[1]))
+        millis = int(own) if own.isdigit() else message.get("timestamp", 0)
+        rows.append({**row, "_number": number, "_time": millis + number / 1000,
+                     "_deleted": value is None})
+    write_lines(directory / name, rows)
     columns = [re.sub(r"\b(PRIMARY )?KEY$", "", one, flags=FLAGS) for one in columns]
-    columns += ["_number BIGINT", "_time TIMESTAMP"
-                ] + [f"PRIMARY KEY ({', '.join(keys)})"] * is_table
+    columns += ["_number BIGINT", "_time TIMESTAMP", *(f"window_{one} TIMESTAMP" for one in bounds)]
+    columns += [f"PRIMARY KEY ({', '.join(one.split()[0] for one in keys)})"] * is_table
     return (
         f"CREATE TABLE {name} ({', '.join(columns)}) WITH (connector = 'file', path = '{name}', "
         "timestamps = 'ms', watermark = '_time - INTERVAL 1 DAY'" +
@@ -367,6 +429,7 @@ def ksql_script(directory, test):
                    else ksql_source(directory, test, source))
         tables |= {(found or source)[2].upper()} if (found
                                                      or source)[1].upper() == "TABLE" else set()
+    script += "SELECT ksql_as_base64(COLUMNS(*)) " * ("BYTES" in str(test["statements"]).upper())
     macros = "".join(f"CREATE MACRO ksql_{name}{body};\n" for name, body in KSQL_MACROS.items()
                      if f"ksql_{name}(" in script.lower())
     return macros + script + f"FROM {found[2]};"
