@@ -40,6 +40,10 @@ constexpr size_t kPartBytes = 256 * 1024;
 // One asynchronous TLS write takes at most this many bytes from the queue, but at least one frame
 // or part.
 constexpr size_t kTlsWriteBytes = 256 * 1024;
+// The TLS handshake and the hello together get this multiple of the timeout. Each of their steps
+// waits in the event loop behind all ready clients. On an overloaded node, every attempt would time
+// out otherwise, although an established link works there.
+constexpr int kTlsTimeoutFactor = 10;
 
 }  // namespace
 
@@ -56,7 +60,7 @@ Link::~Link() = default;
 
 void Link::dial(const std::string& host, uint16_t port, NodeId peer) {
   peer_ = peer;
-  start_deadline();
+  start_deadline(setup_.timeout);
   // A name needs a thread and a DNS query; a numeric address needs neither.
   error_code not_numeric;
   const asio::ip::address address = asio::ip::make_address(host, not_numeric);
@@ -75,14 +79,13 @@ void Link::dial(const std::string& host, uint16_t port, NodeId peer) {
                           });
 }
 
-void Link::start_deadline() {
+void Link::start_deadline(Duration timeout) {
   setup_.loop.cancel(deadline_);
-  deadline_ =
-      setup_.loop.start(setup_.loop.clock().now() + setup_.timeout, [weak = weak_from_this()] {
-        if (const auto link = weak.lock(); link != nullptr) {
-          link->end(LinkEnd::kTimeout);
-        }
-      });
+  deadline_ = setup_.loop.start(setup_.loop.clock().now() + timeout, [weak = weak_from_this()] {
+    if (const auto link = weak.lock(); link != nullptr) {
+      link->end(LinkEnd::kTimeout);
+    }
+  });
 }
 
 void Link::connect(const Endpoints& endpoints) {
@@ -95,21 +98,18 @@ void Link::connect(const Endpoints& endpoints) {
         if (error) {
           self->end(LinkEnd::kBroken);
         } else if (self->state_ != State::kClosed) {
-          self->start_deadline();  // a distant peer needs the full timeout for TLS and the hello
           self->connected();
         }
       });
 }
 
-void Link::accept() {
-  start_deadline();
-  connected();
-}
+void Link::accept() { connected(); }
 
 void Link::connected() {
   if (state_ == State::kClosed) {
     return;
   }
+  start_deadline(setup_.timeout * (setup_.tls == nullptr ? 1 : kTlsTimeoutFactor));
   error_code ignored;
   socket_.set_option(asio::ip::tcp::no_delay(true), ignored);
   // Limit the unsent data in the kernel. Frames then wait in our own queue, where an urgent one can

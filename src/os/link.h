@@ -120,7 +120,7 @@ class Link final : public std::enable_shared_from_this<Link> {
   };
   using Endpoints = std::vector<boost::asio::ip::tcp::endpoint>;
 
-  void start_deadline();
+  void start_deadline(Duration timeout);
   void connect(const Endpoints& endpoints);
   void connected();
   void begin();

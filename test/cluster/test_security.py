@@ -121,7 +121,7 @@ def hello(sender):
     return text + crc32c(text)
 
 
-def calls(node, greeting, authority=None, certificate=None, timeout=2):
+def calls(node, greeting, authority=None, certificate=None, is_slow=False):
     """Returns what the node sends: more than its greeting, or all data until close or timeout."""
     link = socket.create_connection(("127.0.0.1", node.raft), 20)
     said = b""
@@ -133,8 +133,9 @@ def calls(node, greeting, authority=None, certificate=None, timeout=2):
             if certificate is not None:
                 context.load_cert_chain(f"{certificate}.pem", f"{certificate}.key")
             link = context.wrap_socket(link)
+        time.sleep(1.5 * is_slow)  # like an overloaded node
         link.sendall(greeting)
-        link.settimeout(timeout)
+        link.settimeout(20 if is_slow else 2)
         while len(said) <= len(greeting) and (piece := link.recv(4096)):
             said += piece
     except OSError:  # ssl.SSLError and TimeoutError among them
@@ -148,7 +149,7 @@ def check_who_may_call(node, ours, other):
     """Only a node may connect, and only under its own identity: the peer port checks no
     passwords."""
     greeting = hello(4)
-    said = calls(node, greeting, ours, ours / "node-4", timeout=20)
+    said = calls(node, greeting, ours, ours / "node-4", is_slow=True)
     assert len(said) > len(greeting), f"a node hears more than a greeting: {said!r}"
     rows = [
         ("in the clear", None, None),
