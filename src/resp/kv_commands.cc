@@ -213,6 +213,10 @@ void propose_keyed(std::unique_ptr<KeyedRun> keyed) {
           keyed->options.caller = keyed->place.client().caller();
           return propose_keyed(std::move(keyed));
         }
+        if (ran.ok() && !ran->first_revision.none() && ran->first_revision <= ran->revision) {
+          keyed->place.client().context().tracking.note_write(
+              keyed->place.connection->id(), {keyed->group, ran->first_revision, ran->revision});
+        }
         keyed->place.finish([&](Reply& reply) {
           if (!ran.ok()) {
             write_refusal(ran.status(), reply);
@@ -241,6 +245,7 @@ Taken send_as_run(Client& client, const KeyedCommand& command) {
                                                   .db = client.scope().db(),
                                                   .is_resp3 = client.connection().protocol() == 3},
                                           client.write_options());
+  keyed->run.level = client.context().active_level();
   // Use the canonical command name. The group only recognizes a retry under ONCE if its bytes are
   // the same, and the client may spell the name in another case.
   std::vector<std::string_view> words(command.arguments.begin(), command.arguments.end());
@@ -309,6 +314,14 @@ using SendBatch = void (kv::Api::*)(const Verb&, const kv::WriteOptions&, verb::
 template <class Verb>
 Taken send_batch(Client& client, const KeyedCommand& command, const Verb& batch,
                  SendBatch<Verb> send) {
+  // NOLOOP needs the revisions of the write, which only a Run reports. Under ONCE, the encoding
+  // must not depend on the connection, because a retry may come over another one.
+  const Tracker* const tracker = client.context().tracking.find(client.connection().id());
+  if (Route route; tracker != nullptr && tracker->options().is_noloop &&
+                   client.write_options().key.none() &&
+                   client.add_route(command.row, command.arguments, route)) {
+    return send_as_run(client, command);
+  }
   const std::optional<Ticket> ticket = begin_keyed_write(client, command);
   if (!ticket.has_value()) {
     return Taken::kLater;

@@ -25,6 +25,20 @@ def test_expired_fields_are_removed_with_notifications(nodes):
 
 
 @pytest.mark.parametrize("number", [1, 2, 3])
+def test_noloop_hides_own_kv_commands(nodes, number):
+    client, other = Connection(nodes[number].resp), Connection(nodes[1].resp)
+    with client.socket, other.socket:
+        client.ask("HELLO 3")
+        assert client.ask(f"CLIENT TRACKING ON BCAST PREFIX {number} NOLOOP") == "+OK"
+        for command in ("PUT @ 1", "INCR @ 1", "TXN THEN 3 SET @ 1", "DEL @"):
+            assert "invalidate" not in str(client.ask("KV." + command.replace("@", f"{number}own")))
+        for command in ("MPUT 1 @ 1", "MTOUCH 600000 @", "MDEL @"):
+            assert client.ask("KV." + command.replace("@", f"{number}own")) == 1
+        other.ask(f"KV.PUT {number}other 1")
+        assert parsed(client.receive()) == [b"invalidate", [b"%dother" % number]]
+
+
+@pytest.mark.parametrize("number", [1, 2, 3])
 def test_noloop_hides_own_writes_but_not_the_expiry_of_a_field(nodes, number):
     client, key = Connection(nodes[number].resp), f"tracked{number}"
     with client.socket:
