@@ -99,7 +99,9 @@ void BlockedPop::on_answer(const Status& status, const kv::Ran& ran) {
       (ran.replies.starts_with("-WRONGTYPE") || ran.replies.starts_with("-NOGROUP"));
   if (key_was_replaced && awaited_type_ == redis::Type::kStream && command_.may_change()) {
     state_ = State::kWaiting;
-    return unblock("NOGROUP the consumer group this client was blocked on no longer exists");
+    return unblock(ran.replies.starts_with("-WRONGTYPE")
+                       ? redis::kWrongType
+                       : "NOGROUP the consumer group this client was blocked on no longer exists");
   }
   // As in Redis, the client keeps waiting if its key has been replaced by another type. Report the
   // error instead if the command has several keys, since that key would make every retry fail. Do

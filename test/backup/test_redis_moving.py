@@ -463,7 +463,10 @@ def test_whatever_random_commands_leave_is_restored(ours, directory, tmp_path, r
     with Cluster(directory, count=1) as target:
         other = target.start().nodes[1].resp
         for number in range(rounds(60)):
-            send(port, "FLUSHALL", "XADD odd 5-1 f v", "XDEL odd 5-1", "XSETID odd 1-0")
+            # This stream has a pending entry above its last id.
+            send(port, "FLUSHALL", "XADD odd 5-1 f v", "XGROUP CREATE odd g 0",
+                 "XREADGROUP GROUP g c STREAMS odd >", "XTRIM odd MAXLEN 0", "XSETID odd 1-0",
+                 "XADD odd 2-0 f v")
             chance = random.Random(seed + number)
             run_all(port, random_commands(chance, 500) + random_commands(chance, 300, *streams))
             expected = everything(lasting(port))

@@ -194,8 +194,8 @@ STEPS = {
     ],
     "bits": [
         "SET key bits", "APPEND key ( bits | run )", "SETBIT key offset bit", "GETBIT key offset",
-        "BITCOUNT key [ index index [ BIT | BYTE ] ]",
-        "BITPOS key bit [ index [ index [ BIT | BYTE ] ] ]",
+        "! BITCOUNT key [ index index [ BIT | BYTE ] ]",
+        "! BITPOS key bit [ index [ index [ BIT | BYTE ] ] ]",
         "BITOP ( AND | OR | XOR | NOT ) key key ...", "BITFIELD_RO key [ GET width place ] ...",
         *["( BITFIELD | BITFIELD | BITFIELD_RO ) key ( GET width place | OVERFLOW ( WRAP | SAT | "
           "FAIL ) | ( SET | INCRBY ) width place operand ) ..."] * 2, "GET key", *MIXED[2:],

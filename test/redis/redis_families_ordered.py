@@ -8,7 +8,7 @@ NUMBERS = {
     "index": [*range(-7, 8), 0, -1, 40, -40, 2**63 - 1, -2**63],
     "count": [0, 1, 1, 2, 3, 5, 100, -1],
     "timeout": [0, "0.001", "1.5", "1e2", "-0.0001"],
-    "bad_timeout": [-1, "-0.5", "x", "inf", "nan", " 1", "1e30"],
+    "bad_timeout": [-1, "-0.5", "x", "-inf", "nan", " 1", "-1e30"],
 }
 
 
@@ -254,13 +254,22 @@ def timeless(reply):
     """Masks timestamps, idle times and radix tree sizes, which differ between the servers."""
     if not isinstance(reply, list):
         return "time" if isinstance(reply, int) and 10**12 < reply < 10**13 else reply
-    hidden = (b"idle", b"radix-tree-keys", b"radix-tree-nodes")
+    hidden = (b"idle", b"inactive", b"radix-tree-keys", b"radix-tree-nodes")
     return [None if before in hidden else timeless(each)
             for before, each in zip([None, *reply], reply)]
 
 
+def without_fields_of_7_4(reply):
+    """Drops the fields that Redis 7.0 lacks or miscounts. redis_families_7_4.py compares them."""
+    if not isinstance(reply, list):
+        return reply
+    names = (b"inactive", b"active-time", b"entries-read", b"lag")
+    return [without_fields_of_7_4(each) for before, each in zip([None, *reply], reply)
+            if before not in names and each not in names]
+
+
 def same_info(ours, theirs):
-    return timeless(ours) == timeless(theirs)
+    return timeless(without_fields_of_7_4(ours)) == timeless(without_fields_of_7_4(theirs))
 
 
 def same_pending(ours, theirs):
@@ -269,6 +278,8 @@ def same_pending(ours, theirs):
     return without_idle_times(ours[0]) == without_idle_times(theirs[0])
 
 
+# Unlike Redis 7.0, we create a consumer even if its command finds no entry.
+WITH_CONSUMER = "XGROUP CREATECONSUMER key group consumer ; "
 # An entry is idle for less than an hour, unless XCLAIM has made it older.
 STREAMS = ({
     **NUMBERS, "key": ["k1", "k2", "s1"], "other": ["k1", "k2", "s1"], "id": entry_id,
@@ -287,24 +298,27 @@ STREAMS = ({
     "XADD 'late * 'f 'v ; XADD 'late * 'f 'v",
     "XTRIM key ( MAXLEN [ equals ] length | MINID id ) [ LIMIT count | MINID id ]",
     "XDEL key id ...",
-    "XSETID key id [ ENTRIESADDED length ] [ MAXDELETEDID id ]",
     "XLEN key",
     "( XRANGE | XREVRANGE ) key ( bound bound | bound bound | edge edge ) [ COUNT count ]",
-    "XREAD [ COUNT count ] STREAMS ( key ( id | $ | > ) | key key id id )",
+    "! XREAD [ COUNT count ] STREAMS ( key ( id | $ | > ) | key key id id )",
     "XADD 'waited 1-* 'f 'v ; XREAD BLOCK 0 COUNT 2 STREAMS other 'waited $ 0",
     "! XREAD BLOCK ( -1 | 1.5 ) STREAMS key id",
     *["XGROUP CREATE key group ( id | 0 | $ ) [ MKSTREAM ] [ ENTRIESREAD count ]"] * 2,
     "XGROUP SETID key group ( id | $ | - ) [ ENTRIESREAD count ]",
     "XGROUP ( CREATECONSUMER key group consumer | DELCONSUMER key group consumer | "
     "DESTROY key 'gg )",
-    *["XREADGROUP GROUP group consumer [ COUNT count ] STREAMS key ( > | > | id | 0 )"] * 3,
-    "XREADGROUP GROUP group consumer [ NOACK ] STREAMS key key ( > | id | $ ) >",
+    *[WITH_CONSUMER +
+      "XREADGROUP GROUP =group =consumer [ COUNT count ] STREAMS =key ( > | > | id | 0 )"] * 3,
+    WITH_CONSUMER + "XGROUP CREATECONSUMER other =group =consumer ; "
+    "XREADGROUP GROUP =group =consumer [ NOACK ] STREAMS =key =other ( > | id | $ ) >",
     "XACK key group id ...",
     "XPENDING key group",
     ("! XPENDING key group [ IDLE idle ] bound bound count [ consumer ]", same_pending),
-    "! XCLAIM key group consumer idle id ... [ ( FORCE | JUSTID | IDLE 7200000 | TIME 1 | "
+    WITH_CONSUMER +
+    "XCLAIM =key =group =consumer idle id ... [ ( FORCE | JUSTID | IDLE 7200000 | TIME 1 | "
     "RETRYCOUNT count | LASTID id | TIME 'x | IDLE ) ... JUSTID ] [ FORCE ]",
-    "! XAUTOCLAIM key group consumer ( idle | 'x ) bound [ COUNT count ] [ JUSTID ]",
+    WITH_CONSUMER +
+    "XAUTOCLAIM =key =group =consumer ( idle | 'x ) bound [ COUNT count ] [ JUSTID ]",
     ("XINFO STREAM key [ FULL [ COUNT count ] ]", same_info),
     ("XINFO ( GROUPS key | CONSUMERS key group )", same_info),
 ])
@@ -321,7 +335,7 @@ LONG_STREAMS = ({
     "! XDEL key ids",
     "! XRANGE key ( id | - ) ( id | + ) [ COUNT count ]",
     "! XREVRANGE key ( id | + ) ( id | - ) [ COUNT count ]",
-    "! XGROUP CREATE key 'g 0",
+    "XGROUP CREATE key 'g 0 ; XGROUP CREATECONSUMER =key 'g 'c ; XGROUP CREATECONSUMER =key 'g 'd",
     "! XREADGROUP GROUP 'g 'c COUNT length STREAMS key ( > | id )",
     "! XCLAIM key 'g 'd 0 ids [ FORCE ] [ JUSTID ]",
     ("! XINFO STREAM key", same_info),

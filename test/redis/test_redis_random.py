@@ -10,8 +10,10 @@ import sys
 import pytest
 
 from cluster import Cluster
+from redis_families_7_4 import FAMILIES as CHANGED
 from redis_families_newer import FAMILIES as NEWER
 from redis_random import ONE_GROUP, Comparison, load_families, real_redis
+from redis_servers import redis_7_4
 
 
 @pytest.fixture(scope="module")
@@ -27,6 +29,14 @@ def test_random_commands_agree_with_redis(ports, family, rounds):
     """CI runs one round of each family, which is about a thousand commands."""
     names = None if family == "all" else [family]
     Comparison(ports, random.getrandbits(32), names).run(rounds(50_000))
+
+
+@pytest.mark.soak
+@pytest.mark.skipif(not shutil.which("micromamba"), reason="it is needed to fetch Redis 7.4")
+@pytest.mark.parametrize("family", CHANGED)
+def test_the_commands_that_have_changed_agree_with_redis_7_4(ports, family, tmp_path):
+    with real_redis(tmp_path, redis_7_4()) as port:
+        Comparison((ports[0], port), random.getrandbits(32), [family]).run(50_000)
 
 
 @pytest.mark.soak

@@ -207,6 +207,7 @@ class CollectionReader {
         // XDEL would change the stream's max-deleted-entry-id.
         if (length_ > 0) {
           groups_.push_back({"XDEL", key_, next.mapped()});
+          deleted_stand_in_ = next.mapped();
         }
       }
     }
@@ -236,15 +237,19 @@ class CollectionReader {
     // Redis before version 7 does not report these two fields, so they may be null.
     const ReplyTree& added = stream_.field("entries-added");
     const ReplyTree& deleted = stream_.field("max-deleted-entry-id");
-    // The source's last id may be below its max-deleted-entry-id. A single XSETID refuses that
-    // combination, so the last id is then lowered by a second one.
+    // XSETID refuses a last id below the maximum deleted id, so that id is lowered. The XDEL of a
+    // placeholder may have raised it, and Redis 7.0 allows such a stream.
     const std::string& last = stream_.field("last-generated-id").text;
-    const bool is_below =
-        !deleted.is_null() && kv::parse_entry_id(last) < kv::parse_entry_id(deleted.text);
-    RETURN_IF_ERROR(emit({"XSETID", key_, is_below ? deleted.text : last, "ENTRIESADDED",
-                          added.is_null() ? std::to_string(length_) : added.text, "MAXDELETEDID",
-                          deleted.is_null() ? "0-0" : deleted.text}));
-    return is_below ? emit({"XSETID", key_, last}) : Status::success();
+    const auto is_above_last = [&last](const std::string& id) {
+      return kv::parse_entry_id(last) < kv::parse_entry_id(id);
+    };
+    if (is_above_last(deleted_stand_in_)) {
+      RETURN_IF_ERROR(emit({"XSETID", key_, deleted_stand_in_, "MAXDELETEDID", last}));
+    }
+    const std::string deleted_id = deleted.is_null() ? "0-0" : deleted.text;
+    return emit({"XSETID", key_, last, "ENTRIESADDED",
+                 added.is_null() ? std::to_string(length_) : added.text, "MAXDELETEDID",
+                 is_above_last(deleted_id) ? last : deleted_id});
   }
 
   Peer& source_;
@@ -253,6 +258,7 @@ class CollectionReader {
   KeySink& sink_;
   // The remaining members are only used for a stream. stream_ is the reply of XINFO STREAM FULL.
   ReplyTree stream_;
+  std::string deleted_stand_in_ = "0-0";  // the id of the last placeholder that XDEL removes
   // The commands that rebuild the consumer groups. They are sent after the entries.
   std::vector<Strings> groups_;
   // The ids of the pending entries that the copy has not reached yet.

@@ -274,10 +274,13 @@ std::string_view command_error(const Job& job) {
                ? kNotAllowed
                : "ERR Unknown Redis command called from script";
   }
-  if ((command->flags & kNoScript) != 0) {
+  // From format level 1 on, a blocking command times out at once, as it does in a transaction.
+  const bool times_out =
+      (command->flags & kBlocking) != 0 && job.call.session.level >= kLevel1.number();
+  if (!times_out && (command->flags & kNoScript) != 0) {
     return kNotAllowed;
   }
-  if (command->name.starts_with("xread") && asks_to_block(job.words)) {
+  if (!times_out && command->name.starts_with("xread") && asks_to_block(job.words)) {
     return command->name == "xread"
                ? "ERR xread command is not allowed with BLOCK option from scripts"
                : "ERR xreadgroup command is not allowed with BLOCK option from scripts";

@@ -3,6 +3,7 @@
 // prevent one script from changing them for the next.
 #include <algorithm>
 #include <cmath>
+#include <ctime>
 
 #include "redis/lua/job.h"
 
@@ -243,6 +244,13 @@ int seed_numbers(lua_State* lua) {
   return 0;
 }
 
+// os.clock(). Only the leader runs a script, so the result need not be deterministic.
+int push_processor_seconds(lua_State* lua) {
+  Sandbox::of(lua).work(8);
+  lua_pushnumber(lua, static_cast<double>(std::clock()) / CLOCKS_PER_SEC);
+  return 1;
+}
+
 // ---- the list of what a script sees -------------------------------------------------------------
 
 void push_library(lua_State* lua, lua_CFunction open) {
@@ -266,6 +274,12 @@ void add_base(lua_State* lua) {
   guard<guard_change>(lua, "rawset");
   guard<guard_change>(lua, "setmetatable");
   guard<guard_unpack>(lua, "unpack");
+  guard<unwrap>(lua, "next");
+  // pairs() returns its upvalue as the iterator. It must not return the table behind a proxy.
+  lua_getfield(lua, -1, "pairs");
+  lua_getfield(lua, -2, "next");
+  lua_setupvalue(lua, -2, 1);
+  lua_pop(lua, 1);
 }
 
 void publish(lua_State* lua, const char* name) {
@@ -306,6 +320,9 @@ void add_libraries(lua_State* lua) {
   push_library(lua, luaopen_bit);
   guard<guard_tohex>(lua, "tohex");
   publish(lua, "bit");
+  lua_newtable(lua);
+  add_functions(lua, {{"clock", push_processor_seconds}});
+  publish(lua, "os");
   for (const auto& [name, add] :
        {std::pair{"cjson", &add_json}, {"cmsgpack", add_message_pack}, {"struct", add_struct}}) {
     lua_newtable(lua);

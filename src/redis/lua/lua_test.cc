@@ -79,7 +79,8 @@ TEST(lua, commands_return_values_or_raise_errors) {
          {"redis.call('echo')", "-Wrong number of args"},
          {"redis.call('echo', {})", "-must be strings or integers"},
          {"redis.call('eval', 'return 1', 0)", "-not allowed from script"},
-         {"redis.call('xread', 'block', 0, 'streams', 'a', '$')", "-not allowed with BLOCK"},
+         {"return type(redis.call('xread', 'block', 0, 'streams', 'none', '$'))", "boolean"},
+         {"return type(redis.call('blpop', 'none', 0))", "boolean"},
          {"return redis.call('xread', 'streams', 'block', '$')", "_"},
          {"redis.call('multi')", "-not allowed from script"},
          {"redis.call('_set', 'pops', 'once')", "-Unknown Redis command"},
@@ -126,15 +127,18 @@ TEST(lua, binary_formats_are_those_of_cmsgpack_and_struct) {
 
 TEST(sandbox, nothing_leads_outside) {
   Rig rig;
-  for (const char* name : {"package", "require", "os", "io", "debug", "load", "loadfile", "dofile",
+  for (const char* name : {"package", "require", "io", "debug", "load", "loadfile", "dofile",
                            "print", "module", "newproxy", "setfenv", "getfenv"}) {
     check(rig, {{std::string("return ") + name, "-nonexistent global variable"}});
   }
   check(rig, {{"return {type(string.dump), type(('').dump)}", "*2 nil nil"},
+              {"return {type(os.clock()), type(os.execute)}", "*2 number nil"},
+              {"for name in pairs(os) do return name end", "clock"},
+              {"select(2, pairs(os)).clock = 1", "-readonly table"},
               {"return select(2, loadstring('\\27Lua', '=x'))",
                "x:1: unexpected symbol near 'char(27)'"},
               {"\x1bLua", "-unexpected symbol"},
-              {"return loadstring('return os')()", "-nonexistent global variable"},
+              {"return loadstring('return io')()", "-nonexistent global variable"},
               {"return coroutine.wrap(function() return loadstring('return io')() end)()",
                "-nonexistent global variable"}});
 }

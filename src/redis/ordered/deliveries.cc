@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // The commands that deliver stream entries or manage pending entries. A command that finds nothing
-// changes nothing, so that idle consumers do not write to the log.
+// at most updates the time of its consumer, so that idle consumers rarely write to the log.
 #include <algorithm>
 #include <string>
 #include <vector>
@@ -59,9 +59,11 @@ Reading::Reading(Call& call) : call_(call) {
   }
   const size_t left = call.size() - at - 1;
   Call::require(left > 0, kSyntaxError);
-  Call::require(
-      left % 2 == 0,
-      "ERR Unbalanced XREAD list of streams: for each stream key an ID or '$' must be specified.");
+  if (left % 2 != 0) {
+    Call::fail("ERR Unbalanced " + (is_redis_7_4(call) ? in_quotes(call.command.name) : "XREAD") +
+               " list of streams: for each stream key an ID or '" +
+               (is_redis_7_4(call) && has_group_ ? '>' : '$') + "' must be specified.");
+  }
   Call::require(!has_group_ || group_.has_value(), "ERR Missing GROUP option for XREADGROUP");
   keys_ = call.arguments.subspan(at + 1, left / 2);
   for (size_t index = 0; index < keys_.size(); ++index) {
@@ -154,6 +156,8 @@ bool Reading::serve(std::string_view key, EntryId after) const {
 bool Reading::serve_group(Stream& stream, EntryId after) const {
   Group group(stream, *group_);
   if (after == kGreatestId && stream.id_at(End::kLast) <= group.last_id) {
+    group.note_empty_poll(consumer_);
+    stream.save_changes();
     return false;
   }
   write_key(stream.key());
@@ -174,13 +178,13 @@ void Reading::write_key(std::string_view key) const {
 }
 
 void Reading::deliver_new(const Stream& stream, Group& group) const {
-  group.see(consumer_);
+  group.see(consumer_, needs_acknowledgements_);
   const Pending pending{std::string(consumer_), call_.now().millis()};
   const Reply::Mark mark = call_.reply.mark();
   uint64_t count = 0;
   stream.for_each(group.last_id.next(), kGreatestId, End::kFirst, [&](const Entry& entry) {
     stream.write_entry(entry);
-    group.advance(entry.id);
+    group.advance(entry.id, count == 0);
     if (needs_acknowledgements_) {
       group.assign(entry.id, pending);
     }
@@ -193,7 +197,9 @@ void Reading::deliver_new(const Stream& stream, Group& group) const {
 void Reading::deliver_again(const Stream& stream, const Group& group, EntryId after) const {
   Rows::Cursor at = group.pending_of(consumer_).at_or_after(after.next().row());
   if (at.valid() || !group.consumers.find(consumer_).has_value()) {
-    group.see(consumer_);
+    group.see(consumer_, false);
+  } else {
+    group.note_empty_poll(consumer_);
   }
   const Reply::Mark mark = call_.reply.mark();
   uint64_t count = 0;
@@ -256,6 +262,7 @@ struct Claim {
 
   size_t read_option(size_t at, EntryId& last_id);
   void claim_entry(EntryId id);
+  void save();
   void write(const std::vector<EntryId>& ids, bool with_fields) const;
 };
 
@@ -295,12 +302,19 @@ void Claim::claim_entry(EntryId id) {
     return;
   }
   if (claimed.empty()) {
-    group.see(call[3]);
+    group.see(call[3], true);
   }
   const uint64_t counted = old.value_or(Pending()).deliveries + (only_ids ? 0 : 1);
   group.assign(id, {std::string(call[3]), delivered_millis,
                     deliveries < 0 ? counted : static_cast<uint64_t>(deliveries)});
   claimed.push_back(id);
+}
+
+void Claim::save() {
+  if (claimed.empty()) {
+    group.note_empty_poll(call[3]);
+  }
+  stream.save_changes();
 }
 
 void Claim::write(const std::vector<EntryId>& ids, bool with_fields) const {
@@ -401,7 +415,7 @@ void xclaim(Call& call) {
   for (size_t at = 5; at < options_at; ++at) {
     claim.claim_entry(id_of(call[at]));
   }
-  claim.stream.save_changes();
+  claim.save();
   claim.write(claim.claimed, !claim.only_ids);
 }
 
@@ -430,7 +444,7 @@ void xautoclaim(Call& call) {
        ++visits, at.next()) {
     claim.claim_entry(EntryId::of_row(at.name()));
   }
-  claim.stream.save_changes();
+  claim.save();
   call.reply.array(3);
   call.reply.bulk((at.valid() ? EntryId::of_row(at.name()) : kLeastId).text());
   claim.write(claim.claimed, !only_ids);

@@ -206,6 +206,9 @@ void lpos(Call& call) {
   for (size_t at = 3; at < call.size(); at += 2) {
     if (call.is(at, "rank")) {
       rank = call.integer(at + 1);
+      Call::require(rank != INT64_MIN || !is_redis_7_4(call),
+                    "ERR value is out of range, value must between -9223372036854775807 and "
+                    "9223372036854775807");
       Call::require(rank != 0,
                     "ERR RANK can't be zero: use 1 to start from the first match, 2 from the "
                     "second ... or use negative to start from the end of the list");

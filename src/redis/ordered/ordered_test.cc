@@ -236,8 +236,54 @@ TEST(Ordered, ids_and_idle_times_follow_the_stamp) {
   EXPECT_EQ(rig("xpending s g - + 9"), "*1 *4 1000-0 c :250 :1");
   EXPECT_EQ(rig("xclaim s g d 251 1000-0 justid"), "*0");
   EXPECT_EQ(rig("xautoclaim s g d 250 - justid"), "*3 0-0 *1 1000-0 *0");
-  EXPECT_EQ(rig("xinfo consumers s g"),
-            "*2 *6 name c pending :0 idle :250 *6 name d pending :1 idle :0");
+  EXPECT_EQ(
+      rig("xinfo consumers s g"),
+      "*2 *8 name c pending :0 idle :250 inactive :250 *8 name d pending :1 idle :0 inactive :0");
+}
+
+TEST(Ordered, an_empty_poll_resets_the_idle_time_without_changing_the_key) {
+  for (const char* const poll :
+       {"xreadgroup group g c block 0 streams s >", "xreadgroup group g c streams s 0",
+        "xautoclaim s g c 0 -", "xclaim s g c 0 1"}) {
+    Rig rig;
+    rig("xgroup create s g $ mkstream");
+    rig(poll);
+    const std::string key = rig("kv.get s novalue");
+    rig.now = rig.now + Duration::seconds(1);
+    EXPECT_EQ(rig("xinfo consumers s g"), "*1 *8 name c pending :0 idle :1000 inactive :-1");
+    rig(poll);
+    EXPECT_EQ(rig("xinfo consumers s g"), "*1 *8 name c pending :0 idle :0 inactive :-1") << poll;
+    EXPECT_EQ(rig("kv.get s novalue"), key) << poll;
+  }
+}
+
+TEST(Ordered, a_consumer_of_level_0_was_last_active_when_it_was_seen) {
+  Rig rig;
+  rig.level = 0;
+  rig("xgroup create s g $ mkstream");
+  rig("xgroup createconsumer s g c");
+  rig.now = rig.now + Duration::seconds(2);
+  rig("xreadgroup group g c streams s >");
+  EXPECT_EQ(rig("xinfo consumers s g"), "*1 *6 name c pending :0 idle :2000");
+  rig.level = 1;
+  rig("xreadgroup group g c streams s >");
+  EXPECT_EQ(rig("xinfo consumers s g"), "*1 *8 name c pending :0 idle :0 inactive :2000");
+}
+
+TEST(Ordered, from_level_1_on_trimmed_entries_do_not_count_as_lag) {
+  for (const bool is_old : {true, false}) {
+    Rig rig;
+    rig.level = is_old ? 0 : 1;
+    rig("xgroup create s g 0 mkstream entriesread 0");
+    for (int count = 0; count < 5; ++count) {
+      rig("xadd s maxlen 2 1-* f v");
+    }
+    EXPECT_TRUE(rig("xinfo groups s").ends_with(is_old ? "lag :5" : "lag :2"));
+    rig("xreadgroup group g c streams s >");
+    EXPECT_TRUE(rig("xinfo groups s").ends_with(is_old ? "read :2 lag :3" : "read :5 lag :0"));
+    rig("xdel s 1-4");
+    EXPECT_EQ(rig("xsetid s 1-3") == "+OK", is_old);
+  }
 }
 
 TEST(Ordered, a_rough_trim_is_exact_up_to_its_limit) {

@@ -44,7 +44,9 @@ int64_t timeout_in_seconds(const Call& call, size_t at) {
   Call::require(seconds.has_value(), "ERR timeout is not a float or out of range");
   const Score millis = *seconds * Score::of(1000);
   const std::optional<int64_t> whole = millis.whole();
-  // Redis rounds up, and reports an overflow as a negative timeout.
+  Call::require(whole.has_value() || millis < Score::of(0) || !is_redis_7_4(call),
+                "ERR timeout is out of range");
+  // Redis rounds up. Version 7.0 reports an overflow as a negative timeout.
   return checked_timeout(whole.has_value() ? *whole + (Score::of(*whole) < millis ? 1 : 0) : -1);
 }
 

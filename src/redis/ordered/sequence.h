@@ -11,6 +11,11 @@
 
 namespace quorate::redis::ordered {
 
+// Below format level 1, commands keep the effects and replies of Redis 7.0.
+[[nodiscard]] inline bool is_redis_7_4(const Call& call) {
+  return call.session.level >= kLevel1.number();
+}
+
 enum class End : uint8_t { kFirst, kLast };
 
 // A range of `count` elements that begins `skip` elements from one end.

@@ -372,12 +372,42 @@ void Group::destroy() {
   stream_.groups.erase(name_);
 }
 
-void Group::see(std::string_view consumer) const {
+ConsumerTimes Group::times_of(std::string_view consumer) const {
+  const std::optional<std::string_view> value = consumers.find(consumer);
+  return value.has_value() ? ConsumerTimes::of_row(*value) : ConsumerTimes();
+}
+
+void Group::see(std::string_view consumer, bool is_active) const {
   require_short(consumer);
+  const int64_t now = stream_.call().now().millis();
   std::string value;
-  Writer(value).varint(static_cast<uint64_t>(stream_.call().now().millis()));
+  Writer writer(value);
+  writer.varint(static_cast<uint64_t>(now));
+  if (is_redis_7_4(stream_.call())) {
+    writer.varint(static_cast<uint64_t>((is_active ? now : times_of(consumer).active_millis) + 1));
+  }
   if (consumers.put(consumer, value)) {
     stream_.call().notify(Event::kStream, "xgroup-createconsumer", stream_.key());
+  }
+}
+
+void Group::note_empty_poll(std::string_view consumer) const {
+  constexpr int64_t kIntervalMillis = 1'000;
+  const Call& call = stream_.call();
+  if (!is_redis_7_4(call)) {
+    return;
+  }
+  if (const int64_t seen = times_of(consumer).seen_millis;
+      seen != ConsumerTimes::kNever && call.now().millis() - seen < kIntervalMillis) {
+    return;
+  }
+  const bool was_saved = stream_.saved_revision_ == call.session.view.revision();
+  const uint64_t bytes_before = stream_.bytes();
+  see(consumer, false);
+  // If the head stays the same, save_changes() must not rewrite the key. That would wake all
+  // blocked consumers, whose retries are polls too.
+  if (was_saved && stream_.bytes() == bytes_before) {
+    stream_.saved_revision_ = call.session.view.revision();
   }
 }
 
@@ -416,8 +446,14 @@ bool Group::acknowledge(EntryId id) const {
   return old.has_value();
 }
 
-void Group::advance(EntryId id) {
-  if (read != Stream::kUnknown && !stream_.has_holes_from(id)) {
+void Group::advance(EntryId id, bool is_first) {
+  // Redis 7.0 overlooks the entries that were removed between `last_id` and `id`.
+  const auto may_skip_entries = [&] {
+    return is_redis_7_4(stream_.call()) ? (is_first && last_id < stream_.id_at(End::kFirst)) ||
+                                              stream_.has_holes_from(last_id)
+                                        : stream_.has_holes_from(id);
+  };
+  if (read != Stream::kUnknown && !may_skip_entries()) {
     ++read;
   } else if (stream_.added > 0) {
     read = stream_.added_until(id);
@@ -440,14 +476,21 @@ Rows Group::pending_of(std::string_view consumer) const {
 }
 
 std::optional<uint64_t> Group::lag() const {
+  if (is_redis_7_4(stream_.call()) &&
+      (stream_.count == 0 ||
+       std::max(last_id, stream_.greatest_deleted_id) < stream_.id_at(End::kFirst))) {
+    return stream_.count;
+  }
   const bool is_counted =
       stream_.added > 0 && read != Stream::kUnknown && !stream_.has_holes_from(last_id);
   const uint64_t done = is_counted ? read : stream_.added_until(last_id);
   return done == Stream::kUnknown ? std::nullopt : std::optional(stream_.added - done);
 }
 
-int64_t Group::seen_millis(std::string_view value) {
-  return static_cast<int64_t>(Reader(value).varint());
+ConsumerTimes ConsumerTimes::of_row(std::string_view value) {
+  Reader reader(value);
+  const auto seen = static_cast<int64_t>(reader.varint());
+  return {seen, reader.left() > 0 ? static_cast<int64_t>(reader.varint() - 1) : seen};
 }
 
 std::string in_quotes(std::string_view name) {

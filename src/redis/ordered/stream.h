@@ -5,7 +5,8 @@
 //   head's fields               last id, greatest deleted id, entries ever added varint, last block
 //   `e` id of its last entry -> block
 //   `g` group                -> last delivered id, entries read + 1 varint (0: unknown)
-//   `c` group', consumer     -> time when it was seen varint
+//   `c` group', consumer     -> time when it was seen varint; from format level 1 on also the time
+//                               when it was active + 1 varint (0: never)
 //   `p` group', id           -> consumer', time of the last delivery varint, deliveries varint
 //   `q` group', consumer', id
 //
@@ -127,6 +128,16 @@ struct Pending {
   uint64_t deliveries = 1;
 };
 
+struct ConsumerTimes {
+  static constexpr int64_t kNever = -1;
+
+  // Decodes the value of a consumer's row.
+  [[nodiscard]] static ConsumerTimes of_row(std::string_view value);
+
+  int64_t seen_millis = kNever;    // its last attempt to read or claim entries
+  int64_t active_millis = kNever;  // the last time that an entry was assigned to it
+};
+
 // A consumer group. Its data is stored in rows of the stream, so call Stream::save_changes() after
 // changing it.
 class Group {
@@ -136,16 +147,18 @@ class Group {
   // Writes `last_id` and `read`, and creates the group if it was not found.
   void save();
   void destroy();
-  // Notes that a consumer is active, and creates it if it is new.
-  void see(std::string_view consumer) const;
+  // Updates the times of a consumer, and creates it if it is new.
+  void see(std::string_view consumer, bool is_active) const;
+  // Like see(), after a command that has found no entry. It writes at most once a second.
+  void note_empty_poll(std::string_view consumer) const;
   // Removes a consumer and its pending entries, and returns the number of those entries.
   uint64_t remove(std::string_view consumer) const;
   // Adds an entry to the pending list, or reassigns it.
   void assign(EntryId id, const Pending& to) const;
   // Returns false if the entry was not pending.
   bool acknowledge(EntryId id) const;
-  // Advances the last delivered id.
-  void advance(EntryId id);
+  // Advances the last delivered id. `is_first` is true for the first entry of a command.
+  void advance(EntryId id, bool is_first);
 
   [[nodiscard]] bool found() const { return found_; }
   [[nodiscard]] std::optional<Pending> find(EntryId id) const;
@@ -153,8 +166,6 @@ class Group {
   [[nodiscard]] Rows pending_of(std::string_view consumer) const;
   // The number of entries that are yet to be delivered, if it can be determined.
   [[nodiscard]] std::optional<uint64_t> lag() const;
-  // Decodes the last-seen time from the value of a consumer's row.
-  [[nodiscard]] static int64_t seen_millis(std::string_view value);
 
   const Rows consumers;
   const Rows pending;
@@ -162,6 +173,8 @@ class Group {
   uint64_t read = Stream::kUnknown;  // "entries-read" of XINFO GROUPS
 
  private:
+  [[nodiscard]] ConsumerTimes times_of(std::string_view consumer) const;
+
   Stream& stream_;
   const std::string name_;
   bool found_ = false;

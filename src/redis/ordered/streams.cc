@@ -169,6 +169,8 @@ void xsetid(Call& call) {
   }
   Stream stream(call, call[1]);
   Call::require(stream.found(), kNoSuchKey);
+  Call::require(id >= stream.greatest_deleted_id || !is_redis_7_4(call),
+                "ERR The ID specified in XSETID is smaller than current max_deleted_entry_id");
   Call::require(id >= stream.id_at(End::kLast),
                 "ERR The ID specified in XSETID is smaller than the target stream top item");
   Call::require(
@@ -271,7 +273,7 @@ void xgroup_createconsumer(Call& call) {
   auto [stream, group] = NamedGroup(call, NamedGroup::kGroup);
   const bool is_new = !group.consumers.find(call[4]).has_value();
   if (is_new) {
-    group.see(call[4]);
+    group.see(call[4], false);
     stream.save_changes();
   }
   call.reply.integer(is_new ? 1 : 0);
@@ -340,9 +342,13 @@ void write_whole_group(Call& call, Stream& stream, std::string_view name, uint64
   write_pending(call, group, std::nullopt, max);
   call.reply.bulk("consumers");
   write_rows(call, group.consumers, UINT64_MAX, [&](const Rows::Cursor& at) {
-    call.reply.map(4);
+    const ConsumerTimes times = ConsumerTimes::of_row(at.value());
+    call.reply.map(is_redis_7_4(call) ? 5 : 4);
     call.reply.field("name", at.name());
-    call.reply.field("seen-time", Group::seen_millis(at.value()));
+    call.reply.field("seen-time", times.seen_millis);
+    if (is_redis_7_4(call)) {
+      call.reply.field("active-time", times.active_millis);
+    }
     write_pending(call, group, at.name(), max);
   });
 }
@@ -402,12 +408,18 @@ void xinfo_consumers(Call& call) {
   Call::require(stream.found(), kNoSuchKey);
   const Group group(stream, call[3]);
   require_group(call, group);
+  const auto millis_since = [&call](int64_t time) {
+    return time == ConsumerTimes::kNever ? time : std::max<int64_t>(call.now().millis() - time, 0);
+  };
   write_rows(call, group.consumers, UINT64_MAX, [&](const Rows::Cursor& at) {
-    call.reply.map(3);
+    const ConsumerTimes times = ConsumerTimes::of_row(at.value());
+    call.reply.map(is_redis_7_4(call) ? 4 : 3);
     call.reply.field("name", at.name());
     call.reply.field("pending", group.pending_of(at.name()).size());
-    call.reply.field("idle",
-                     std::max<int64_t>(call.now().millis() - Group::seen_millis(at.value()), 0));
+    call.reply.field("idle", millis_since(times.seen_millis));
+    if (is_redis_7_4(call)) {
+      call.reply.field("inactive", millis_since(times.active_millis));
+    }
   });
 }
 

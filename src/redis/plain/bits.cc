@@ -84,7 +84,14 @@ Word word_at(Call& call, std::string_view value, Span span) {
   return word;
 }
 
+// From format level 1 on, BITCOUNT and BITPOS check their range before they look up the key.
 void bitcount(Call& call) {
+  if (call.session.level >= kLevel1.number() && call.size() > 2) {
+    Call::require(call.size() == 4 || call.size() == 5, kSyntaxError);
+    (void)call.integer(2);
+    (void)call.integer(3);
+    (void)unit_at(call, 4);
+  }
   const Key key = call.find_string(call[1]);
   Span span{0, key.value.size() * 8};
   if (key.found && call.size() > 2) {
@@ -104,15 +111,21 @@ void bitcount(Call& call) {
 void bitpos(Call& call) {
   const int64_t wanted = call.integer(2);
   Call::require(wanted == 0 || wanted == 1, "ERR The bit argument must be 1 or 0.");
+  const bool has_last = call.size() > 4;
+  const auto span_in = [&](std::string_view value) {
+    Call::require(call.size() <= 6, kSyntaxError);
+    const int64_t first = call.size() > 3 ? call.integer(3) : 0;
+    const uint64_t unit = unit_at(call, 5);
+    return bit_span(first, has_last ? call.integer(4) : -1, unit, value);
+  };
+  if (call.session.level >= kLevel1.number()) {
+    (void)span_in({});
+  }
   const Key key = call.find_string(call[1]);
   if (!key.found) {
     return call.reply.integer(-wanted);
   }
-  Call::require(call.size() <= 6, kSyntaxError);
-  const int64_t first = call.size() > 3 ? call.integer(3) : 0;
-  const uint64_t unit = unit_at(call, 5);
-  const bool has_last = call.size() > 4;
-  Span span = bit_span(first, has_last ? call.integer(4) : -1, unit, key.value);
+  Span span = span_in(key.value);
   // Without an end position, the value counts as padded with zeros.
   const bool finds_end = wanted == 0 && !has_last && span.begin < span.end;
   while (span.begin < span.end && bit_at(key.value, span.begin) != (wanted == 1)) {

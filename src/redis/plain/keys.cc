@@ -175,9 +175,15 @@ void object_idletime(Call& call) {
 // Each replica counts accesses by itself, so the count is only returned where a single replica runs
 // the command: in a read, or in speculative execution.
 void object_freq(Call& call) {
-  const bool is_lfu = setting_of(call.session.view, kPolicySetting).ends_with("lfu");
-  // The count is read first, because find() counts as an access.
-  const uint8_t count = is_lfu ? call.session.view.frequency_of(call.address(call[2])) : 0;
+  const View& view = call.session.view;
+  const bool is_lfu = setting_of(view, kPolicySetting).ends_with("lfu");
+  // Call::find() would count as an access, so the key is looked up in the table.
+  if (is_lfu && (call.session.store == nullptr || call.session.effects != nullptr) &&
+      key_error(call[2]).empty() &&
+      view.table().find(view.keys_prefix(call.session.db).append(call[2])).has_value()) {
+    call.maybe_yield(kSeekSteps + call[2].size() / 128);
+    return call.reply.integer(view.frequency_of(call.address(call[2])));
+  }
   if (!call.find(call[2]).found) {
     return call.reply.null();
   }
@@ -185,9 +191,7 @@ void object_freq(Call& call) {
                 "ERR An LFU maxmemory policy is not selected, access frequency not tracked. Please "
                 "note that when switching between policies at runtime LRU and LFU data will take "
                 "some time to adjust.");
-  Call::require(call.session.store == nullptr || call.session.effects != nullptr,
-                "ERR OBJECT FREQ must not be in a transaction or pipeline that writes");
-  call.reply.integer(count);
+  Call::fail("ERR OBJECT FREQ must not be in a transaction or pipeline that writes");
 }
 
 void memory_usage(Call& call) {
