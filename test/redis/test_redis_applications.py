@@ -362,11 +362,14 @@ def test_a_login_does_not_carry_watched_keys_into_another_keyspace(log_in):
     assert "watches keys" in link.ask("hello 2 auth jobs jobs-password")
 
 
-def test_the_users_behind_one_address_can_log_in_at_once(shared):
-    links = [Link(shared.nodes[2]) for _ in range(24)]
-    for number, link in enumerate(links):  # the first half guesses the password of one user
-        link.send(f"auth user{max(number, 11)} guess{number}")
-    assert all(said.startswith("-WRONGPASS") for said in [link.read() for link in links][12:])
+def test_a_flood_of_wrong_passwords_from_the_same_address_does_not_block_a_login(shared, log_in):
+    root = log_in("root", "acl setuser late on >late-password ~* +@all")
+    *flood, late = [Link(shared.nodes[1]) for _ in range(45)]
+    for number, link in enumerate(flood):
+        link.send(f"auth {'late' if number < 6 else number} guess{number}")
+    assert late.ask("auth late late-password") == "OK"
+    assert all(link.read().startswith("-WRONGPASS") for link in flood)
+    assert root.ask("acl deluser late") == 1
 
 
 def test_acl_commands_manage_users_or_refuse(shared, log_in):
@@ -404,6 +407,8 @@ def test_redis_cli_finds_the_hot_key_at_any_node(shared, log_in):
         said = subprocess.check_output(["redis-cli", "-p", str(node.resp), "--user", "cache",
                                         "--pass", "cache-password", "--hotkeys"], text=True)
         assert re.findall(r"keyname: \W*(\w+)", said)[0] == "hot", said
+    counts = [cache.ask("object freq cold") for _ in range(200)]
+    assert counts[-1] <= counts[0] and cache.ask("object freq missing") is None
     assert "LFU" in log_in("jobs", "set a 1").ask("object freq a")
 
 

@@ -2,18 +2,21 @@
 #include "server/access/gate.h"
 
 #include <algorithm>
+#include <utility>
 
+#include "server/access/node_access.h"
 #include "server/access/secrets.h"
 
 namespace quorate::server {
 namespace {
 
 constexpr size_t kRememberedMax = 10'000;
-// The maximum numbers of concurrent password checks for one client address, and for one user at
-// that address. An attacker who guesses passwords thus cannot fill the queue for other addresses.
-// Behind a load balancer, all users share an address, and log in at once when a node has failed.
-constexpr int64_t kChecksPerAddress = PasswordWorker::kQueueMax / 2;
-constexpr int64_t kChecksPerUser = 4;
+// The maximum numbers of queued password checks: in total, for one client address, and for one user
+// at that address. Behind a load balancer, all clients share an address. So the queue is long
+// enough that the connections of an attacker delay a login, instead of taking all the places.
+constexpr size_t kChecksMax = 2'048;
+constexpr size_t kChecksPerAddress = 1'024;
+constexpr size_t kChecksPerUser = 256;
 
 // A dummy hash for unknown users, so that the response time does not reveal which users exist.
 constexpr std::string_view kNobodysHash =
@@ -21,6 +24,10 @@ constexpr std::string_view kNobodysHash =
 
 Status wrong_credentials() {
   return {Code::kUnauthenticated, "no such user or token, or a wrong secret"};
+}
+
+Status too_many_checks() {
+  return {Code::kResourceExhausted, "too many passwords are being checked; try later"};
 }
 
 std::string key_of(meta::PrincipalKind kind, std::string_view name) {
@@ -146,6 +153,9 @@ void NodeGate::admit(const listener::Credentials& credentials, std::string_view 
     done(admit_token(credentials.secret));
   } else if (parts_.placement.state() == nullptr) {
     done(Status(Code::kUnavailable, "this node does not know the cluster's users yet"));
+  } else if (std::max(credentials.user.size(), credentials.secret.size()) >
+             NodeAccess::kPasswordBytesMax) {
+    done(wrong_credentials());  // this bounds the memory of the queued checks
   } else {
     admit_user(credentials, peer, std::move(done));
   }
@@ -183,47 +193,69 @@ void NodeGate::admit_user(const listener::Credentials& credentials, std::string_
     done(known->caller);
     return;
   }
-  if (const auto check = checks_.find(fingerprint); check != checks_.end()) {
-    check->second.waiting.push_back(std::move(done));
-    return;
-  }
   const std::string address(peer.substr(0, peer.rfind(':')));
-  int64_t of_address = 0;
-  int64_t of_user = 0;
-  for (const auto& [its_fingerprint, check] : checks_) {
+  size_t of_address = 0;
+  size_t of_user = 0;
+  for (Check& check : checks_) {
+    if (check.fingerprint == fingerprint && check.hash == hash) {
+      return check.waiting.push_back(std::move(done));
+    }
     of_address += check.address == address ? 1 : 0;
-    of_user += check.address == address && check.user == credentials.user ? 1 : 0;
+    of_user += check.address == address && check.credentials.user == credentials.user ? 1 : 0;
   }
-  const bool taken =
-      of_address < kChecksPerAddress && of_user < kChecksPerUser &&
-      parts_.passwords.check(credentials.secret, hash,
-                             [this, hash, fingerprint, user = credentials.user](bool matches) {
-                               // Look the user up again: it may have been deleted, or got a new
-                               // password, during the check.
-                               const Known* const now = find(Kind::kUser, user);
-                               if (!matches || now == nullptr || now->hash != hash) {
-                                 end_check(fingerprint, wrong_credentials());
-                                 return;
-                               }
-                               if (verified_.size() >= kRememberedMax) {
-                                 verified_.clear();
-                               }
-                               verified_[fingerprint] = hash;
-                               end_check(fingerprint, now->caller);
-                             });
-  if (!taken) {
-    done(Status(Code::kResourceExhausted, "too many passwords are being checked; try later"));
-    return;
+  if (checks_.size() >= kChecksMax || of_address >= kChecksPerAddress ||
+      of_user >= kChecksPerUser) {
+    return done(too_many_checks());
   }
-  Check& check = checks_[fingerprint];
-  check.address = address;
-  check.user = credentials.user;
-  check.waiting.push_back(std::move(done));
+  checks_.push_back({fingerprint, address, credentials, hash});
+  checks_.back().waiting.push_back(std::move(done));
+  if (checks_.size() == 1) {
+    start_check();
+  }
 }
 
-void NodeGate::end_check(const std::string& fingerprint, const Result<CallerRef>& result) {
-  const auto check = checks_.extract(fingerprint);
-  for (Admitted& done : check.mapped().waiting) {
+void NodeGate::start_check() {
+  if (parts_.passwords.check(checks_.front().credentials.secret, checks_.front().hash,
+                             [this](bool matches) { end_check(result_of_check(matches)); })) {
+    return;
+  }
+  // The worker's queue is full of new passwords to hash.
+  for (Check& check : std::exchange(checks_, {})) {
+    for (Admitted& done : check.waiting) {
+      done(too_many_checks());
+    }
+  }
+}
+
+Result<CallerRef> NodeGate::result_of_check(bool matches) {
+  const Check& check = checks_.front();
+  // Look the user up again: it may have been deleted, or got a new password, during the check.
+  const Known* const known = find(Kind::kUser, check.credentials.user);
+  if (!matches || known == nullptr || known->hash != check.hash) {
+    return wrong_credentials();
+  }
+  if (verified_.size() >= kRememberedMax) {
+    verified_.clear();
+  }
+  verified_[check.fingerprint] = check.hash;
+  return known->caller;
+}
+
+void NodeGate::end_check(const Result<CallerRef>& result) {
+  Check ended = std::move(checks_.front());
+  checks_.pop_front();
+  // The addresses are served round-robin, and so are the users of one address: the stable sort
+  // moves this address to the end of the queue, and this user to the very end.
+  const auto rank = [&ended](const Check& check) {
+    return check.address != ended.address                     ? 0
+           : check.credentials.user != ended.credentials.user ? 1
+                                                              : 2;
+  };
+  checks_.sort([&rank](const Check& a, const Check& b) { return rank(a) < rank(b); });
+  if (!checks_.empty()) {
+    start_check();
+  }
+  for (Admitted& done : ended.waiting) {
     done(result);
   }
 }

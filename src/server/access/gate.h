@@ -12,6 +12,7 @@
 //                           in case the other credentials are lost
 #pragma once
 
+#include <list>
 #include <optional>
 #include <string>
 #include <unordered_map>
@@ -73,7 +74,9 @@ class NodeGate final : public listener::Gate {
   [[nodiscard]] Result<CallerRef> admit_token(std::string_view token);
   [[nodiscard]] bool is_token(const listener::Credentials& credentials);
   void admit_user(const listener::Credentials& credentials, std::string_view peer, Admitted done);
-  void end_check(const std::string& fingerprint, const Result<CallerRef>& result);
+  void start_check();
+  [[nodiscard]] Result<CallerRef> result_of_check(bool matches);
+  void end_check(const Result<CallerRef>& result);
   [[nodiscard]] std::string fingerprint_of(const listener::Credentials& credentials) const;
 
   Parts parts_;
@@ -84,13 +87,15 @@ class NodeGate final : public listener::Gate {
   // Caches successful password checks: maps the fingerprint (a salted hash of user and password) to
   // the stored hash that the password matched.
   std::unordered_map<std::string, std::string> verified_;
-  // Password checks in progress, by fingerprint. Clients with the same credentials share one check.
+  // Clients with the same credentials share one password check.
   struct Check {
+    std::string fingerprint;
     std::string address;
-    std::string user;
-    std::vector<Admitted> waiting;
+    listener::Credentials credentials;
+    std::string hash;
+    std::vector<Admitted> waiting = {};
   };
-  std::unordered_map<std::string, Check> checks_;
+  std::list<Check> checks_;  // the PasswordWorker has only the first one
 };
 
 // Converts a stored user or token to a Caller. Its grants name objects such as keyspaces, and those
