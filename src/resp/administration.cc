@@ -32,6 +32,17 @@ void run_role(Client& client, Arguments, Reply& reply) {
   reply.field("connect", -1);
 }
 
+// REPLICAOF NO ONE succeeds on a master, and changes nothing there.
+void run_replicaof(Client& client, Arguments arguments, Reply& reply) {
+  if (!is_word(arguments[1], "no") || !is_word(arguments[2], "one")) {
+    reply.error("ERR a node cannot be a replica of Redis; use quorate kv import --follow");
+  } else if (!client.context().has_majority(client.keyspace())) {
+    reply.error("ERR this node cannot be a master, because it does not reach a majority");
+  } else {
+    reply.ok();
+  }
+}
+
 void run_debug(Client&, Arguments, Reply& reply) {
   reply.error("ERR DEBUG is not supported, because it could stop a node of the cluster");
 }
@@ -455,6 +466,8 @@ constexpr Row kAdministrationCommands[] = {
      "Returns the time of this node.", run_time},
     {"role", 1, kFast | kAnyTime, 0, 0, 0, "server", "2.8.12",
      "Returns master, unless this node is cut off from the majority.", run_role},
+    {"replicaof", 3, kAnyTime | kAdmin, 0, 0, 0, "server", "5.0.0",
+     "Accepts only NO ONE, which confirms that this node is a master.", run_replicaof},
     {"wait", 3, kNoScript, 0, 0, 0, "generic", "3.0.0",
      "Returns the number of followers that are sure to store an acknowledged write.", run_wait},
     {"waitaof", 4, kNoScript, 0, 0, 0, "generic", "7.2.0",

@@ -2,6 +2,7 @@
 """Each port describes itself like a real server of one kind, and works behind a load balancer."""
 import contextlib
 import shutil
+import time
 
 import pytest
 import redis
@@ -138,6 +139,14 @@ def test_a_transaction_has_the_size_that_the_guide_names(shared):
 def test_one_address_with_tls_survives_the_loss_of_any_node(tmp_path, keep):
     with BalancedNodes(tmp_path, '[user.ada]\npassword = "lovelace"\ngrants = ["writer"]') as nodes:
         client = nodes.connect("ada", "lovelace")
+        connection = client.client_id()
+        for node in nodes.servers:
+            node.pause()
+        time.sleep(5)
+        log = (nodes.directory / "haproxy.log").read_text()
+        for node in nodes.servers:
+            node.resume()
+        assert "DOWN" not in log and client.client_id() == connection, "a slow node was dropped"
         for node in nodes.servers:
             wait(lambda node=node: client.set(f"before{node.number}", 1), "no write")
             node.kill()
@@ -165,11 +174,13 @@ def test_a_node_without_a_majority_is_no_master(directory, keep, is_leader):
             return fields(link.ask("info replication"))["role"]
         others[0].kill()
         until(cluster, link, "set a 1", "OK")
-        assert role() == "master"
+        assert role() == "master" and link.ask("replicaof no one") == "OK"
+        assert link.ask("replicaof localhost 6379").startswith("-ERR")
         others[1].pause()
         cluster.wait(lambda: "" if role() == "slave" else "it is still a master")
         assert link.ask("role")[0] == "slave" and "replica" in link.ask("hello 2")
         assert fields(link.ask("info"))["master_link_status"] == "down"
+        assert "majority" in link.ask("replicaof no one")
         others[1].resume()
         cluster.wait(lambda: "" if role() == "master" else "it is no master again")
         keep(cluster)
