@@ -1,8 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
 """Runs Redis's own tests of types, keys, transactions, scripts and messages on three nodes.
 
-The tests come from Debian's source package of Redis. Each must pass, or be listed with a reason in
-redis_tcl_differences.txt. Listed tests are skipped, because some of them would hang.
+The tests come from Debian's source package of Redis 7.0, or from a source tree of Redis 7.4. Each
+must pass, or be listed with a reason in redis_tcl_differences*.txt. Listed tests are skipped,
+because some of them would hang, and count as not passed.
 """
 import argparse
 import os
@@ -22,6 +23,7 @@ UNITS = """type/string type/incr type/list type/list-2 type/list-3 type/set type
 # These need DEBUG, a replica, or files that Redis saves.
 LEFT_OUT = "-needs:debug -needs:repl -needs:save -needs:pfdebug -large-memory"
 SECONDS_WITHOUT_PROGRESS = 300
+SETTINGS = {**STEADY, "cluster.partitions": 1, "loop.spin": "0s"}
 
 
 def fetch_tests():
@@ -42,9 +44,10 @@ def fetch_tests():
     return next(place.glob("redis-7*/tests")).parent
 
 
-def known_differences():
-    """Returns the names of the tests. In the file, they are indented below their reason."""
-    lines = (HERE / "redis_tcl_differences.txt").read_text().splitlines()
+def known_differences(version):
+    """Returns the names of the tests. In the files, they are indented below their reason."""
+    lines = "".join((HERE / f"redis_tcl_differences{suffix}.txt").read_text()
+                    for suffix in ("", f"_{version}")).splitlines()
     return [line.strip() for line in lines if line.startswith("  ")]
 
 
@@ -72,13 +75,13 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("units", nargs="*", metavar="UNIT", help=f"default: {' '.join(UNITS)}")
     parser.add_argument("--all", action="store_true", help="also run the known differences")
-    parser.add_argument("--source", help="take the tests from this source tree of Redis or Valkey")
+    parser.add_argument("--source", help="take the tests from this source tree of Redis 7.4")
     arguments = parser.parse_args()
     source = arguments.source or fetch_tests()
-    skipped = [] if arguments.all else known_differences()
+    skipped = [] if arguments.all else known_differences("7_4" if arguments.source else "7_0")
     passed = listed = failed = 0
     with tempfile.TemporaryDirectory(dir="/dev/shm") as folder, \
-            Cluster(folder, settings={**STEADY, "cluster.partitions": 1}) as cluster:
+            Cluster(folder, settings=SETTINGS) as cluster:
         cluster.start().wait_settled()
         for number, unit in enumerate(arguments.units or UNITS):
             node = cluster.nodes[1 + number % 3]  # alternate between leader and followers
