@@ -134,9 +134,10 @@ class Program(contextlib.ExitStack):
     def start(self, mode, ports, wrapper=(), **streams):
         with open(self.directory / f"{mode}.log", "a") as log:
             # If this process dies, `timeout` passes the signal on to its process group.
+            # A new session would defeat `nice`: Linux gives each session an equal processor share.
             process = subprocess.Popen(
                 ["setpriv", "--pdeathsig", "TERM", "timeout", "0", *wrapper,
-                 *self.command, mode], cwd=self.directory, start_new_session=True,
+                 *self.command, mode], cwd=self.directory, process_group=0,
                 env={**os.environ, "PORTS": " ".join(map(str, ports)),
                      "URL": f"redis://127.0.0.1:{ports[0]}/0", **self.environment},
                 **{"stdin": subprocess.DEVNULL, "stdout": log, "stderr": log, **streams})
