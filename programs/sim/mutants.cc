@@ -78,7 +78,7 @@ constexpr MutantRow kTable[] = {
     {"leaps_count_as_time", "clocks_lost", 40, "a clock jump expires idempotency keys early"},
     {"clocks_are_not_compared", "clocks_at_start", 20,
      "a starting node ignores the clocks of its peers, so keys expire early"},
-    {"time_waits_for_the_clock", "clocks_at_start", 60,
+    {"time_waits_for_the_clock", "clocks_lost", 40,
      "no key expires until the new leader's clock reaches the last timestamp in the log"},
     // Bugs in indexes and watches.
     {"index_keeps_old_entries", "documents", 20, "an index keeps the entry for a key's old value"},
