@@ -309,7 +309,7 @@ def take_turns(kind, node, proxy):
     def by_command():
         for _ in range(3):
             subprocess.run([BINARY, "lock", "turns", "--wait", "100s", "--node", proxy.address,
-                            "--", "sleep", "0.1"], check=True, timeout=120)
+                            "--", "sleep", "0.3"], check=True, timeout=120)
 
     def by_python():
         with quorate.LockSession(proxy.address) as session:

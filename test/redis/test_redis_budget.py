@@ -167,6 +167,7 @@ def test_a_request_for_hours_is_refused(single, bomb):
     expect_refusal(single, bomb, timed=True)
 
 
+@pytest.mark.unsanitized
 def test_keys_that_were_chosen_to_collide_cost_no_more_than_others(single):
     # A block that ends with this word makes hash64() forget the bytes before it. The key follows a
     # prefix in the table, so all alignments are tried.
@@ -179,6 +180,7 @@ def test_keys_that_were_chosen_to_collide_cost_no_more_than_others(single):
     assert processor_seconds(node) - before < 2
 
 
+@pytest.mark.unsanitized
 def test_all_replicas_refuse_alike_and_again_after_a_restart(three):
     client = client_of(three.running()[0])
     client.set("t", "0" * 11_400)
