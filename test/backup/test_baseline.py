@@ -145,6 +145,22 @@ def test_a_node_opens_the_data_directory(directory, files):
         assert_has_the_data(cluster.start(), files)
 
 
+def test_a_stream_that_only_level_0_allows_is_copied_exactly_or_refused(directory, files):
+    path = str(files / "odd.qb")
+    with Cluster(directory, count=1, settings=SETTINGS, data={1: files / "data"}) as cluster:
+        port = cluster.start().nodes[1].resp
+        send(port, "XADD odd 5-1 f v", "XDEL odd 5-1", "XSETID odd 1-0", "XADD odd 2-0 f v")
+        expected = everything(port)[0, b"odd"]
+        assert run(cluster, "backup", path).returncode == 0
+        send(port, "DEL odd")
+        assert run(cluster, "restore", path, "--prefix", "odd").returncode == 0
+        assert everything(port)[0, b"odd"] == expected
+        assert run(cluster, "cluster", "upgrade", "finalize").returncode == 0
+        done = run(cluster, "restore", path, "--prefix", "odd", "--force")
+        assert done.returncode == 1 and b"max_deleted_entry_id" in done.stderr, done
+        assert everything(port)[0, b"odd"] == expected
+
+
 @SHAPES
 @pytest.mark.parametrize("name", ["all.qb", "archive"])
 def test_a_backup_is_restored(directory, files, name, shape):

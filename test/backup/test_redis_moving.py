@@ -477,12 +477,7 @@ def test_whatever_random_commands_leave_is_restored(ours, directory, tmp_path, r
             assert run(ours, "backup", backup).returncode == 0
             said = run(target, "restore", backup, "--force", *flags)
             assert said.returncode == 0, (seed + number, said)
-            restored = everything(other)
-            for key, (kind, contents, _) in expected.items():
-                # A pending id without an entry is restored by XDEL, and no command resets this id.
-                if kind == b"stream" and contents[0][2] == b"0-0" and key in restored:
-                    restored[key][1][0][2] = b"0-0"
-            assert_same(restored, expected)
+            assert_same(everything(other), expected)
 
 
 def test_a_transaction_at_a_quota_is_done_whole_or_not_at_all(directory):

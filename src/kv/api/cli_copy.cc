@@ -13,7 +13,6 @@
 namespace quorate::cli {
 namespace {
 
-using kv::EntryId;
 using kv::Paging;
 using redis::Type;
 
@@ -157,19 +156,19 @@ class CollectionReader {
     stream_ = std::move(info->front());
     for (const ReplyTree& group : (is_good(stream_) ? stream_.field("groups") : stream_).items) {
       const std::string& name = group.field("name").text;
-      Strings create = {"XGROUP", "CREATE", key_, name, group.field("last-delivered-id").text};
-      if (const ReplyTree& count = group.field("entries-read"); !count.is_null()) {
-        create.insert(create.end(), {"ENTRIESREAD", count.text});
-      }
-      groups_.push_back(std::move(create));
+      RETURN_IF_ERROR(emit({"XGROUP", "CREATE", key_, name, "0", "MKSTREAM"}));
       for (const ReplyTree& consumer : group.field("consumers").items) {
-        groups_.push_back({"XGROUP", "CREATECONSUMER", key_, name, consumer.field("name").text});
+        RETURN_IF_ERROR(
+            emit({"XGROUP", "CREATECONSUMER", key_, name, consumer.field("name").text}));
       }
       RETURN_IF_ERROR(read_pending(name));
     }
     return Status::success();
   }
 
+  // A group may have a pending entry that is no longer in the stream, but XCLAIM needs an entry. So
+  // all pending entries are made from placeholders, before the real entries are added. XTRIM
+  // removes the placeholders, because XDEL would raise the stream's maximum deleted ID.
   Status read_pending(const std::string& group) {
     for (std::string from = "-"; !from.empty();) {
       const Result<std::vector<ReplyTree>> replies = source_.run(
@@ -177,46 +176,29 @@ class CollectionReader {
       RETURN_IF_ERROR(replies);
       const ReplyTree& time = replies->front();
       const ReplyTree& page = replies->back();
-      if (!is_good(time) || !is_good(page)) {
+      if (!is_good(time) || !is_good(page) || page.items.empty()) {
         break;
       }
       const int64_t now =
           std::atoll(time.at(0).text.c_str()) * 1'000 + std::atoll(time.at(1).text.c_str()) / 1'000;
       for (const ReplyTree& each : page.items) {  // id, consumer, idle time, deliveries
         const std::string& id = each.at(0).text;
-        pending_.emplace(kv::parse_entry_id(id).value_or(EntryId()), id);
-        groups_.push_back({"XCLAIM", key_, group, each.at(1).text, "0", id, "RETRYCOUNT",
-                           each.at(3).text, "FORCE", "JUSTID", "TIME",
-                           std::to_string(now - each.at(2).number)});
+        // NOMKSTREAM gives a placeholder another fingerprint than a real entry with an empty field.
+        RETURN_IF_ERROR(emit({"XADD", key_, "NOMKSTREAM", id, "", ""}));
+        RETURN_IF_ERROR(
+            emit({"XCLAIM", key_, group, each.at(1).text, "0", id, "RETRYCOUNT", each.at(3).text,
+                  "FORCE", "JUSTID", "TIME", std::to_string(now - each.at(2).number)}));
       }
+      RETURN_IF_ERROR(emit({"XTRIM", key_, "MAXLEN", "0"}));
+      RETURN_IF_ERROR(emit({"XSETID", key_, "0-0", "ENTRIESADDED", "0"}));
       const bool is_last = page.items.size() < kElementsAtOnce;
       from = is_last ? "" : kv::entry_id_behind(page.items.back().at(0).text);
     }
     return Status::success();
   }
 
-  // A consumer group may have a pending entry that was deleted from the stream. XCLAIM can only
-  // recreate a pending entry that exists, so an empty placeholder is added to the stream and
-  // removed afterwards. This adds the placeholders with ids below `end`, or all that are left.
-  Status add_stand_ins(std::optional<EntryId> end) {
-    while (!pending_.empty() && (!end.has_value() || pending_.begin()->first <= *end)) {
-      const auto next = pending_.extract(pending_.begin());
-      if (next.key() != end) {
-        RETURN_IF_ERROR(emit({"XADD", key_, next.mapped(), "", ""}));
-        // A placeholder before the first real entry is removed by the final XTRIM instead, because
-        // XDEL would change the stream's max-deleted-entry-id.
-        if (length_ > 0) {
-          groups_.push_back({"XDEL", key_, next.mapped()});
-          deleted_stand_in_ = next.mapped();
-        }
-      }
-    }
-    return Status::success();
-  }
-
   Status add_entries(std::vector<Strings> entries) {
     for (Strings& entry : entries) {
-      RETURN_IF_ERROR(add_stand_ins(kv::parse_entry_id(entry.front())));
       entry.insert(entry.begin(), {"XADD", key_});
       RETURN_IF_ERROR(emit(std::move(entry)));
       ++length_;
@@ -225,31 +207,32 @@ class CollectionReader {
   }
 
   Status finish_stream() {
-    RETURN_IF_ERROR(add_stand_ins(std::nullopt));
-    if (length_ == 0) {
+    const std::vector<ReplyTree>& groups = stream_.field("groups").items;
+    if (length_ == 0 && groups.empty()) {
       RETURN_IF_ERROR(emit({"XGROUP", "CREATE", key_, "new", "0", "MKSTREAM"}));
       RETURN_IF_ERROR(emit({"XGROUP", "DESTROY", key_, "new"}));
     }
-    for (Strings& command : groups_) {
-      RETURN_IF_ERROR(emit(std::move(command)));
-    }
-    RETURN_IF_ERROR(emit({"XTRIM", key_, "MAXLEN", std::to_string(length_)}));
     // Redis before version 7 does not report these two fields, so they may be null.
     const ReplyTree& added = stream_.field("entries-added");
     const ReplyTree& deleted = stream_.field("max-deleted-entry-id");
-    // XSETID refuses a last id below the maximum deleted id, so that id is lowered. The XDEL of a
-    // placeholder may have raised it, and Redis 7.0 allows such a stream.
     const std::string& last = stream_.field("last-generated-id").text;
-    const auto is_above_last = [&last](const std::string& id) {
-      return kv::parse_entry_id(last) < kv::parse_entry_id(id);
-    };
-    if (is_above_last(deleted_stand_in_)) {
-      RETURN_IF_ERROR(emit({"XSETID", key_, deleted_stand_in_, "MAXDELETEDID", last}));
-    }
     const std::string deleted_id = deleted.is_null() ? "0-0" : deleted.text;
-    return emit({"XSETID", key_, last, "ENTRIESADDED",
-                 added.is_null() ? std::to_string(length_) : added.text, "MAXDELETEDID",
-                 is_above_last(deleted_id) ? last : deleted_id});
+    // In Redis 7.0, the maximum deleted ID can be above the last ID, and it takes two commands to
+    // get there. A later server refuses the second one, so the key is reported as not copied.
+    const bool is_above_last = kv::parse_entry_id(last) < kv::parse_entry_id(deleted_id);
+    RETURN_IF_ERROR(
+        emit({"XSETID", key_, is_above_last ? deleted_id : last, "ENTRIESADDED",
+              added.is_null() ? std::to_string(length_) : added.text, "MAXDELETEDID", deleted_id}));
+    RETURN_IF_ERROR(is_above_last ? emit({"XSETID", key_, last}) : Status::success());
+    for (const ReplyTree& group : groups) {
+      Strings command = {"XGROUP", "SETID", key_, group.field("name").text,
+                         group.field("last-delivered-id").text};
+      if (const ReplyTree& count = group.field("entries-read"); !count.is_null()) {
+        command.insert(command.end(), {"ENTRIESREAD", count.text});
+      }
+      RETURN_IF_ERROR(emit(std::move(command)));
+    }
+    return Status::success();
   }
 
   Peer& source_;
@@ -258,11 +241,6 @@ class CollectionReader {
   KeySink& sink_;
   // The remaining members are only used for a stream. stream_ is the reply of XINFO STREAM FULL.
   ReplyTree stream_;
-  std::string deleted_stand_in_ = "0-0";  // the id of the last placeholder that XDEL removes
-  // The commands that rebuild the consumer groups. They are sent after the entries.
-  std::vector<Strings> groups_;
-  // The ids of the pending entries that the copy has not reached yet.
-  std::map<EntryId, std::string> pending_;
   uint64_t length_ = 0;  // the entries copied so far, without placeholders
 };
 
