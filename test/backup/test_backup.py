@@ -11,6 +11,7 @@ import pytest
 import redis
 
 from cluster import BINARY, STEADY, Cluster
+from proxy import Proxy
 
 
 def nodes_of(cluster):
@@ -459,13 +460,65 @@ def test_a_restore_does_not_count_expired_keys_as_stored(directory, tmp_path, op
         client = redis.Redis(port=cluster.start().nodes[1].resp, socket_timeout=30)
         cluster.wait(lambda: "" if client.info()["redis_version"] >= "7.4" else "it is at level 0")
         client.pipeline().set("k1", 1).sadd("k2", 1).set("k3", 1, ex=3).execute()
-        if options:
-            client.pipeline().hset("k4", "f", 1).hexpire("k4", 3, "f").execute()
+        client.pipeline().hset("k4", "f", 1).hexpire("k4", 3, "f").execute()
         assert run(cluster, "backup", path).returncode == 0
         cluster.wait(lambda: "" if client.dbsize() == 2 else "the keys have not expired")
         client.flushall()
         done = run(cluster, "restore", path, "--json", *options)
         assert json.loads(done.stdout)["stored"] == len(client.keys()) == 2, done
+        assert json.loads(done.stdout)["expired"] == 2
+
+
+class Interfering(Proxy):
+    """Calls `before(path, body)` for each request. Once that returns True, all are rejected."""
+
+    def __init__(self, node, before):
+        super().__init__(node)
+        self.before = before
+
+    def serve(self, client, body):
+        self.works = self.works and not self.before(client.path, body)
+        super().serve(client, body)
+
+    def restore(self, *words):
+        return subprocess.run([BINARY, "restore", *words, "--node", self.address],
+                              capture_output=True, timeout=120, check=False)
+
+
+@pytest.mark.parametrize("is_cut_off", [False, True])
+def test_a_key_that_is_evicted_during_a_restore_does_not_remain(directory, tmp_path, is_cut_off):
+    path, pushes = str(tmp_path / "all.qb"), []
+    with Cluster(directory, count=1) as cluster:
+        client = redis.Redis(port=cluster.start().nodes[1].resp, socket_timeout=30)
+        client.rpush("list", *[b"x" * 100_000] * 40)
+        assert run(cluster, "backup", path).returncode == 0
+        client.flushall()
+
+        def evict(_, body):
+            if b"RPUSH" in body:
+                pushes.append(body)
+                if len(pushes) == 2:
+                    client.flushall()
+            return is_cut_off and len(pushes) == 3
+        with Interfering(cluster.nodes[1], evict) as proxy:
+            done = proxy.restore(path, "--prefix", "list")
+        assert done.returncode != 0 and (is_cut_off or b"it was evicted" in done.stderr), done
+        assert [client.ttl(key) > 0 for key in client.keys()] == [True] * is_cut_off
+
+
+def test_a_restore_says_what_is_missing_or_incomplete(source, directory, tmp_path):
+    path, commits = str(tmp_path / "all.qb"), []
+    assert run(source, "backup", path).returncode == 0
+    with Cluster(directory, count=1) as target:
+        done = run(target.start(), "restore", path, "--keyspace", "orders", "--prefix", "k")
+        assert b"create it first" in done.stderr, done
+
+        def is_second_commit(route, _):
+            commits.append("/commit" in route)
+            return sum(commits) == 2
+        with Interfering(target.nodes[1], is_second_commit) as proxy:
+            done = proxy.restore(path)
+        assert done.returncode == 4 and b"may have a part of the backup" in done.stderr, done
 
 
 def test_a_restore_that_meets_the_memory_limit_leaves_no_temporary_key(directory, tmp_path):

@@ -119,17 +119,49 @@ class KeyCounter final : public Peer {
   uint64_t kept_ = 0;
 };
 
+constexpr int64_t kTemporaryTtlMillis = 24 * 3'600'000;
+constexpr int64_t kRemainderTtlMillis = 3'600'000;
+
+// If a temporary key is evicted, the next command creates it again, without a TTL. This gives such
+// a remainder a short TTL in the same request, so that it goes away even if the restore is killed.
+class RemainderExpirer final : public Peer {
+ public:
+  explicit RemainderExpirer(Peer& target) : target_(target) {}
+
+  Result<std::vector<ReplyTree>> run(const std::vector<Strings>& commands) override {
+    std::set<std::string> keys;
+    for (const Strings& command : commands) {
+      if (command.front() != "SET") {  // a string needs no temporary key
+        keys.insert(command[command.front() == "XGROUP" ? 2 : 1]);
+      }
+    }
+    std::vector<Strings> all = commands;
+    for (const std::string& key : keys) {
+      all.push_back({"PEXPIRE", key, std::to_string(kRemainderTtlMillis), "NX"});
+    }
+    Result<std::vector<ReplyTree>> replies = target_.run(all);
+    RETURN_IF_ERROR(replies);
+    replies->resize(commands.size());
+    return replies;
+  }
+
+ private:
+  Peer& target_;
+};
+
 // AtomicWriter: writes keys into a cluster that may be in use, so that each appears as a whole or
 // not at all. A collection is built under a temporary name, and then renamed.
 //
-// The temporary key gets a TTL once, when it is created. That removes it after an interruption. And
-// if it lacks the TTL at the end, it was evicted meanwhile and is incomplete.
+// The temporary key gets a long TTL once, when it is created. That removes it after an
+// interruption. And if it lacks the long TTL at the end, it was evicted meanwhile and is
+// incomplete.
 class AtomicWriter final : public KeySink {
  public:
   // All expiry times are moved by `shift_millis`.
   AtomicWriter(Peer& target, bool keeps_existing, int64_t shift_millis, Progress& progress)
       : target_(target),
-        writer_(target),
+        expirer_(target),
+        writer_(expirer_),
         keeps_existing_(keeps_existing),
         shift_millis_(shift_millis),
         progress_(progress) {}
@@ -169,7 +201,8 @@ class AtomicWriter final : public KeySink {
     if (name == "DEL" || std::exchange(staged.is_created, true)) {
       return Status::success();
     }
-    return writer_.add_command(staged.name, {"PEXPIRE", staged.name, kTemporaryTtlMillis});
+    return writer_.add_command(staged.name,
+                               {"PEXPIRE", staged.name, std::to_string(kTemporaryTtlMillis)});
   }
 
   Status finish() {
@@ -205,8 +238,6 @@ class AtomicWriter final : public KeySink {
   }
 
  private:
-  static constexpr const char* kTemporaryTtlMillis = "86400000";
-
   struct Staged {
     std::string key;
     std::string name;  // the temporary one
@@ -237,7 +268,7 @@ class AtomicWriter final : public KeySink {
     std::map<size_t, const Staged*> renames;  // by the position of their command
     for (size_t at = 0; at < all.size(); ++at) {
       const Staged& staged = all[at];
-      const bool is_whole = staged.is_created && (*ttls)[at].number > 0;
+      const bool is_whole = staged.is_created && (*ttls)[at].number > kRemainderTtlMillis;
       if (staged.is_created && !is_whole && !staged.has_expired()) {
         failures.emplace(staged.key, "it was evicted or has expired while it was being copied");
       }
@@ -262,6 +293,7 @@ class AtomicWriter final : public KeySink {
   }
 
   Peer& target_;
+  RemainderExpirer expirer_;
   KeyWriter writer_;
   const bool keeps_existing_;
   const int64_t shift_millis_;

@@ -187,17 +187,26 @@ void remove_principals(Rebuilt& group) {
   }
 }
 
-// Counts the keys of a group whose image has been sent. The cluster removes the expired ones at
-// once.
+// Counts the keys of a group whose image has been sent. The cluster removes expired keys and fields
+// at once, so the same background commands are applied here first.
 void count_keys(Rebuilt& group, Progress& progress, Restored& restored) {
   const auto& keys = group.service<kv::State>(state::ServiceId::kKv);
-  const Stamp now = std::max(group.stamp, Stamp::from_millis(static_cast<int64_t>(now_millis())));
-  std::string expire;
-  kv::encode(kv::Command(kv::ExpireDue{now, limits::kExpireItemsMax}), expire);
-  for (uint64_t before = 0; before != keys.usage().keys;) {
-    before = keys.usage().keys;
-    (void)group.apply(state::ServiceId::kKv, expire, now);
-    restored.expired += before - keys.usage().keys;
+  // At a whole millisecond, expiry goes before the cleanup that does not change the digest.
+  const Stamp now =
+      Stamp::from_millis(std::max(group.stamp.millis() + 1, static_cast<int64_t>(now_millis())));
+  for (std::string previous; keys.next_due() <= now;) {
+    const std::string bytes = keys.due_command(now);
+    const uint64_t digest = keys.digest();
+    const uint64_t count = keys.usage().keys;
+    (void)group.apply(state::ServiceId::kKv, bytes, now);
+    const kv::Command command = *kv::decode_command(bytes);
+    if (std::holds_alternative<kv::ExpireDue>(command) ||
+        std::holds_alternative<kv::Run>(command)) {
+      restored.expired += count - keys.usage().keys;
+    }
+    if (std::exchange(previous, bytes) == bytes && keys.digest() == digest) {
+      break;
+    }
     progress.add(0);  // keeps the restore alive
   }
   restored.keys += keys.usage().keys;
