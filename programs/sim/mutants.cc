@@ -169,7 +169,7 @@ constexpr MutantRow kTable[] = {
     // Bugs in Redis commands: long commands that yield, speculative execution of scripts
     // ("trials"), and retries.
     {"reads_see_trials", "redis", 20, "a read sees the state of a paused or speculative command"},
-    {"trials_answer_without_a_lease", "redis", 200,
+    {"trials_answer_without_a_lease", "redis_leases", 20,
      "a leader serves a read-only script without confirming its leadership"},
     {"stand_ins_are_other_requests", "redis", 20,
      "deduplication uses the fingerprint of a script's effects, not that of the script"},
