@@ -7,6 +7,8 @@ namespace quorate::kv {
 namespace {
 
 constexpr size_t kUndoStepsPerYield = 256;
+// Undoing a change is one step, plus one for this many bytes of the old and the new record.
+constexpr size_t kUndoBytesPerStep = 256;
 
 }  // namespace
 
@@ -26,10 +28,12 @@ void Undo::end() {
 void Undo::undo(Yielder* yielder) {
   const Mark mark = marks_.back();
   table_.set_journal(nullptr);  // the rollback itself must not be journaled
-  for (; journal_.size() > mark.journal; journal_.remove_last()) {
+  for (size_t steps = 0; journal_.size() > mark.journal; journal_.remove_last()) {
     const Journal::Old old = journal_.last();
     const Table::Place place = table_.locate(old.key);
-    const bool is_derived = (!place.found() || keys_.derive(old.key, table_.record(place), -1)) &&
+    const std::string_view record = place.found() ? table_.record(place) : std::string_view();
+    steps += 1 + (record.size() + old.record.value_or("").size()) / kUndoBytesPerStep;
+    const bool is_derived = (!place.found() || keys_.derive(old.key, record, -1)) &&
                             (!old.record.has_value() || keys_.derive(old.key, *old.record, 1));
     ASSERT(is_derived, "the state machine wrote both records itself");
     if (old.record.has_value()) {
@@ -37,7 +41,8 @@ void Undo::undo(Yielder* yielder) {
     } else {
       table_.erase(place);
     }
-    if (yielder != nullptr && journal_.size() % kUndoStepsPerYield == kUndoStepsPerYield - 1) {
+    if (yielder != nullptr && steps >= kUndoStepsPerYield) {
+      steps = 0;
       // A request to stop is ignored, because a rollback must run to completion.
       (void)yielder->maybe_yield();
     }

@@ -221,6 +221,8 @@ SEQUENCES = {
     "match long keys": (LONG_KEYS, [b"keys", b"*a" * 2_000 + b"b"]),
     "read a large set": (MEMBERS, [b"smembers", b"s"]),
     "read a large set in a script": (MEMBERS, script(b"return redis.call('smembers', 's')")),
+    "undo large copies": ([[b"setrange", b"s", b"8388000", b"x"]], script(
+        b"while true do redis.pcall('copy', 's', 'd', 'replace') end")),
     "compare long strings": ([], script(
         b"local s = string.rep('\\0', 2^23) s = s .. s .. s return s < s .. 'x'")),
     "sort long strings": ([], script(
