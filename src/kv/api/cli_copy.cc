@@ -156,7 +156,8 @@ class CollectionReader {
     stream_ = std::move(info->front());
     for (const ReplyTree& group : (is_good(stream_) ? stream_.field("groups") : stream_).items) {
       const std::string& name = group.field("name").text;
-      RETURN_IF_ERROR(emit({"XGROUP", "CREATE", key_, name, "0", "MKSTREAM"}));
+      RETURN_IF_ERROR(emit(
+          {"XGROUP", "CREATE", key_, name, group.field("last-delivered-id").text, "MKSTREAM"}));
       for (const ReplyTree& consumer : group.field("consumers").items) {
         RETURN_IF_ERROR(
             emit({"XGROUP", "CREATECONSUMER", key_, name, consumer.field("name").text}));
@@ -224,6 +225,7 @@ class CollectionReader {
         emit({"XSETID", key_, is_above_last ? deleted_id : last, "ENTRIESADDED",
               added.is_null() ? std::to_string(length_) : added.text, "MAXDELETEDID", deleted_id}));
     RETURN_IF_ERROR(is_above_last ? emit({"XSETID", key_, last}) : Status::success());
+    // The read counts come last, because a server may limit them to the number of added entries.
     for (const ReplyTree& group : groups) {
       Strings command = {"XGROUP", "SETID", key_, group.field("name").text,
                          group.field("last-delivered-id").text};
