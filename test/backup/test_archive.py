@@ -215,6 +215,7 @@ def test_the_cluster_keeps_the_log_for_an_archiver_also_across_restarts(director
     with Cluster(f"{directory}/source", settings={**STEADY, "storage.snapshot_log_bytes": "1MiB"}
                  ) as source:
         name = catch_up(source.start(), archive).split("the name ")[1].split()[0]
+        assert any(metric(node, "quorate_backup_completed_seconds") for node in source.running())
         run(source, "kv", "put", "{one}a", "between")
         between = moment(source)
         run(source, "kv", "put", "{one}a", "after")

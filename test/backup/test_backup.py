@@ -521,6 +521,14 @@ def test_a_restore_says_what_is_missing_or_incomplete(source, directory, tmp_pat
         assert done.returncode == 4 and b"may have a part of the backup" in done.stderr, done
 
 
+def test_a_slow_restore_shows_its_progress(source):
+    with subprocess.Popen([BINARY, "restore", "-", "--node", nodes_of(source)],
+                          stdin=subprocess.PIPE, stderr=subprocess.PIPE) as restore:
+        restore.stdin.write(bytes(2_000_000))
+        time.sleep(5.1)
+        assert b"reading the backup: 2.0 MB\n" in restore.communicate()[1]
+
+
 def test_a_restore_that_meets_the_memory_limit_leaves_no_temporary_key(directory, tmp_path):
     path = str(tmp_path / "all.qb")
     with Cluster(directory, count=1, settings={"cluster.partitions": 1}) as cluster:

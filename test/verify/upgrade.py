@@ -67,7 +67,22 @@ class Writer(threading.Thread):
         batch.hset(self.tag + "hash", number, number).sadd(self.tag + "set", number)
         batch.rpush(self.tag + "list", number).xadd(self.tag + "stream", {"n": number})
         batch.execute()
+        self.use_consumer_group(client, number)
         client.eval(SCRIPT, 2, self.tag + "zset", self.tag + "count", number)
+
+    def use_consumer_group(self, client, number):
+        """The effects of these commands depend on the format level. Only the digests judge them, so
+        some may fail."""
+        key, batch = self.tag + "group", client.pipeline(transaction=False)
+        old, consumer = max(number - random.randrange(8), 1), f"c{random.randrange(4)}"
+        for command in (f"XGROUP CREATE {key} g 0 MKSTREAM", f"XADD {key} MAXLEN 9 {number} f v",
+                        *random.sample([
+                            f"XREADGROUP GROUP g {consumer} COUNT 2 STREAMS {key} >",
+                            f"XCLAIM {key} g {consumer} 0 {old}", f"XACK {key} g {old}",
+                            f"XAUTOCLAIM {key} g {consumer} 0 0", f"XDEL {key} {old}",
+                            f"XSETID {key} {old}", f"XGROUP DELCONSUMER {key} g {consumer}"], 3)):
+            batch.execute_command(*command.split())
+        batch.execute(raise_on_error=False)
 
     def run(self):
         client, number, last = connect(random.choice(self.nodes)), 0, time.monotonic()
