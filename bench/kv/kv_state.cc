@@ -107,7 +107,7 @@ class StateBench {
     const double above =
         held / static_cast<double>(keys_) - static_cast<double>(kKeyBytes + kStateValueBytes);
     if (arguments_.wants("kv_overhead")) {
-      report_.add({"kv_overhead", "memory of a key above key and value, 100 B values", above, "B",
+      report_.add({"kv_overhead", "memory overhead per key, with values of 100 bytes", above, "B",
                    60, Better::kLower, ""},
                   {"keys read back", count_found(state, keys_), keys_});
     }

@@ -212,7 +212,7 @@ void Router::add(const RouteText& text, Handler handler) {
   ASSERT(target.has_value(), "a pattern begins with a slash");
   for (const Route& route : routes_) {
     ASSERT(route.text.method != text.method || route.text.pattern != text.pattern,
-           "a row stands once");
+           "no two routes have the same method and pattern");
   }
   const Segments& segments = target->segments;
   const auto first = std::find_if(segments.begin(), segments.end(), is_parameter);

@@ -308,7 +308,7 @@ class Counters:
 
 
 def leader_besides(cluster, survivor):
-    """Polls, because leadership returns to the preferred node within seconds."""
+    """Waits until a node other than `survivor` leads a group, and returns that node."""
     found = []
 
     def look():
