@@ -49,6 +49,9 @@ function(quorate_link program layer)
   list(TRANSFORM objects REPLACE ".+" "$<TARGET_OBJECTS:\\0>")
   target_sources(${program} PRIVATE ${objects})
   target_link_libraries(${program} PRIVATE ${libraries} Threads::Threads)
+  if(lua IN_LIST libraries)
+    target_link_options(${program} PRIVATE LINKER:--wrap=strcoll)  # see src/redis/lua/sandbox.cc
+  endif()
 endfunction()
 
 # The headers of all other libraries are in the system's folders.

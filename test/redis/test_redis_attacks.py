@@ -225,6 +225,8 @@ SEQUENCES = {
         b"while true do redis.pcall('copy', 's', 'd', 'replace') end")),
     "compare long strings": ([], script(
         b"local s = string.rep('\\0', 2^23) s = s .. s .. s return s < s .. 'x'")),
+    "compare a long string with itself": ([], script(
+        b"local s = string.rep('\\0', 2^23) s = s .. s .. s return s < s, s < s")),
     "sort long strings": ([], script(
         b"local s = string.rep('\\0', 2^23) "
         b"coroutine.wrap(function() table.sort({s .. 'c', s .. 'b', s .. 'a', s}) end)()")),

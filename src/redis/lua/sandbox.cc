@@ -48,9 +48,48 @@ bool is_large_hash_part(size_t bytes) {
          std::has_single_bit(bytes / kNodeBytes);
 }
 
+// Registers a sandbox while it runs a script, for code that Lua calls without a lua_State. Several
+// scripts of a thread may have yielded, but each has a stack of its own.
+class EnteredSandbox {
+ public:
+  EnteredSandbox(Sandbox& sandbox, const void* frame) : sandbox_(sandbox), frame_(frame) {
+    all_.push_back(this);
+  }
+  ~EnteredSandbox() { std::erase(all_, this); }
+  EnteredSandbox(const EnteredSandbox&) = delete;
+  EnteredSandbox& operator=(const EnteredSandbox&) = delete;
+
+  // Returns the sandbox that was entered on the stack of `frame`. Stacks grow downwards, so that is
+  // the nearest one above it. REQUIRES: `frame` was called by Lua.
+  static Sandbox& of(const void* frame) {
+    ASSERT(!all_.empty(), "Lua runs only inside Sandbox::enter()");
+    const auto distance = [frame](const EnteredSandbox* entered) {
+      return reinterpret_cast<uintptr_t>(entered->frame_) - reinterpret_cast<uintptr_t>(frame);
+    };
+    return std::ranges::min(all_, {}, distance)->sandbox_;
+  }
+
+ private:
+  static inline thread_local std::vector<const EnteredSandbox*> all_;
+  Sandbox& sandbox_;
+  const void* const frame_;
+};
+
 }  // namespace
 
+// In our programs, only Lua calls strcoll(), and the linker redirects it here. To compare two
+// strings, a single Lua instruction calls it once for each zero byte, so a comparison must be able
+// to yield.
+extern "C" [[gnu::used]] int __wrap_strcoll(const char* left, const char* right) {
+  const int order = std::strcmp(left, right);
+  if (order == 0) {
+    EnteredSandbox::of(__builtin_frame_address(0)).work(2);
+  }
+  return order;
+}
+
 void Sandbox::enter(Job& job, lua_CFunction body) {
+  const EnteredSandbox entered(*this, __builtin_frame_address(0));
   job_ = &job;
   collect_at_ = bytes_ + kHeapBytesMax / 4;
   int status = 0;
