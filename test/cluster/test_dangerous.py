@@ -147,6 +147,22 @@ def test_every_denial_is_audited(node):
     assert audited(node, "narrow", "403") == [f"resp {words[0].lower()}" for words in denied]
 
 
+def test_a_flood_of_requests_neither_fills_the_audit_log_nor_hides_a_flush(tmp_path):
+    with Cluster(tmp_path / "cluster", count=1, settings=secured(tmp_path)) as cluster:
+        node = cluster.nodes[1]
+        node.start()
+        cluster.wait(lambda: "" if node.ready() else "the node is not ready")
+        token = token_of(node, "flood", "--grant", "writer:kv:")
+        client = redis.Redis(port=node.resp, password=token, socket_timeout=60)
+        batch = client.pipeline(transaction=False)
+        for number in range(5_000):
+            batch.execute_command("CACHE.DROP", number)
+        batch.flushall().execute(raise_on_error=False)
+        lines = [line["deed"] for line in map(json.loads, audit_log(node).splitlines())
+                 if line["outcome"] == "asked"]
+        assert 1_000 < len(lines) < 1_200 and lines[-1].startswith("resp flushall")
+
+
 def test_a_denial_in_a_script_of_a_transaction_is_audited(node):
     token = token_of(node, "nested", "--grant", "writer:kv:mine:")
     client = redis.Redis(port=node.resp, password=token, socket_timeout=30)

@@ -180,13 +180,37 @@ void Audit::note(const AuditEvent& event) {
     --refusals_;
     return append(event);
   }
-  const auto [known, is_new] = repeats_.try_emplace(
-      {shown(event.caller), shown(event.peer), shown(event.action), shown(event.outcome)}, 0);
+  AuditEvent logged = event;
+  std::string summary;
+  const auto key_of = [](const AuditEvent& one) {
+    return std::array{shown(one.caller), shown(one.peer), shown(one.action), shown(one.outcome)};
+  };
+  if (event.outcome == "asked" && !repeats_.contains(key_of(event)) &&
+      !take_request_token(event.caller, second)) {
+    // Only the command or the HTTP method is kept, so that further requests are exact repetitions.
+    constexpr std::string_view kResp = "resp ";
+    const size_t end = event.action.find(' ', event.action.starts_with(kResp) ? kResp.size() : 0);
+    summary = std::string(event.action.substr(0, end)) + " (details omitted)";
+    logged.action = summary;
+    logged.peer = {};
+  }
+  const auto [known, is_new] = repeats_.try_emplace(key_of(logged), 0);
   if (is_new) {
-    append(event);
+    append(logged);
   } else {
     ++known->second;
   }
+}
+
+// A request is logged before its rights are checked, so any user could otherwise fill the disk.
+bool Audit::take_request_token(std::string_view caller, int64_t second) {
+  int64_t& full_at = requests_full_at_[std::string(caller)];
+  full_at = std::clamp(full_at, second, second + kRequestsAtOnce);
+  if (full_at == second + kRequestsAtOnce) {
+    return false;
+  }
+  ++full_at;
+  return true;
 }
 
 void Audit::append(const AuditEvent& event) {

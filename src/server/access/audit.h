@@ -42,6 +42,8 @@ class Audit {
   static constexpr uint64_t kFileBytesMax = 64 * 1024 * 1024;
   // The burst size of the rate limit for denials. The sustained rate is one per second.
   static constexpr int64_t kRefusalsAtOnce = 100;
+  // The same for the details of each caller's events with the outcome "asked".
+  static constexpr int64_t kRequestsAtOnce = 1'000;
 
   // Opens `directory`/audit.log and continues at its end. Returns kCorrupted if the last line is
   // not a valid one: an operator should look at the file before anything is added.
@@ -65,6 +67,7 @@ class Audit {
   Audit(const env::Clock& clock, std::string directory, uint32_t node);
 
   [[nodiscard]] Status open_file();
+  [[nodiscard]] bool take_request_token(std::string_view caller, int64_t second);
   void append(const AuditEvent& event);
   void make_durable();
   void begin_new_file();
@@ -79,6 +82,8 @@ class Audit {
   int64_t second_ = 0;
   int64_t refusals_ = kRefusalsAtOnce;  // denials that may be logged now (token bucket)
   uint64_t left_out_ = 0;
+  // For each caller, the second at which its token bucket for requests is full again.
+  std::map<std::string, int64_t> requests_full_at_;
   // Maps the fields of each event since the last sync() to the number of its repeats.
   std::map<std::array<std::string, 4>, uint64_t> repeats_;
   bool unsynced_ = false;
