@@ -154,6 +154,10 @@ class CollectionReader {
         source_.run({{"XINFO", "STREAM", key_, "FULL", "COUNT", "1"}});
     RETURN_IF_ERROR(info);
     stream_ = std::move(info->front());
+    if (stream_.field("iids-tracked").number > 0) {
+      sink_.failures.emplace(key_,
+                             "it has idempotency IDs (XADD IDMP), which Quorate does not support");
+    }
     for (const ReplyTree& group : (is_good(stream_) ? stream_.field("groups") : stream_).items) {
       const std::string& name = group.field("name").text;
       RETURN_IF_ERROR(emit(
@@ -184,6 +188,10 @@ class CollectionReader {
           std::atoll(time.at(0).text.c_str()) * 1'000 + std::atoll(time.at(1).text.c_str()) / 1'000;
       for (const ReplyTree& each : page.items) {  // id, consumer, idle time, deliveries
         const std::string& id = each.at(0).text;
+        if (each.at(2).number < 0) {
+          sink_.failures.emplace(
+              key_, "it has an entry that XNACK released, which Quorate does not support");
+        }
         // NOMKSTREAM gives a placeholder another fingerprint than a real entry with an empty field.
         RETURN_IF_ERROR(emit({"XADD", key_, "NOMKSTREAM", id, "", ""}));
         RETURN_IF_ERROR(
