@@ -469,6 +469,18 @@ def test_a_restore_does_not_count_expired_keys_as_stored(directory, tmp_path, op
         assert json.loads(done.stdout)["expired"] == 2
 
 
+def test_the_latest_possible_expiry_of_a_field_is_not_shifted(directory, tmp_path):
+    path, latest = str(tmp_path / "all.qb"), 2**46 - 1
+    with Cluster(directory, count=1, settings={"cluster.partitions": 1}) as cluster:
+        client = redis.Redis(port=cluster.start().nodes[1].resp, socket_timeout=30)
+        cluster.wait(lambda: "" if client.info()["redis_version"] >= "7.4" else "it is at level 0")
+        client.pipeline().hset("h", "f", 1).hpexpireat("h", latest, "f").execute()
+        assert run(cluster, "backup", path).returncode == 0
+        client.flushall()
+        assert run(cluster, "restore", path, "--shift-ends").returncode == 0
+        assert client.hpexpiretime("h", "f") == [latest]
+
+
 class Interfering(Proxy):
     """Calls `before(path, body)` for each request. Once that returns True, all are rejected."""
 

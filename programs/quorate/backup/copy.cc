@@ -119,6 +119,7 @@ class KeyCounter final : public Peer {
   uint64_t kept_ = 0;
 };
 
+constexpr int64_t kFieldExpiryMillisMax = (int64_t{1} << 46) - 1;  // the limit of HPEXPIREAT
 constexpr int64_t kTemporaryTtlMillis = 24 * 3'600'000;
 constexpr int64_t kRemainderTtlMillis = 3'600'000;
 
@@ -171,7 +172,8 @@ class AtomicWriter final : public KeySink {
     const size_t time_at = name == "SET" ? 4 : name.ends_with("PEXPIREAT") ? 2 : command.size();
     int64_t millis = 0;
     if (time_at < command.size() && read_whole(command[time_at], millis)) {
-      millis = std::min(millis + shift_millis_, redis::kExpiryMillisMax);
+      millis = std::min(millis + shift_millis_,
+                        name == "HPEXPIREAT" ? kFieldExpiryMillisMax : redis::kExpiryMillisMax);
       command[time_at] = std::to_string(millis);
     }
     for (const std::string& word : command) {
