@@ -1066,9 +1066,10 @@ Result<Job::Joined> Job::join(const std::vector<CheckpointName>& files) const {
     RETURN_IF_ERROR(joined);
     Writer(state).bytes(*joined);
   }
+  states.clear();
   const CheckpointName name{
       .attempt = barriers_->store().attempt(), .number = files.back().number, .is_part = true};
-  RETURN_IF_ERROR(barriers_->store().write(name, head + StateLog::whole(state)));
+  RETURN_IF_ERROR(barriers_->store().write(name, StateLog::whole(state, std::move(head))));
   return Joined{name, state.size()};
 }
 

@@ -88,9 +88,8 @@ void StateLog::replace(const CheckpointName& whole, size_t bytes) {
   }
 }
 
-std::string StateLog::whole(std::string_view state) {
-  std::string bytes;
-  bytes.reserve(state.size() + 32);
+std::string StateLog::whole(std::string_view state, std::string bytes) {
+  bytes.reserve(bytes.size() + state.size() + 32);
   Writer writer(bytes);
   writer.varint(0);
   writer.varint(1);

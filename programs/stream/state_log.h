@@ -45,8 +45,8 @@ class StateLog {
   // Appends to `states` the full or incremental states that one checkpoint file contains. `bytes`
   // is what add() returned for that checkpoint.
   [[nodiscard]] static Status read_states(std::string_view bytes, std::vector<std::string>& states);
-  // Returns the bytes of a self-contained checkpoint, in the format of add().
-  [[nodiscard]] static std::string whole(std::string_view state);
+  // Returns `bytes`, followed by a self-contained checkpoint, in the format of add().
+  [[nodiscard]] static std::string whole(std::string_view state, std::string bytes = {});
 
   // Returns the states that make up a checkpoint, starting with the full one. `bytes` is what add()
   // returned for it. `read` returns these bytes for another checkpoint, given its file name.

@@ -139,6 +139,10 @@ Result<std::string> to_bytes(const std::vector<SavedOperator>& operators) {
     for (const auto& [key, snapshot] : one.state.sections) {
       const auto piece = snapshot();
       RETURN_IF_ERROR(piece);
+      if (piece->size() > bytes.capacity()) {
+        // Leave room for the small sections that follow, so that they do not copy a large one.
+        bytes.reserve(bytes.size() + piece->size() + piece->size() / 8);
+      }
       writer.u64(static_cast<uint64_t>(key.first));
       writer.varint(key.second);
       writer.bytes(*piece);

@@ -8,6 +8,8 @@ namespace {
 
 // The approximate overhead of the allocator for each string.
 constexpr size_t kBytesPerAllocation = 24;
+// The approximate size of an edit in a snapshot, without its records.
+constexpr size_t kBytesPerEdit = 20;
 
 }  // namespace
 
@@ -138,6 +140,7 @@ kernel::Snapshot Partitions::snapshot(kernel::Scope scope) {
   auto bytes = std::make_shared<std::string>(std::exchange(edits_, {}));
   if (is_whole && scope != kernel::Scope::kNothing) {
     bytes->clear();
+    bytes->reserve(record_bytes_ + list_.size() * kBytesPerEdit);
     for (const auto& [hash, partition] : list_) {
       write(Edit::kAppend, hash, partition.records, partition.time, *bytes);
     }

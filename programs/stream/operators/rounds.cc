@@ -18,18 +18,26 @@ constexpr Time kSweepsPerTtl = 4;
 }  // namespace
 
 void Difference::add(std::string_view row, int64_t count) {
-  const auto [found, is_new] = counts_.try_emplace(std::string(row), 0);
-  found->second += count;
-  if (is_new) {
-    order_.push_back(&*found);
+  // If another row has the same hash, the next number is tried.
+  for (uint64_t hash = std::hash<std::string_view>()(row);; ++hash) {
+    const size_t position = index_.insert(hash, entries_.size());
+    if (position == entries_.size()) {
+      entries_.push_back({bytes_.size(), row.size(), count});
+      bytes_ += row;
+      return;
+    }
+    if (row_of(entries_[position]) == row) {
+      entries_[position].count += count;
+      return;
+    }
   }
 }
 
 std::vector<std::string_view> Difference::rows(bool are_taken_back) const {
   std::vector<std::string_view> rows;
-  for (const auto* const one : order_) {
-    const int64_t count = are_taken_back ? -one->second : one->second;
-    rows.insert(rows.end(), static_cast<size_t>(std::max<int64_t>(count, 0)), one->first);
+  for (const Entry& entry : entries_) {
+    const int64_t count = are_taken_back ? -entry.count : entry.count;
+    rows.insert(rows.end(), static_cast<size_t>(std::max<int64_t>(count, 0)), row_of(entry));
   }
   return rows;
 }

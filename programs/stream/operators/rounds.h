@@ -30,13 +30,23 @@ namespace quorate::stream {
 class Difference {
  public:
   void add(std::string_view row, int64_t count);
-  // Returns the retracted or the inserted rows, in the order in which they were first added.
+  // Returns the retracted or the inserted rows, in the order in which they were first added. The
+  // views are valid until the next add().
   [[nodiscard]] std::vector<std::string_view> rows(bool are_taken_back) const;
 
  private:
-  using Counts = std::unordered_map<std::string, int64_t>;
-  Counts counts_;
-  std::vector<const Counts::value_type*> order_;
+  struct Entry {
+    size_t offset = 0;  // in bytes_
+    size_t size = 0;
+    int64_t count = 0;
+  };
+  [[nodiscard]] std::string_view row_of(const Entry& entry) const {
+    return std::string_view(bytes_).substr(entry.offset, entry.size);
+  }
+
+  std::string bytes_;  // the distinct rows
+  std::vector<Entry> entries_;
+  HashIndex index_;
 };
 
 class RoundOperator : public Operator {
