@@ -79,8 +79,10 @@ void Scope::recheck(Instant now) {
   }
   checked_at_ = now;
   state_ = State::kChecking;
+  // These credentials are not a guess. Without a peer, the limits on guesses from the client's
+  // address do not apply to them.
   backend_.gate->admit(
-      credentials_, connection_.peer(),
+      credentials_, /*peer=*/"",
       [this, login = logins_, owner = connection_.shared_from_this()](Result<CallerRef> admitted) {
         state_ = State::kCurrent;
         // Apply the result, unless the client has logged in again meanwhile. If this node cannot

@@ -17,6 +17,9 @@ constexpr size_t kRememberedMax = 10'000;
 constexpr size_t kChecksMax = 2'048;
 constexpr size_t kChecksPerAddress = 1'024;
 constexpr size_t kChecksPerUser = 256;
+// A guess that the full queue refuses has cost no check, but has shown that it is not the cached
+// password. So for this time, the logins of that user from that address bypass the cache.
+constexpr Duration kUncachedAfterRefusal = Duration::seconds(1);
 
 // A dummy hash for unknown users, so that the response time does not reveal which users exist.
 constexpr std::string_view kNobodysHash =
@@ -188,12 +191,15 @@ void NodeGate::admit_user(const listener::Credentials& credentials, std::string_
   const Known* const known = find(Kind::kUser, credentials.user);
   const std::string hash = known == nullptr ? std::string(kNobodysHash) : known->hash;
   const std::string fingerprint = fingerprint_of(credentials);
+  const std::string address(peer.substr(0, peer.rfind(':')));
+  const auto uncached = uncached_until_.find({address, credentials.user});
+  const bool uses_cache = known != nullptr && (uncached == uncached_until_.end() ||
+                                               uncached->second <= parts_.clock.now());
   const auto remembered = verified_.find(fingerprint);
-  if (known != nullptr && remembered != verified_.end() && remembered->second == hash) {
+  if (uses_cache && remembered != verified_.end() && remembered->second == hash) {
     done(known->caller);
     return;
   }
-  const std::string address(peer.substr(0, peer.rfind(':')));
   size_t of_address = 0;
   size_t of_user = 0;
   for (Check& check : checks_) {
@@ -205,6 +211,12 @@ void NodeGate::admit_user(const listener::Credentials& credentials, std::string_
   }
   if (checks_.size() >= kChecksMax || of_address >= kChecksPerAddress ||
       of_user >= kChecksPerUser) {
+    if (uses_cache && !peer.empty()) {
+      if (uncached_until_.size() >= kRememberedMax) {
+        uncached_until_.clear();
+      }
+      uncached_until_[{address, credentials.user}] = parts_.clock.now() + kUncachedAfterRefusal;
+    }
     return done(too_many_checks());
   }
   checks_.push_back({fingerprint, address, credentials, hash});

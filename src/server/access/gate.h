@@ -13,6 +13,7 @@
 #pragma once
 
 #include <list>
+#include <map>
 #include <optional>
 #include <string>
 #include <unordered_map>
@@ -87,6 +88,8 @@ class NodeGate final : public listener::Gate {
   // Caches successful password checks: maps the fingerprint (a salted hash of user and password) to
   // the stored hash that the password matched.
   std::unordered_map<std::string, std::string> verified_;
+  // Maps an address and a user to the time until which their logins must not use verified_.
+  std::map<std::pair<std::string, std::string>, Instant> uncached_until_;
   // Clients with the same credentials share one password check.
   struct Check {
     std::string fingerprint;
