@@ -317,9 +317,12 @@ Taken send_batch(Client& client, const KeyedCommand& command, const Verb& batch,
   // NOLOOP needs the revisions of the write, which only a Run reports. Under ONCE, the encoding
   // must not depend on the connection, because a retry may come over another one.
   const Tracker* const tracker = client.context().tracking.find(client.connection().id());
-  if (Route route; tracker != nullptr && tracker->options().is_noloop &&
-                   client.write_options().key.none() &&
-                   client.add_route(command.row, command.arguments, route)) {
+  if (tracker != nullptr && tracker->options().is_noloop) {
+    if (Route route; !client.write_options().key.none() ||
+                     !client.add_route(command.row, command.arguments, route)) {
+      return client.refuse(
+          "ERR with NOLOOP, a batch must not follow ONCE or span several partitions");
+    }
     return send_as_run(client, command);
   }
   const std::optional<Ticket> ticket = begin_keyed_write(client, command);

@@ -49,3 +49,13 @@ def test_noloop_hides_own_writes_but_not_the_expiry_of_a_field(nodes, number):
             assert client.ask(f"HGET {key} n") == b"%d" % count
         assert client.ask(f"HPEXPIRE {key} 50 FIELDS 1 n") == [1]
         assert parsed(client.receive()) == [b"invalidate", [key.encode()]]
+
+
+def test_noloop_refuses_the_batches_that_it_cannot_hide(directory):
+    with Cluster(directory, count=1, settings={"cluster.partitions": 2}) as cluster:
+        client = Connection(cluster.start().nodes[1].resp)
+        with client.socket:
+            assert client.ask("CLIENT TRACKING ON NOLOOP") == "+OK"
+            for command in ("KV.MPUT 2 a 1 b 1", "ONCE x KV.MPUT 1 a 1", "KV.MDEL a b"):
+                assert str(client.ask(command)).startswith("-ERR with NOLOOP")
+            assert client.ask("DBSIZE") == 0
