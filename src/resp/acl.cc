@@ -23,9 +23,9 @@ void run_acl_whoami(Client& client, Arguments, Reply& reply) {
 
 void run_acl_cat(Client& client, Arguments arguments, Reply& reply) {
   constexpr std::string_view kCategories[] = {
-      "keyspace", "read",   "write",       "set",        "sortedset", "list",   "hash",
-      "string",   "bitmap", "hyperloglog", "geo",        "stream",    "pubsub", "admin",
-      "fast",     "slow",   "dangerous",   "connection", "scripting"};
+      "keyspace", "read",   "write",       "set",        "sortedset", "list",     "hash",
+      "string",   "bitmap", "hyperloglog", "geo",        "stream",    "pubsub",   "admin",
+      "fast",     "slow",   "dangerous",   "connection", "scripting", "blocking", "transaction"};
   if (arguments.size() > 3) {
     reply.error(kSyntaxError);
   } else if (arguments.size() == 2) {

@@ -63,18 +63,43 @@ void write_uses(const Row& row, bool is_first_key, Reply& reply) {
 
 // True if the positions of the keys depend on the arguments.
 bool has_movable_keys(const Table::Entry& entry) {
-  return entry.command != nullptr && entry.command->keys.find != nullptr &&
-         entry.row->first_key == 0 && entry.row->group != "pubsub";
+  // The other commands that have both fixed positions and `find` only need it for the rights.
+  constexpr std::string_view kWithFurtherKeys[] = {"georadius",  "georadiusbymember", "sort",
+                                                   "sort_ro",    "zdiffstore",        "zinterstore",
+                                                   "zunionstore"};
+  return std::ranges::count(kWithFurtherKeys, entry.name) > 0 ||
+         (entry.command != nullptr && entry.command->keys.find != nullptr &&
+          entry.row->first_key == 0 && entry.row->group != "pubsub");
 }
 
-std::vector<std::string_view> flags_of(const Table::Entry& entry) {
+// Returns the flags with the meanings that they have in Redis, at this format level.
+uint32_t reported_flags(const Table::Entry& entry, uint8_t level) {
   const Row& row = *entry.row;
+  uint32_t flags = row.action.routing == Routing::kContainer ? 0 : row.flags;
+  // Scripts call the state machine's version of a command, and from level 1 on also a blocking one.
+  if (entry.command != nullptr &&
+      ((entry.command->flags & kNoScript) == 0 ||
+       ((flags & kBlocking) != 0 && level >= redis::kLevel1.number()))) {
+    flags &= ~uint32_t{kNoScript};
+  }
+  // Our kWrite is only for keys, but Redis counts a change of the functions as a write too.
+  if (entry.name.starts_with("function|") && (flags & kMayReplicate) != 0) {
+    flags |= redis::may_grow(*entry.command) ? kStore : uint32_t{kWrite};
+  }
+  return flags;
+}
+
+std::vector<std::string_view> flags_of(const Table::Entry& entry, uint8_t level) {
+  const uint32_t flags = reported_flags(entry, level);
   std::vector<std::string_view> names;
   if (has_movable_keys(entry)) {
     names.emplace_back("movablekeys");
   }
+  if (entry.row->group == "pubsub" && entry.subcommands.empty() && entry.row->name != "help") {
+    names.emplace_back("pubsub");
+  }
   for (const FlagName& each : kFlagNames) {
-    if ((row.flags & each.flag) != 0) {
+    if ((flags & each.flag) != 0) {
       names.push_back(each.name);
     }
   }
@@ -107,6 +132,12 @@ std::vector<std::string> categories_of(const Row& row) {
     }
   }
   names.emplace_back((row.flags & kFast) != 0 ? "@fast" : "@slow");
+  if ((row.flags & kBlocking) != 0) {
+    names.emplace_back("@blocking");
+  }
+  if (row.group == "transactions") {
+    names.emplace_back("@transaction");
+  }
   return names;
 }
 
@@ -142,7 +173,7 @@ void write_key_specs(const Row& row, Reply& reply) {
   write_spec("range", {{"lastkey", last}, {"keystep", row.key_step}, {"limit", 0}}, reply);
 }
 
-void write_info(const Table::Entry& entry, Reply& reply) {
+void write_info(const Table::Entry& entry, uint8_t level, Reply& reply) {
   if (reply.is_full()) {
     return;  // the connection will discard the reply
   }
@@ -150,7 +181,7 @@ void write_info(const Table::Entry& entry, Reply& reply) {
   reply.array(10);
   reply.bulk(entry.name);
   reply.integer(row.arity);
-  const std::vector<std::string_view> flags = flags_of(entry);
+  const std::vector<std::string_view> flags = flags_of(entry, level);
   reply.set(flags.size());
   for (const std::string_view flag : flags) {
     reply.simple(flag);
@@ -167,7 +198,7 @@ void write_info(const Table::Entry& entry, Reply& reply) {
   write_key_specs(row, reply);
   reply.array(entry.subcommands.size());
   for (const Table::Entry* subcommand : entry.subcommands) {
-    write_info(*subcommand, reply);
+    write_info(*subcommand, level, reply);
   }
 }
 
@@ -211,7 +242,7 @@ void run_command(Client& client, Arguments, Reply& reply) {
   const std::vector<Table::Entry*>& commands = client.context().table.commands();
   reply.array(commands.size());
   for (const Table::Entry* entry : commands) {
-    write_info(*entry, reply);
+    write_info(*entry, client.context().active_level(), reply);
   }
 }
 
@@ -230,7 +261,7 @@ void run_command_info(Client& client, Arguments arguments, Reply& reply) {
     if (entry == nullptr) {
       reply.null();
     } else {
-      write_info(*entry, reply);
+      write_info(*entry, client.context().active_level(), reply);
     }
   }
 }

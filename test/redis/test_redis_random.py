@@ -12,7 +12,7 @@ import pytest
 from cluster import Cluster
 from redis_families_7_4 import FAMILIES as CHANGED
 from redis_families_newer import FAMILIES as NEWER
-from redis_random import ONE_GROUP, Comparison, load_families, real_redis
+from redis_random import ONE_GROUP, Comparison, Connection, load_families, real_redis
 from redis_servers import redis_7_4
 
 
@@ -31,12 +31,33 @@ def test_random_commands_agree_with_redis(ports, family, rounds):
     Comparison(ports, random.getrandbits(32), names).run(rounds(50_000))
 
 
-@pytest.mark.soak
-@pytest.mark.skipif(not shutil.which("micromamba"), reason="it is needed to fetch Redis 7.4")
+@pytest.fixture(scope="module")
+def ports_7_4(ports, tmp_path_factory):
+    if not shutil.which("micromamba"):
+        pytest.skip("Redis 7.4 cannot be fetched without micromamba")
+    with real_redis(tmp_path_factory.mktemp("redis"), redis_7_4()) as port:
+        yield ports[0], port
+
+
 @pytest.mark.parametrize("family", CHANGED)
-def test_the_commands_that_have_changed_agree_with_redis_7_4(ports, family, tmp_path):
-    with real_redis(tmp_path, redis_7_4()) as port:
-        Comparison((ports[0], port), random.getrandbits(32), [family]).run(50_000)
+def test_the_commands_that_have_changed_agree_with_redis_7_4(ports_7_4, family, rounds):
+    Comparison(ports_7_4, random.getrandbits(32), [family]).run(rounds(50_000, 3_000))
+
+
+def command_table(port):
+    """Returns the arity, the key positions, and the flags by which clients route a command."""
+    flags = {"+write", "+readonly", "+denyoom", "+fast", "+blocking", "+movablekeys", "+pubsub"}
+    connection = Connection(port)
+    with connection.socket:
+        rows = [row for top in connection.ask("COMMAND") for row in (top, *top[9])]
+    return {row[0]: (row[1], row[3:6], flags & {*row[2]}, row[3] and "+noscript" in row[2])
+            for row in rows}
+
+
+def test_command_describes_the_commands_as_redis_7_4_does(ports_7_4):
+    ours, theirs = map(command_table, ports_7_4)
+    different = {name for name in ours.keys() & theirs.keys() if ours[name] != theirs[name]}
+    assert different == {b"wait", b"waitaof"}  # ours never block
 
 
 @pytest.mark.soak
