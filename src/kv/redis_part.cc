@@ -159,11 +159,7 @@ Answer RedisPart::run_query(const Run& query, Stamp now) {
   const RedisStore view(*this, query.keyspace, now);
   redis::Session session{
       .view = view, .access = query.access, .now = now, .steps_max = limits::kRedisReadStepsMax};
-  Result<Ran> ran = perform(query, session);
-  if (ran.ok()) {
-    ran->lookups = session.lookups;
-  }
-  return answer_of(std::move(ran));
+  return answer_of(perform(query, session));
 }
 
 Answer RedisPart::run(const Run& command, const ApplyContext& context) {
@@ -325,6 +321,10 @@ Result<Ran> RedisPart::perform(const Run& run, redis::Session& session) {
   ran.revision = log_.revision();
   ran.replies = replies_;
   ran.has_unacked_pop = has_unacked_pop_;
+  // The answer of a write is stored for retries, and at format level 0 it has no counts.
+  if (session.store == nullptr || run.level >= redis::kLevel1.number()) {
+    ran.lookups = session.lookups;
+  }
   return ran;
 }
 
@@ -462,9 +462,13 @@ redis::Key RedisStore::find(redis::Address at, bool with_value) const {
   return key;
 }
 
+// Returns UINT8_MAX only if the key is missing or has expired. The lookup does not count as a use.
 uint8_t RedisStore::frequency_of(redis::Address at) const {
-  const std::string table_key = keys_prefix(at.db).append(at.key);
-  return part_.rows_.eviction().frequency_of(table_key, now_);
+  const TableKey key(keyspace_of(parent_, at.db), RecordKind::kKey, at.key);
+  if (!live_record(keys_.table(), key, now_).item.found()) {
+    return UINT8_MAX;
+  }
+  return std::min<uint8_t>(part_.rows_.eviction().frequency_of(key.view(), now_), UINT8_MAX - 1);
 }
 
 std::string RedisStore::keys_prefix(redis::Db db) const {

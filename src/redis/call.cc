@@ -100,6 +100,7 @@ Outcome execute(Session& session, const Command& command, Arguments arguments, R
   const size_t effects = session.effects == nullptr ? 0 : session.effects->size();
   const Db effects_db = session.effects_db;
   const Db db = session.db;
+  const Lookups lookups = session.lookups;
   const uint64_t temporary_bytes = session.temporary_bytes;
   const bool may_change = session.store != nullptr && command.may_change();
   if (may_change) {
@@ -120,6 +121,9 @@ Outcome execute(Session& session, const Command& command, Arguments arguments, R
   }
   if (session.effects != nullptr) {
     session.effects->resize(effects);
+  }
+  if (ending.outcome != Outcome::kDone) {
+    session.lookups = lookups;  // they are counted when the command runs again
   }
   session.effects_db = effects_db;
   session.db = db;
@@ -237,9 +241,10 @@ std::string_view key_error(std::string_view key) {
 
 std::string error_text(const Status& status) {
   switch (status.reason()) {
-      // Clients recognize these two errors by Redis's own codes.
+      // Clients recognize these two errors by Redis's own texts.
     case Reason::kWrongType: return std::string(kWrongType);
-    case Reason::kShortOfMemory: return "OOM " + status.message();
+    case Reason::kShortOfMemory:
+      return "OOM command not allowed when used memory > 'maxmemory'. Cause: " + status.message();
     default: break;
   }
   std::string text = std::string(row_of(status.code()).resp) + " " + status.message();
@@ -340,7 +345,9 @@ void Call::charge_changes() {
 // An invalid key name cannot exist. Reads treat it as missing, and only writes reject it.
 Key Call::find(Address at, bool with_value) {
   const Key key = key_error(at.key).empty() ? session.view.find(at, with_value) : Key();
-  ++(key.found ? session.lookups.hits : session.lookups.misses);
+  if ((command.flags & kWrite) == 0) {
+    ++(key.found ? session.lookups.hits : session.lookups.misses);
+  }
   // A lookup does not copy the value, so the size of the value is normally not charged. A read is
   // charged for it, because a read cannot pause and so must not return many large values. The cap
   // of 1 MiB ensures that reading a single value never exceeds the budget.

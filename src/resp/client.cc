@@ -127,7 +127,7 @@ void Client::on_error(std::string_view command, std::string_view text) {
   if (const auto count = counts.find(code); count != counts.end()) {
     ++count->second;
   } else if (counts.size() < kErrorCodesMax && code.size() <= kErrorCodeBytesMax &&
-             std::ranges::all_of(code, [](char c) { return c >= 'A' && c <= 'Z'; })) {
+             std::ranges::all_of(code, [](char c) { return (c >= 'A' && c <= 'Z') || c == '_'; })) {
     counts.emplace(code, 1);
   }
   if (text.starts_with("NOPERM ") || text.starts_with(kScriptDenial)) {

@@ -223,6 +223,7 @@ void Pipeline::on_answer(const kv::Ran& ran) {
     return send();
   }
   report_if_slow(ran.sizes.size());
+  backend_.lookups += ran.lookups;
   if (uses_other_protocol_) {
     const std::string replies = convert_replies(ran.replies, connection_.protocol());
     kv::Ran converted = ran;
@@ -264,7 +265,6 @@ void Pipeline::deliver(const kv::Ran& ran) {
     replies.remove_prefix(bytes.size());
     connection_.finish(sent_.tickets[at], [&](Reply& reply) { append_part(bytes, reply.out()); });
   }
-  backend_.lookups += ran.lookups;
   sent_.tickets.erase(sent_.tickets.begin(), sent_.tickets.begin() + static_cast<ptrdiff_t>(count));
   if (!sent_.tickets.empty()) {
     Reader reader(sent_.commands);

@@ -145,11 +145,28 @@ std::string plan_exec(const Exec& exec, Batch& batch, Route& route) {
   return {};
 }
 
+// Adds the commands of a committed transaction to the statistics. Their time counts for EXEC.
+void count_calls(const Exec& exec) {
+  Context& context = exec.client.context();
+  const Instant now = context.clock.now();
+  for (const Transaction::Queued& queued : exec.contents->commands) {
+    Table::Entry& entry = *context.table.named_by(queued.arguments);
+    context.table.measure(entry);
+    context.rate.add(now);
+    ++context.commands;
+    ++entry.calls;
+    if (entry.calls_total != nullptr) {
+      entry.calls_total->add();
+    }
+  }
+}
+
 // Writes the replies of the committed data commands, and runs the other commands between them.
 void write_exec(const Exec& exec, const kv::Ran& ran) {
   Client& client = exec.client;
   Connection& connection = client.connection();
   client.scope().select(ran.db);
+  count_calls(exec);
   std::string_view replies = ran.replies;
   auto size = ran.sizes.begin();
   auto part = exec.parts.begin();
@@ -161,6 +178,9 @@ void write_exec(const Exec& exec, const kv::Ran& ran) {
       // The connection itself reports an error at the start of a part, but does not see the others.
       if (one.starts_with('-') && (bytes > 0 || part == exec.parts.begin())) {
         client.on_error(next->entry->name, one.substr(1));
+      }
+      if (one.starts_with('-')) {
+        ++client.context().table.named_by(next->arguments)->stats.failed;
       }
       bytes += one.size();
     }

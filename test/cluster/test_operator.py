@@ -128,7 +128,8 @@ def test_at_the_limit_a_value_may_shrink_and_freed_memory_returns_to_the_system(
         node = cluster.start().nodes[1]
         client = redis.Redis(port=node.resp)
         assert client.info("memory")["maxmemory"] == 192 << 20
-        with pytest.raises(redis.ResponseError, match="short of memory"):
+        text = "^command not allowed when used memory > 'maxmemory'.*short of memory"
+        with pytest.raises(redis.OutOfMemoryError, match=text):
             for batch in range(2_000):
                 client.mset({f"{{{batch}}}{number}": "v" * 500 for number in range(1_000)})
         assert client.set("{0}0", "shorter")

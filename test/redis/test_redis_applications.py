@@ -1,9 +1,13 @@
 # SPDX-License-Identifier: Apache-2.0
 """Several applications share a cluster, each in its home keyspace, and the operator's commands
 respect those keyspaces."""
+import itertools
+import math
 import pathlib
 import re
+import select
 import shutil
+import socket
 import subprocess
 import time
 
@@ -372,6 +376,24 @@ def test_a_flood_of_wrong_passwords_from_the_same_address_does_not_block_a_login
     assert root.ask("acl deluser late") == 1
 
 
+def test_a_full_queue_of_logins_does_not_reveal_a_cached_password(tmp_path):
+    with guarded(tmp_path, DECLARATIONS, 1) as cluster:
+        node = start(cluster).nodes[1]
+        jobs = Link(node, "auth jobs jobs-password")
+        Link(node, "auth shop shop-password").close()
+        refusals, end = [], math.inf
+        for number in itertools.takewhile(lambda _: time.monotonic() < end, range(5_000)):
+            with socket.create_connection(("127.0.0.1", node.resp)) as guesser:
+                guesser.sendall(b"auth jobs guess%d\r\nauth jobs jobs-password\r\n" % number)
+                assert jobs.ask("ping") == "PONG"
+                has_reply = select.select([guesser], [], [], 0.01 if number > 256 else 0)[0]
+                if has_reply and b"too many passwords" in (replies := guesser.recv(1_000)):
+                    refusals.append(replies)
+                    end = min(end, time.monotonic() + 1.5)  # until `jobs` has been checked again
+        assert sum(b"+OK" in replies for replies in refusals) < len(refusals) / 2
+        assert Link(node).ask("auth shop shop-password") == "OK"
+
+
 def test_acl_commands_manage_users_or_refuse(shared, log_in):
     root = log_in("root", "kv.use jobs")
     assert root.ask("acl setuser ada on >password-1 ~app:* &app:* +@all -@dangerous") == "OK"
@@ -410,6 +432,33 @@ def test_redis_cli_finds_the_hot_key_at_any_node(shared, log_in):
     counts = [cache.ask("object freq cold") for _ in range(200)]
     assert counts[-1] <= counts[0] and cache.ask("object freq missing") is None
     assert "LFU" in log_in("jobs", "set a 1").ask("object freq a")
+
+
+def test_an_expired_key_has_no_frequency_even_before_it_is_removed(log_in):
+    for node in (1, 2, 3) * 3:
+        cache, exists = log_in("cache", "set brief 1 px 30", node=node), 1
+        while exists:
+            cache.send("exists brief", "object freq brief")
+            exists, frequency = cache.read(), cache.read()
+        assert frequency is None
+
+
+@pytest.mark.parametrize("node", [1, 2, 3])
+@pytest.mark.parametrize("is_transaction", [False, True])
+def test_info_counts_each_command_of_a_pipeline(shared, log_in, node, is_transaction):
+    link = log_in("root", "config resetstat", node=node)
+    script = "redis.call('get', 'missing') redis.call('del', 'a') return {err='MY_CODE x'}"
+    commands = ["set a 1", "get a", "get missing", "lpop a", f'eval "{script}" 0'] * 50
+    if is_transaction:
+        commands = ["multi", *commands, "exec"]
+    link.send(*commands)
+    for _ in commands:
+        link.read()
+    info = redis.Redis(port=shared.nodes[node].resp, password=TOKEN, protocol=2).info("all")
+    assert [info[f"cmdstat_{name}"]["calls"] for name in ("set", "get", "lpop")] == [50, 100, 50]
+    assert (info["keyspace_hits"], info["keyspace_misses"]) == (50, 100)
+    assert info["cmdstat_lpop"]["failed_calls"] == info["errorstat_WRONGTYPE"]["count"] == 50
+    assert info["errorstat_MY_CODE"]["count"] == 50
 
 
 def test_info_has_what_the_dashboard_and_the_alerts_of_redis_exporter_read(shared, log_in):

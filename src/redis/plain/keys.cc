@@ -177,12 +177,13 @@ void object_idletime(Call& call) {
 void object_freq(Call& call) {
   const View& view = call.session.view;
   const bool is_lfu = setting_of(view, kPolicySetting).ends_with("lfu");
-  // Call::find() would count as an access, so the key is looked up in the table.
   if (is_lfu && (call.session.store == nullptr || call.session.effects != nullptr) &&
-      key_error(call[2]).empty() &&
-      view.table().find(view.keys_prefix(call.session.db).append(call[2])).has_value()) {
+      key_error(call[2]).empty()) {
     call.maybe_yield(kSeekSteps + call[2].size() / 128);
-    return call.reply.integer(view.frequency_of(call.address(call[2])));
+    // Call::find() would count as an access, so frequency_of() reports a missing key, as UINT8_MAX.
+    if (const uint8_t count = view.frequency_of(call.address(call[2])); count != UINT8_MAX) {
+      return call.reply.integer(count);
+    }
   }
   if (!call.find(call[2]).found) {
     return call.reply.null();
