@@ -22,6 +22,7 @@ kind: Service
 metadata:
   name: {{ $name }}  # for clients: any ready node
 spec:
+  sessionAffinity: ClientIP  # the connections of a Celery worker must fail together
   selector: {{ $labels }}
   ports:
     - {name: http, port: 8001}
