@@ -59,8 +59,8 @@ def node(script):
     return command
 
 
-def asynq():
-    return [cached("asynq", ["go.mod", "go.sum", "with_asynq.go"], "go build -o asynq .") / "asynq"]
+def go(source):
+    return lambda: [cached("go", ["go.mod", "go.sum", source], "go build -o main .") / "main"]
 
 
 def juicefs():
@@ -101,7 +101,7 @@ FRAMEWORKS = {
     "arq": python("with_arq.py", "requirements-arq.txt"),
     "dramatiq": python("with_dramatiq.py"),
     "huey": python("with_huey.py"),
-    "asynq": asynq,
+    "asynq": go("with_asynq.go"),
 }
 LIBRARIES = {
     "redisson": redisson,
@@ -109,6 +109,7 @@ LIBRARIES = {
     "socket.io": node("with_socketio.js"),
     "limits": python("with_limits.py"),
     "rate-limiter-flexible": node("with_rate_limiter.js"),
+    "rueidis": go("with_rueidis.go"),
     "redis-py": python("with_client_cache.py"),
 }
 # These store items instead of running jobs.

@@ -31,7 +31,8 @@ def declaration(name):
 class Application(Program):
     def __init__(self, name, command, nodes, directory):
         directory.mkdir()
-        super().__init__(command, directory, URL=nodes.url(name, f"{name}-password"),
+        # The load must not starve the nodes, which normally have their own machines.
+        super().__init__(["nice", *command], directory, URL=nodes.url(name, f"{name}-password"),
                          SSL_CERT_FILE=nodes.authority, NODE_EXTRA_CA_CERTS=nodes.authority)
         self.name, self.ports = name, [nodes.port]
         self.client = nodes.connect(name, f"{name}-password")
@@ -39,6 +40,7 @@ class Application(Program):
             self.supervise_worker(self.ports)
         self.producer = Producer(self, self.ports, ITEMS_PER_SECOND)
         self.producer.goal = 1
+        self.command = command  # the check runs after the load, and needs no `nice`
 
     def wait_for(self, count):
         def has_stored():
@@ -69,9 +71,7 @@ def run(names, directory, kills):
             contextlib.ExitStack() as stack:
         running = []
         for name, command in commands.items():
-            # The applications must not starve the nodes, which normally have their own machines.
-            running.append(stack.enter_context(
-                Application(name, ["nice", *command], nodes, directory / name)))
+            running.append(stack.enter_context(Application(name, command, nodes, directory / name)))
             running[-1].wait_for(1)
         for each in running:
             each.producer.goal = math.inf
@@ -85,6 +85,11 @@ def run(names, directory, kills):
                 each.wait_for(count + ITEMS_BETWEEN_KILLS)
         for each in running:
             each.producer.stop()
-        outcomes = {each.name: each.check() for each in running}
+        # The workers end first. On a busy machine, they would slow down the start of the other
+        # applications' checks so much that these exceed their connect timeouts.
+        outcomes = {}
+        for each in sorted(running, key=lambda each: each.name not in FRAMEWORKS):
+            outcomes[each.name] = each.check()
+            each.close()
         nodes.wait_whole()
         return outcomes
