@@ -69,6 +69,8 @@ def test_a_header_of_csv_quotes_its_names(tmp_path):
 VALUES = [  # a type, the values that fit with their text in SQL, and those that do not
     ("BIGINT", {"2.0": "2", "1e2": "100", "-30": "-30", "9007199254740993.0": "9007199254740993"},
      ["1.6", "0.4", "15e-1", "true", "9.007199254740993e15"]),
+    ("VARCHAR", {one: one for one in ["1.50", "1e3", "0.1234567890123456789012"]}, []),
+    ("DECIMAL(18, 2)", {"1234567890123456.01": "1234567890123456.01"}, ["1234567890123456.011"]),
     ("DOUBLE", {"1": "1.0"}, ["true"]),
     ("DECIMAL(6, 2)", {"1.250": "1.25", "125e-2": "1.25"}, ["1.005", "1e-3"]),
     ("BOOLEAN", {"true": "true", "1": "true"}, ["5"]),

@@ -277,6 +277,11 @@ bool JsonFields::read_exact(const Shape& shape) {
       value.find_first_not_of('0', point + 1) == std::string_view::npos) {
     put(begin + point, "", value.size() - point);
   }
+  // A number in a column of text keeps its digits. DuckDB would print the nearest DOUBLE.
+  if (std::string_view number;
+      shape.exact == Shape::Exact::kText && JsonScanner(value, unescaped_).read_number(number)) {
+    put(begin, json_text(number), number.size());
+  }
   return true;
 }
 

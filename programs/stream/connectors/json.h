@@ -53,6 +53,8 @@ class JsonScanner {
   [[nodiscard]] bool read_text(std::string_view& text);
   [[nodiscard]] bool read_integer(int64_t& number);
   [[nodiscard]] bool read_double(double& number);
+  // Reads the token of a number, if it follows JSON's grammar.
+  [[nodiscard]] bool read_number(std::string_view& token);
   // Skips a value of any type.
   [[nodiscard]] bool skip_value(int depth = 0);
 
@@ -62,8 +64,6 @@ class JsonScanner {
       ++at_;
     }
   }
-  // Reads the token of a number, if it follows JSON's grammar.
-  [[nodiscard]] bool read_number(std::string_view& token);
   [[nodiscard]] bool unescape(std::string_view escaped, std::string& text) const;
   [[nodiscard]] bool skip_members(char close, int depth);
 

@@ -184,6 +184,9 @@ Shape shape_of(const duckdb::LogicalType& type) {
     case duckdb::LogicalTypeId::DOUBLE: shape.exact = Shape::Exact::kFloating; break;
     case duckdb::LogicalTypeId::BOOLEAN: shape.exact = Shape::Exact::kBoolean; break;
     case duckdb::LogicalTypeId::DATE: shape.exact = Shape::Exact::kDate; break;
+    case duckdb::LogicalTypeId::VARCHAR:
+      shape.exact = type.IsJSONType() ? Shape::Exact::kNone : Shape::Exact::kText;
+      break;
     default: shape.exact = type.IsIntegral() ? Shape::Exact::kNumber : Shape::Exact::kNone;
   }
   return shape;

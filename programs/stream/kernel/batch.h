@@ -114,7 +114,7 @@ struct Shape {
   };
   // The types to which a cast can change a value without an error. kNumber is an integer or a
   // decimal.
-  enum class Exact : uint8_t { kNone, kNumber, kFloating, kBoolean, kDate };
+  enum class Exact : uint8_t { kNone, kNumber, kFloating, kBoolean, kDate, kText };
   Kind kind = Kind::kValue;
   Exact exact = Exact::kNone;
   int scale = 0;  // for a number, the digits after the point
