@@ -119,7 +119,7 @@ std::string describe(const kernel::Statement& query) {
     for (const size_t input : node.inputs) {
       text += (input == node.inputs.front() ? "  <- " : ", ") + std::to_string(input);
     }
-    const std::string waits = node.is_updating ? "its rows update"
+    const std::string waits = node.is_updating ? "emits updates and deletions"
                               : node.kind == kernel::Node::Kind::kOver || node.left_waits
                                   ? "when event time has passed a row"
                                   : waits_for(node);

@@ -37,7 +37,7 @@ def run(directory, script, *options):
 def is_live(directory, script):
     """Returns whether the script emits final rows before its input ends."""
     steps = engine(directory, script, "explain").stdout
-    return "(when the input ends)" not in steps and "(its rows update)" not in steps
+    return "(when the input ends)" not in steps and "(emits updates and deletions)" not in steps
 
 
 FIVE = "tumble(a, t, INTERVAL 5 SECOND)"

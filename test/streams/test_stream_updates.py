@@ -238,7 +238,7 @@ def test_the_guide_says_what_becomes_of_each_form(tmp_path):
     refused = re.findall(r"^query (\d+): it gives rows only when the input ends: \w",
                          engine(tmp_path, script, "validate").stderr, re.M)
     found = ["refused" if str(number) in refused else
-             "updating" if "(its rows update)" in plan else "live"
+             "updating" if "(emits updates and deletions)" in plan else "live"
              for number, plan in enumerate(plans, 1)]
     assert list(zip((query for query, _ in forms), found)) == forms
 
