@@ -32,6 +32,8 @@ assert pytestmark  # imported to skip under the same condition
 
 QUERIES_PER_JOB = 50
 WITHIN = 600
+# Most code of these short jobs runs only a few times.
+JAVA_OPTIONS = ["-XX:TieredStopAtLevel=1", "-Xverify:none"]
 SETTINGS = """
 heartbeat.interval: 2 s
 pekko.ask.timeout: 120 s
@@ -56,7 +58,7 @@ class Site:
         self.broker = stack.enter_context(
             kafka_broker.Broker(directory / "kafka", directory / "broker.pem"))
         self.flink = stack.enter_context(
-            flink.Flink(directory / "flink", 2, SETTINGS, ["-XX:TieredStopAtLevel=1"]))
+            flink.Flink(directory / "flink", 2, SETTINGS, JAVA_OPTIONS))
         self.gateway = self.flink.gateway()
         self.cluster = stack.enter_context(Cluster(directory / "cluster", 1, settings=STEADY))
         stack.enter_context(Workers(self.cluster.start(), directory)).start()
@@ -150,6 +152,13 @@ def refusal_of(script):
 
 @pytest.mark.parametrize("query, said", [
     ("SELECT k COLLATE nocase AS k FROM e EXCEPT SELECT k FROM e", "a collation in EXCEPT"),
+    ("WITH c AS (FROM e LIMIT 3) SELECT a.k, b.n FROM c a JOIN c b USING (id)", "LIMIT without"),
+    ("SELECT unnest([id, n]) FROM (FROM e LIMIT 3)", "LIMIT without ORDER BY over e"),
+    ("SELECT unnest([id, n]) FROM (FROM e ORDER BY k LIMIT 3)", "LIMIT with possible ties"),
+    ("SELECT unnest([id, n]) FROM (SELECT DISTINCT ON (k) * FROM e)", "DISTINCT ON with"),
+    ("SELECT unnest([id, r]) FROM (SELECT id, row_number() OVER (ORDER BY k) AS r FROM e)",
+     "a window function with possible ties"),
+    ("SELECT unnest([s, s]) FROM (SELECT string_agg(k, '-') AS s FROM e)", "string_agg() over e"),
     (f"FROM e WHERE n < {10 ** 38}", "the value 1000"),
     ("SELECT (SELECT max(n) FROM e WHERE k = a.k GROUP BY id) FROM e a", "a correlated subquery")])
 def test_a_query_that_flink_would_get_wrong_is_refused(query, said):
@@ -301,12 +310,14 @@ def test_functions_and_options_mean_the_same_over_tls(site):
 def test_change_events_replace_rows_by_their_key(site):
     site.broker.create("changes")
     site.broker.create("current")
+    site.producer.send("changes", key=b'{"id": 2}')
     for operation, before, after in [("r", None, 1), ("c", None, 2), ("c", None, 2), ("u", 1, 3),
-                                     ("c", None, 4), ("d", 4, None)]:
+                                     ("c", None, 4), ("d", 4, None), ("c", None, 5)]:
         event = json.dumps({"op": operation, "before": before and {"id": before},
                             "after": after and {"id": after, "m": "M"}})
         site.producer.send("changes", event.replace('"M"', "1234567890123456.01").encode())
-    site.producer.send("changes", key=b'{"id": 4}').get()
+    site.producer.send("changes", key=b'{"id": 4}')
+    site.producer.send("changes", key=b'{"id": 5}').get()  # compaction has removed its delete event
     site.submit("changes", f"""
       CREATE TABLE changes (id BIGINT PRIMARY KEY, m DECIMAL(18, 2), unused INT)
         WITH ({site.topic}, format = 'debezium');
@@ -360,6 +371,8 @@ def test_a_change_event_without_a_value_fails_the_job(site, row, said):
     ({"N": 1}, "n", "field is missing"),
     ({"n": 1.5}, "n", "has the fraction .5"),
     ({"m": 1.005}, "m", "does not fit"),
+    ({"m": "1.00000000000000000001"}, "m", "does not fit"),
+    ({"k": [0.0001]}, "k", "may have been reformatted"),
     ({"t": -5}, "count(*) OVER (ORDER BY t)", "after the start of 1970"),
     ({"t": 1.0005}, "count(*) OVER (ORDER BY t)", "has the fraction .000500")])
 def test_a_value_that_flink_would_get_wrong_fails_the_job(site, row, value, said):

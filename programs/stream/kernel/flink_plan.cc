@@ -107,6 +107,24 @@ std::vector<FlinkRelation::Order> orders_in(
   return result;
 }
 
+// Returns true if two different input rows of the clause can be equal in all keys and orders.
+bool may_tie(duckdb::LogicalOperator& clause, const FlinkExpressions& keys,
+             const duckdb::vector<duckdb::BoundOrderByNode>& orders) {
+  auto columns = clause.children[0]->GetColumnBindings();
+  const auto remove = [&columns](const duckdb::Expression& key) {
+    if (const auto plain = shift_of(key)) {
+      std::erase(columns, plain->column);
+    }
+  };
+  for (const auto& key : keys) {
+    remove(*key);
+  }
+  for (const duckdb::BoundOrderByNode& order : orders) {
+    remove(*order.expression);
+  }
+  return !columns.empty();
+}
+
 // Converts an integer or a DECIMAL to the type in which it is summed.
 FlinkField summand_of(const std::string& value, const duckdb::LogicalType& type) {
   uint8_t width = 0;
@@ -452,6 +470,10 @@ class FlinkPlanner {
   FlinkRelation join(duckdb::LogicalOperator& clause);
   FlinkRelation as_of_join(duckdb::LogicalComparisonJoin& clause);
   [[nodiscard]] bool is_fixed(const duckdb::LogicalOperator& clause) const;
+  // Names the sources of a clause. Each use of a view or a CTE has its own copy of the clause.
+  [[nodiscard]] std::string sources_of(const duckdb::LogicalOperator& clause) const;
+  // Returns the nearest ancestor of the current clause that is not a projection, or null.
+  [[nodiscard]] const duckdb::LogicalOperator* consumer() const;
   // Runs a fixed clause. Each row has its columns, followed by the values of `keys`.
   FlinkTable evaluate(duckdb::LogicalOperator& clause, FlinkExpressions keys);
   FlinkRelation values(duckdb::LogicalOperator& clause);
@@ -470,6 +492,23 @@ FlinkRelation FlinkPlanner::input_of(duckdb::LogicalOperator& clause, size_t num
   FlinkRelation rows = translate(*clause.children[number]);
   path_.pop_back();
   return rows;
+}
+
+std::string FlinkPlanner::sources_of(const duckdb::LogicalOperator& clause) const {
+  const Table* const table = stream_of(clause, tables_);
+  std::string names = table ? table->name : "";
+  for (const auto& child : clause.children) {
+    const std::string more = sources_of(*child);
+    names += (names.empty() || more.empty() ? "" : " and ") + more;
+  }
+  return names;
+}
+
+const duckdb::LogicalOperator* FlinkPlanner::consumer() const {
+  const auto found = std::find_if(path_.rbegin(), path_.rend(), [](const auto* one) {
+    return one->type != duckdb::LogicalOperatorType::LOGICAL_PROJECTION;
+  });
+  return found == path_.rend() ? nullptr : *found;
 }
 
 FlinkRelation FlinkPlanner::translate(duckdb::LogicalOperator& clause) {
@@ -671,7 +710,11 @@ FlinkRelation FlinkPlanner::aggregate(duckdb::LogicalAggregate& clause) {
       }
     }
   }
-  return sets.size() == 1 ? sets.front() : FlinkRelation::unite(std::move(sets));
+  rows = sets.size() == 1 ? sets.front() : FlinkRelation::unite(std::move(sets));
+  if (std::ranges::count(calls, std::string("LISTAGG("), &FlinkRelation::Call::function) > 0) {
+    rows.note_arbitrary("string_agg() over " + sources_of(clause));
+  }
+  return rows;
 }
 
 FlinkRelation FlinkPlanner::distinct(duckdb::LogicalDistinct& clause) {
@@ -691,6 +734,10 @@ FlinkRelation FlinkPlanner::distinct(duckdb::LogicalDistinct& clause) {
   } else {
     refuse_for_flink("DISTINCT ON without ORDER BY over windows or rows that change");
   }
+  if (!is_whole &&
+      (!clause.order_by || may_tie(clause, clause.distinct_targets, clause.order_by->orders))) {
+    rows.note_arbitrary("DISTINCT ON with possible ties over " + sources_of(clause));
+  }
   rows.fields.resize(count);
   return rows;
 }
@@ -705,6 +752,12 @@ FlinkRelation FlinkPlanner::window_function(duckdb::LogicalOperator& clause) {
         .add(std::clamp<int64_t>(rank_max, 1, kFlinkAllRows));
     rows.fields.erase(rows.fields.begin() + count, rows.fields.end() - 1);
     rows.flush();
+  }
+  for (const auto& expression : clause.expressions) {
+    const auto& call = expression->Cast<duckdb::BoundWindowExpression>();
+    if (counts_rows(call) && may_tie(clause, call.Partitions(), call.OrderBy())) {
+      rows.note_arbitrary("a window function with possible ties over " + sources_of(clause));
+    }
   }
   return rows;
 }
@@ -724,11 +777,10 @@ std::pair<uint64_t, uint64_t> range_of(const duckdb::LogicalLimit& limit) {
 FlinkRelation FlinkPlanner::order(duckdb::LogicalOrder& clause) {
   using enum duckdb::LogicalOperatorType;
   FlinkRelation rows = input_of(clause);
-  const auto above = std::find_if(path_.rbegin(), path_.rend(),
-                                  [](const auto* one) { return one->type != LOGICAL_PROJECTION; });
-  if (above == path_.rend() || (*above)->type != LOGICAL_LIMIT) {
+  const duckdb::LogicalOperator* const above = consumer();
+  if (above == nullptr || above->type != LOGICAL_LIMIT) {
     const duckdb::LogicalOperator& below = *clause.children[0];
-    const auto limit = std::find_if(above, path_.rend(), [](const auto* one) {
+    const auto limit = std::find_if(path_.rbegin(), path_.rend(), [](const auto* one) {
       return one->type != LOGICAL_PROJECTION && one->type != LOGICAL_FILTER;
     });
     if (below.type != LOGICAL_DISTINCT || !below.Cast<duckdb::LogicalDistinct>().order_by ||
@@ -737,14 +789,28 @@ FlinkRelation FlinkPlanner::order(duckdb::LogicalOrder& clause) {
     }
     return rows;
   }
-  const auto [count, offset] = range_of((*above)->Cast<duckdb::LogicalLimit>());
+  const auto [count, offset] = range_of(above->Cast<duckdb::LogicalLimit>());
   const size_t columns = rows.fields.size();
   rows.top({}, orders_in(rows, clause.orders), static_cast<int64_t>(count + offset));
   if (offset > 0) {
     rows.filter(rows.fields.back().name + " > " + std::to_string(offset));
   }
+  if (may_tie(clause, {}, clause.orders)) {
+    rows.note_arbitrary("LIMIT with possible ties over " + sources_of(clause));
+  }
   rows.fields.resize(columns);
   return rows;
+}
+
+// Returns true for an aggregation such as count(*), which uses no value of its rows.
+bool ignores_values(const duckdb::LogicalOperator& clause) {
+  bool ignores = clause.type == duckdb::LogicalOperatorType::LOGICAL_AGGREGATE_AND_GROUP_BY;
+  duckdb::LogicalOperatorVisitor::EnumerateExpressions(
+      clause, [&ignores](const duckdb::unique_ptr<duckdb::Expression>* expression) {
+        duckdb::ExpressionIterator::VisitExpression<duckdb::BoundColumnRefExpression>(
+            **expression, [&ignores](const duckdb::BoundColumnRefExpression&) { ignores = false; });
+      });
+  return ignores;
 }
 
 FlinkRelation FlinkPlanner::limit(duckdb::LogicalLimit& clause) {
@@ -756,6 +822,9 @@ FlinkRelation FlinkPlanner::limit(duckdb::LogicalLimit& clause) {
   if (below->type != duckdb::LogicalOperatorType::LOGICAL_ORDER_BY) {
     const auto [count, offset] = range_of(clause);
     rows.limit(count, offset);
+    if (consumer() == nullptr || !ignores_values(*consumer())) {
+      rows.note_arbitrary("LIMIT without ORDER BY over " + sources_of(clause));
+    }
   }
   return rows;
 }
@@ -1151,10 +1220,12 @@ FlinkRelation FlinkPlanner::as_of_join(duckdb::LogicalComparisonJoin& clause) {
   const auto boxes = all.end() - 1 - std::ssize(columns);
   const FlinkFields keys(boxes - std::ssize(join.keys), boxes);
   std::vector<FlinkRelation::Call> calls;
+  std::vector<FlinkRelation::Order> orders = {{all[time]}, {all.back(), is_strict}};
   for (auto box = boxes; box + 1 != all.end(); ++box) {
     calls.push_back({"LAST_VALUE(", *box, "STRING"});
+    orders.push_back({*box});  // all copies of this join must choose the same of two tied rows
   }
-  rows.sort(keys, {{all[time]}, {all.back(), is_strict}});
+  rows.sort(keys, orders);
   rows.over(calls, keys, all[time], "ROWS UNBOUNDED PRECEDING");
   const FlinkFields found(rows.fields.end() - std::ssize(columns), rows.fields.end());
   rows.filter(all.back().name + " = 1" +

@@ -354,7 +354,18 @@ std::optional<FlinkRelation::Interval> FlinkRelation::retention(const FlinkRelat
                   first.keep > 0 ? first.keep : kFlinkForever};
 }
 
+void FlinkRelation::merge_arbitrary(const FlinkRelation& other) {
+  for (const std::string& step : other.arbitrary_) {
+    if (!arbitrary_.insert(step).second) {
+      refuse_for_flink(step +
+                       " in this query. Flink would compute that step twice, and its two results "
+                       "could differ. Order the rows by all of their columns, or use two jobs");
+    }
+  }
+}
+
 void FlinkRelation::join(FlinkRelation right, Join join) {
+  merge_arbitrary(right);
   const bool are_final = !is_updating_ && !right.is_updating_;
   bool by_window = false;
   for (const Equality& key : join.keys) {
@@ -427,7 +438,9 @@ void FlinkRelation::join_rows(FlinkRelation& right, const Join& join, bool is_by
 
 FlinkRelation FlinkRelation::unite(std::vector<FlinkRelation> inputs) {
   FlinkRelation all = inputs.front();
+  all.arbitrary_.clear();
   for (const FlinkRelation& input : inputs) {
+    all.merge_arbitrary(input);
     all.is_updating_ |= input.is_updating_;
     if (!all.window_ || !input.window_ || !all.window_->is_like(*input.window_)) {
       all.forget_window();

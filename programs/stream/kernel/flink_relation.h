@@ -10,6 +10,7 @@
 #pragma once
 
 #include <optional>
+#include <set>
 #include <string>
 #include <vector>
 
@@ -110,6 +111,9 @@ class FlinkRelation {
   void over(const std::vector<Call>& calls, const FlinkFields& partitions, const FlinkField& time,
             const std::string& frame);
   void limit(uint64_t count, uint64_t offset);
+  // Notes that the rows depend on the order of their arrival at this step. Flink may compute each
+  // copy of a relation separately, so join() and unite() refuse two inputs with the same step.
+  void note_arbitrary(const std::string& step) { arbitrary_.insert(step); }
   // Appends the fields of `right`.
   void join(FlinkRelation right, Join join);
   // Returns the UNION ALL of relations with the same number of fields.
@@ -142,6 +146,7 @@ class FlinkRelation {
   [[nodiscard]] std::string from();
   void forget_window();
   void forget_rowtimes();
+  void merge_arbitrary(const FlinkRelation& other);
   void add_neutral_row(const std::vector<Call>& calls);
   void keep_first(const std::string& partitions, const std::string& order, int64_t count);
   [[nodiscard]] std::optional<Interval> retention(const FlinkRelation& right) const;
@@ -151,6 +156,7 @@ class FlinkRelation {
   std::string select_;
   std::string added_;  // the expressions that add() has not yet put into select_
   std::optional<Window> window_;
+  std::set<std::string> arbitrary_;
   bool is_updating_ = false;
 };
 

@@ -51,6 +51,8 @@ void refuse_row_ids(const duckdb::LogicalOperator& clause,
 [[nodiscard]] bool is_equality(const duckdb::JoinCondition& condition);
 // Returns the value of a BIGINT constant that is not negative.
 [[nodiscard]] std::optional<int64_t> count_in(const duckdb::Expression& expression);
+// Returns true if the function's result depends on the order of tied rows, as for row_number().
+[[nodiscard]] bool counts_rows(const duckdb::BoundWindowExpression& call);
 // If the clause computes only a rank, returns the highest rank that an enclosing WHERE accepts.
 // `path` has the ancestors of the clause.
 [[nodiscard]] std::optional<int64_t> rank_limit(duckdb::LogicalOperator& clause,

@@ -735,16 +735,6 @@ bool add_needs(const duckdb::BoundWindowExpression& call, Memory& memory) {
   }
 }
 
-// Returns true if the function's result depends on the order of rows with equal times, as for
-// row_number(). The caller then adds a tie-breaker, so that each run sees them in the same order.
-bool counts_rows(const duckdb::BoundWindowExpression& call) {
-  const bool is_of_rows = call.WindowEnd() == duckdb::WindowBoundary::CURRENT_ROW_ROWS ||
-                          call.WindowEnd() == duckdb::WindowBoundary::EXPR_PRECEDING_ROWS;
-  const duckdb::ExpressionType type = call.GetExpressionType();
-  return type == duckdb::ExpressionType::WINDOW_LAG ||
-         type == duckdb::ExpressionType::WINDOW_ROW_NUMBER || (!is_rank(call) && is_of_rows);
-}
-
 void add_filter(duckdb::unique_ptr<duckdb::LogicalOperator>& plan,
                 const duckdb::ColumnBinding& column, duckdb::ExpressionType comparison,
                 int64_t value) {
@@ -1031,6 +1021,15 @@ Planner::Flow Planner::add_rounds(Node node, Flow result, duckdb::LogicalOperato
   return flow;
 }
 
+bool counts_rows(const duckdb::BoundWindowExpression& call) {
+  const bool is_of_rows = call.WindowEnd() == duckdb::WindowBoundary::CURRENT_ROW_ROWS ||
+                          call.WindowEnd() == duckdb::WindowBoundary::EXPR_PRECEDING_ROWS;
+  const duckdb::ExpressionType type = call.GetExpressionType();
+  return type == duckdb::ExpressionType::WINDOW_LAG ||
+         type == duckdb::ExpressionType::WINDOW_LEAD ||
+         type == duckdb::ExpressionType::WINDOW_ROW_NUMBER || (!is_rank(call) && is_of_rows);
+}
+
 std::optional<int64_t> rank_limit(duckdb::LogicalOperator& clause,
                                   const std::vector<duckdb::LogicalOperator*>& path) {
   if (clause.type != ClauseType::LOGICAL_WINDOW || clause.expressions.size() != 1 ||
@@ -1110,7 +1109,7 @@ std::optional<Planner::Flow> Planner::over(duckdb::LogicalOperator& clause) {
 
   Draft draft = draft_of(clause);
   for (const auto& call : draft.plan->expressions) {
-    if (counts_rows(over_of(call))) {
+    if (counts_rows(over_of(call))) {  // each run must see rows with equal times in one order
       call->Cast<duckdb::BoundWindowExpression>().OrderByMutable().emplace_back(
           duckdb::OrderType::ASCENDING, duckdb::OrderByNullType::NULLS_LAST,
           duckdb::make_uniq<duckdb::BoundColumnRefExpression>(input.types.back(), position));

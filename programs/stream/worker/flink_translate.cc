@@ -193,12 +193,62 @@ std::string parsed_field(const kernel::Table& table, const kernel::Column& colum
     value =
         "CAST(REGEXP_REPLACE(" + field + ", '[.](?!0*$)', ' has the fraction .') AS " + type + ")";
   } else if (type.starts_with("DECIMAL")) {
-    value = "CASE WHEN CAST(IFNULL(CAST(" + value + " AS STRING), '0') AS DOUBLE) <> CAST(" +
-            field + " AS DOUBLE) THEN " +
+    // The pattern finds the excess digits that are too small to change a DOUBLE.
+    const std::string scale = std::to_string(std::stoi(type.substr(type.find(',') + 1)));
+    value = "CASE WHEN REGEXP(" + field + ", '[.][0-9]{" + scale +
+            "}0*[1-9][^eE]*$|([0-9][.]?){16}[eE]|[eE]-[0-9]{3}') OR CAST(IFNULL(CAST(" + value +
+            " AS STRING), '0') AS DOUBLE) <> CAST(" + field + " AS DOUBLE) THEN " +
             kernel::flink_error("the value does not fit " + type, field, type) + " ELSE " + value +
             " END";
+  } else if (type == "STRING") {
+    // Flink prints a JSON object or array again, and writes its number 0.0001 as 1.0E-4.
+    value =
+        "CASE WHEN REGEXP(" + field +
+        R"(, '(?s)^(?=[\[{]).*[\[:,]-?[0-9][.][0-9]+E-?[0-9]+[\]},]') THEN )" +
+        kernel::flink_error("a number in this JSON text may have been reformatted", field, type) +
+        " ELSE " + field + " END";
   }
   return value;
+}
+
+constexpr const char* kPositionColumns =
+    ", `$partition` INT METADATA FROM 'partition' VIRTUAL"
+    ", `$offset` BIGINT METADATA FROM 'offset' VIRTUAL";
+
+// Flink's JSON format skips tombstones, but log compaction may have left no other trace of a
+// deletion. This adds a second source for them to `statements`. It returns a query for those
+// of `rows` that no tombstone follows.
+std::string add_tombstones(const kernel::Table& table, const std::string& rows, Properties options,
+                           std::vector<std::string>& statements) {
+  std::erase_if(options, [](const auto& one) {
+    return one.first == "format" || one.first.starts_with("json.");
+  });
+  options.insert({{"key.format", "json"},
+                  {"key.json.ignore-parse-errors", "true"},
+                  {"value.format", "raw"},
+                  {"value.fields-include", "EXCEPT_KEY"}});
+  std::string definitions;
+  std::string values;
+  std::string matches;
+  for (const std::string& name : table.key) {
+    const kernel::Column& column = *std::ranges::find(table.columns, name, &kernel::Column::name);
+    options["key.fields"] += (definitions.empty() ? "" : ";") + name;
+    definitions += ", " + field_definition(column);
+    values += ", CASE WHEN " + flink_name(name) + " IS NULL THEN " +
+              kernel::flink_error("the key of a tombstone lacks " + name + " at the offset",
+                                  "`$offset`", kernel::flink_type(column.type)) +
+              " ELSE " + parsed_field(table, column, flink_name(name)) + " END AS " +
+              value_name(column);
+    matches += " AND t." + value_name(column) + " = r." + value_name(column);
+  }
+  const std::string source = table.name + "$tombstones";
+  statements.push_back(
+      create_table(source, definitions + ", `$message` STRING" + kPositionColumns, options));
+  return "SELECT r.* FROM (" + rows + ") AS r LEFT JOIN (SELECT `$partition`, `$offset`" + values +
+         " FROM " + flink_name(source) +
+         " WHERE `$message` IS NULL OR `$message` = '') AS t ON t.`$partition` = r.`$partition` "
+         "AND t.`$offset` > r.`$offset`" +
+         matches + " WHERE t.`$offset` IS NULL";
 }
 
 // Returns the statements that define a changing table: a source of Debezium's events, and a view
@@ -209,7 +259,7 @@ std::vector<std::string> changing_source(const kernel::Table& table,
                                          const Properties& options) {
   std::string before;
   std::string after;
-  std::string values;
+  std::string values = is_in_kafka(table) ? ", `$partition`, `$offset`" : "";
   std::string keys;
   std::string changes_key = "FALSE";
   std::string is_complete = "e.`after` IS NOT NULL";
@@ -238,14 +288,19 @@ std::vector<std::string> changing_source(const kernel::Table& table,
       " THEN ARRAY[TRUE, FALSE] ELSE ARRAY[FALSE] END ELSE ARRAY[" +
       kernel::flink_error("incomplete or unsupported change event", "IFNULL(op, '')", "BOOLEAN") +
       "] END) AS u(deletes)";
-  return {create_table(events,
-                       ", op STRING, `before` ROW<" + before.substr(2) + ">, `after` ROW<" +
-                           after.substr(2) + ">",
-                       options),
-          "CREATE TEMPORARY VIEW " + flink_name(table.name) +
-              " AS SELECT * FROM (SELECT *, ROW_NUMBER() OVER (PARTITION BY " + keys.substr(2) +
-              " ORDER BY PROCTIME() DESC) AS age FROM (" + changes +
-              ")) WHERE age = 1 AND NOT deletes"};
+  std::vector statements = {create_table(events,
+                                         ", op STRING, `before` ROW<" + before.substr(2) +
+                                             ">, `after` ROW<" + after.substr(2) + ">" +
+                                             (is_in_kafka(table) ? kPositionColumns : ""),
+                                         options)};
+  std::string rows = "SELECT * FROM (SELECT *, ROW_NUMBER() OVER (PARTITION BY " + keys.substr(2) +
+                     " ORDER BY PROCTIME() DESC) AS age FROM (" + changes +
+                     ")) WHERE age = 1 AND NOT deletes";
+  if (is_in_kafka(table)) {
+    rows = add_tombstones(table, rows, options, statements);
+  }
+  statements.push_back("CREATE TEMPORARY VIEW " + flink_name(table.name) + " AS " + rows);
+  return statements;
 }
 
 // In Flink, a row that is exactly at the watermark is late, and a window closes a millisecond
@@ -366,7 +421,9 @@ Result<FlinkSink> sink_of(const kernel::Table& table, bool is_updating, const st
   }
   if (!is_in_kafka(table)) {
     if (is_updating) {
-      return unsupported("rows that change in a file. Write them to a topic");
+      return unsupported(
+          "a file as the sink of a query that updates or deletes its earlier results. Use a Kafka "
+          "topic as the sink");
     }
     options->insert({{"format", "json"}, {"json.encode.decimal-as-plain-number", "true"}});
     return FlinkSink{create_table(table.name + "$sink", columns, *options)};
