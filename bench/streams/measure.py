@@ -127,7 +127,7 @@ class Report:
                           "proof": f"{found} {things}"})
 
 
-def engine(directory, command, *scripts, options=()):
+def engine(directory, command, *scripts, options=(), program=ENGINE):
     """Runs the engine on SQL strings and files, and returns its output."""
     paths = []
     for number, script in enumerate(scripts):
@@ -136,7 +136,7 @@ def engine(directory, command, *scripts, options=()):
             script = directory / f"script{number}.sql"
         paths.append(script)
     shutil.rmtree(directory / "state", ignore_errors=True)
-    done = subprocess.run([ENGINE, command, *options, *paths], cwd=directory, capture_output=True,
+    done = subprocess.run([program, command, *options, *paths], cwd=directory, capture_output=True,
                           text=True, check=False)
     if done.returncode != 0:
         sys.exit(f"bench: quorate stream {command} failed: {done.stderr}")
@@ -160,23 +160,23 @@ def kept(directory, interval):
     return ["--checkpoints", directory / "state", "--interval", str(interval)]
 
 
-def measure_kafka(report, directory, events, runs):
+def measure_kafka(report, directory, events, options):
     """Both engines read the same JSON topics, and discard their output."""
     with kafka_broker.Broker(directory / "kafka") as broker:
         if report.wants("pipeline_p99", "pipeline_bare_p99", "pipeline_ratio"):
             pipeline.measure(report, directory, broker, 60 if events > 500_000 else 2)
         jobs = {}  # Flink's jobs, each with the number of rows that it reads
         if report.wants("kafka_q0", "kafka_q5", "flink_q0", "flink_q5"):
-            measure_nexmark(report, directory, broker, events, runs)
+            measure_nexmark(report, directory, broker, events, options)
             table = FLINK_TABLE.format(brokers=broker.address)
             jobs = {query: (table + job, events * 46 // 50) for query, job in FLINK_JOBS.items()}
         if report.wants("kafka_sum", "flink_sum"):
             jobs["sum"] = measure_sums(report, directory, broker, events), events
         if jobs := {query: job for query, job in jobs.items() if report.wants(f"flink_{query}")}:
-            measure_flink(report, directory, jobs, runs)
+            measure_flink(report, directory, jobs, options.runs)
 
 
-def measure_nexmark(report, directory, broker, events, runs):
+def measure_nexmark(report, directory, broker, events, options):
     broker.create("bid")
     topic = f"connector = 'kafka', brokers = '{broker.address}', topic = 'bid'"
     filling = bids(events).replace("TABLE bid", "TABLE made")
@@ -184,11 +184,13 @@ def measure_nexmark(report, directory, broker, events, runs):
                              "INSERT INTO bid SELECT * FROM made;")
     table = (f"CREATE TABLE bid {COLUMNS.format('', '')} ({topic}, stop = 'latest',"
              " watermark = 'date_time - INTERVAL 4 SECOND');")
-    for query, bar in (("q0", 900_000), ("q5", 800_000)) * runs:
-        if report.wants(f"kafka_{query}"):
+    for query, bar in (("q0", 900_000), ("q5", 800_000)) * options.runs:
+        turns = [(f"kafka_{query}", ENGINE, bar)]
+        turns += [(f"kafka_{query}_old", options.old, None)] if options.old else []
+        for name, program, target in turns if report.wants(f"kafka_{query}") else []:
             text = engine(directory, "bench", table, QUERIES / f"{query}.sql",
-                          options=kept(directory, 1000))
-            report.add(f"kafka_{query}", figure(text, "rows per processor second"), (RATE, bar),
+                          options=kept(directory, 1000), program=program)
+            report.add(name, figure(text, "rows per processor second"), (RATE, target),
                        f"{query} of Nexmark, from a Kafka topic of JSON",
                        proof=rows_read(text, events * 46 // 50))
 
@@ -433,7 +435,7 @@ def measure_all(report, directory, options):
                                              "flink_q5", "flink_sum", "pipeline_p99",
                                              "pipeline_bare_p99", "pipeline_ratio"):
         try:
-            measure_kafka(report, directory, events, options.runs)
+            measure_kafka(report, directory, events, options)
         except pytest.skip.Exception as lack:
             print(f"Kafka is not measured: {lack}")
 
@@ -447,6 +449,8 @@ def main():
                         help="run only rows whose id has one of these comma-separated prefixes")
     parser.add_argument("--runs", type=int, default=1,
                         help="number of runs of Nexmark from Kafka, in Quorate and in Flink")
+    parser.add_argument("--old", type=os.path.abspath, metavar="PROGRAM",
+                        help="another quorate-stream, which runs Nexmark from Kafka by turns")
     parser.add_argument("--json", metavar="FILE", help="also write the results to FILE")
     parser.add_argument("--dir", type=os.path.abspath, help="parent folder for the data")
     options = parser.parse_args()
