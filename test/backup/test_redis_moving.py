@@ -14,7 +14,7 @@ import pytest
 import redis
 
 from cluster import BINARY, GROUPS, STEADY, Cluster, free_port
-from redis_random import ONE_GROUP, Connection, encoded, load_families
+from redis_random import ONE_GROUP, load_families, random_commands, run_all
 from test_archive import catch_up, follow, moment, wait_for, wait_until_archived
 from test_backup import SHAPES, http_to, run
 from test_guide import ROOT, run_commands
@@ -435,19 +435,6 @@ def test_a_restore_keeps_scripts_settings_and_times_of_delivery(directory, tmp_p
 
 
 # ---- randomly generated states -------------------------------------------------------------------
-
-def random_commands(chance, count, *names):
-    families = load_families()[0]
-    steps = [step for name in names or families for step in families[name]]
-    return [words for step in chance.choices(steps, k=count) for words in step.commands(chance)]
-
-
-def run_all(port, commands):
-    connection = Connection(port)
-    with connection.socket:
-        connection.socket.sendall(encoded(commands))
-        return [connection.receive() for _ in commands]
-
 
 def lasting(port):
     """Removes all TTLs, so that no key expires between two reads."""

@@ -140,6 +140,12 @@ def load_families(version=(math.inf,)):
     return families, contents
 
 
+def random_commands(chance, count, *names):
+    families = load_families()[0]
+    steps = [step for name in names or families for step in families[name]]
+    return [words for step in chance.choices(steps, k=count) for words in step.commands(chance)]
+
+
 # ---- the protocol -------------------------------------------------------------------------------
 
 def end_of(data, at):
@@ -204,6 +210,13 @@ class Connection:
     def ask(self, line):
         self.socket.sendall(encoded([line.encode().split()]))
         return parsed(self.receive())
+
+
+def run_all(port, commands):
+    connection = Connection(port)
+    with connection.socket:
+        connection.socket.sendall(encoded(commands))
+        return [connection.receive() for _ in commands]
 
 
 def version_at(port):

@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Moves three nodes from the baseline release to this build and back, many times, under load and
-with kills. At the end it upgrades them, finalizes the upgrade, and uses a new command.
+with kills. At the end it upgrades them, finalizes the upgrade, and uses a new command. Before
+that, a cluster of both releases executes random Redis commands.
 
 The exit code is 1 if an acknowledged write is lost, if replicas have unequal digests, or if the
 clients had to pause for too long. docs/guide/upgrades.md explains the procedure.
@@ -15,13 +16,15 @@ import sys
 import tempfile
 import threading
 import time
+import uuid
 
 HERE = pathlib.Path(__file__).resolve().parent
 ROOT = HERE.parents[1]
-sys.path.append(str(ROOT / "test/support"))
+sys.path += [str(ROOT / "test/support"), str(ROOT / "test/redis")]
 
 import redis
 from cluster import BINARY, STOP_WITHIN, Cluster
+from redis_random import ONE_GROUP, random_commands, run_all
 
 PAUSE_SECONDS_MAX = 2.0
 WRITERS = 3
@@ -48,6 +51,44 @@ def build_baseline():
 
 def connect(node):
     return redis.Redis(port=node.resp, socket_timeout=30, retry=None, decode_responses=True)
+
+
+def count_unequal(node):
+    """A follower compares its digest with the leader's, and counts until it is restarted."""
+    client = node.client(30)
+    metrics = client.get("/metrics").body.decode()
+    client.close()
+    return int(re.search(r"\nquorate_node_states_unequal_total (\d+)", metrics)[1])
+
+
+def in_random_context(words):
+    """Returns commands that execute `words` alone, in a transaction or in a script. After ONCE,
+    every replica stores the reply, which is then a part of its digest."""
+    once = [b"ONCE", uuid.uuid4().hex.encode()]
+    return random.choice((
+        [once + words], [[b"MULTI"], words, [b"DEL", b"missing"], [b"EXEC"]],
+        [once + [b"EVAL", b"return redis.call(unpack(ARGV))", b"0", *words]]))
+
+
+def compare_releases(binaries, rounds):
+    """Fails if the replicas differ after random commands, with or without a shortage of memory."""
+    with Cluster(tempfile.mkdtemp(prefix="quorate-upgrade-"), settings=ONE_GROUP) as cluster:
+        nodes, replies = list(cluster.nodes.values()), []
+        for node, binary in zip(nodes, binaries):
+            node.binary = str(binary)
+        cluster.start()
+        with connect(nodes[0]) as client:
+            for limit in ("1gb", "1gb", "1") * rounds:
+                client.config_set("maxmemory", limit)
+                for node in nodes:
+                    replies += run_all(node.resp, [
+                        command for words in random_commands(random, 300)
+                        for command in in_random_context(words)])
+                cluster.wait_healthy()
+                assert not any(map(count_unequal, nodes)), "the replicas have unequal digests"
+        errors = [reply for reply in replies if reply.startswith(b"-")]
+        assert len(errors) < len(replies) / 2 and any(b"OOM" in error for error in errors)
+        print(f"both releases agree on {len(replies)} commands, of which {len(errors)} failed")
 
 
 class Writer(threading.Thread):
@@ -121,15 +162,8 @@ class Upgrades:
         cluster.start()
         self.writers = [Writer(number, self.nodes) for number in range(WRITERS)]
 
-    def count_unequal(self, node):
-        """A follower compares its digest with the leader's, and counts until it is restarted."""
-        client = node.client(30)
-        metrics = client.get("/metrics").body.decode()
-        client.close()
-        self.unequal += int(re.search(r"\nquorate_node_states_unequal_total (\d+)", metrics)[1])
-
     def restart(self, node, binary, kills):
-        self.count_unequal(node)
+        self.unequal += count_unequal(node)
         node.process.send_signal(signal.SIGKILL if kills else signal.SIGTERM)
         node.process.wait(STOP_WITHIN)
         self.kills += kills
@@ -182,7 +216,7 @@ class Upgrades:
         def files():
             return {path: path.read_bytes() for path in node.data.rglob("*")
                     if path.is_file() and path.name != "crashes"}
-        self.count_unequal(node)
+        self.unequal += count_unequal(node)
         node.stop()
         before = files()
         node.binary = self.old
@@ -206,7 +240,7 @@ class Upgrades:
             writer.join()
         self.cluster.wait_healthy()  # which fails if the digests of the replicas differ
         for node in self.nodes:
-            self.count_unequal(node)
+            self.unequal += count_unequal(node)
         with connect(self.nodes[0]) as client:
             self.lost = sum(writer.count_lost(client) for writer in self.writers)
 
@@ -225,6 +259,8 @@ def main():
     parser.add_argument("--old", type=pathlib.Path, help="a server to use instead of the baseline")
     options = parser.parse_args()
     old = (options.old or build_baseline()).resolve()
+    compare_releases((old, BINARY, old), options.cycles)
+    compare_releases((BINARY, old, BINARY), options.cycles)
     with Cluster(tempfile.mkdtemp(prefix="quorate-upgrade-"), settings=SETTINGS) as cluster:
         upgrades = Upgrades(cluster, old, BINARY)
         upgrades.run(options.cycles)
