@@ -12,6 +12,10 @@ foreach(library IN ITEMS uring=uring zlib=z zstd=zstd rdkafka=rdkafka
   add_library(${name} INTERFACE)
   target_link_libraries(${name} INTERFACE -l${library})
 endforeach()
+if(QUORATE_SANITIZE STREQUAL "thread")
+  add_library(tsan_stream OBJECT EXCLUDE_FROM_ALL cmake/tsan_stream.cc)
+  target_sources(rdkafka INTERFACE $<TARGET_OBJECTS:tsan_stream>)
+endif()
 # Lua is linked statically, so that packages and images do not depend on it. OpenSSL provides the
 # SHA-1 digests that identify scripts.
 add_library(lua INTERFACE)

@@ -1,0 +1,63 @@
+// SPDX-License-Identifier: Apache-2.0
+// Lets the stream engine run under ThreadSanitizer, although its libraries are not instrumented.
+#include <pthread.h>
+#include <threads.h>
+
+#include <cstdint>
+#include <memory>
+
+namespace {
+
+pthread_mutex_t* native(mtx_t* mutex) { return reinterpret_cast<pthread_mutex_t*>(mutex); }
+pthread_cond_t* native(cnd_t* condition) { return reinterpret_cast<pthread_cond_t*>(condition); }
+int result_of(int error) { return error == 0 ? thrd_success : thrd_error; }
+
+struct Start {
+  thrd_start_t function;
+  void* argument;
+};
+
+void* run(void* pointer) {
+  const std::unique_ptr<Start> start(static_cast<Start*>(pointer));
+  return reinterpret_cast<void*>(static_cast<intptr_t>(start->function(start->argument)));
+}
+
+}  // namespace
+
+extern "C" {
+
+// The sanitizer does not see the atomic operations inside the libraries: those of reference counts,
+// and those by which DuckDB's own threads pass on the work of a COPY.
+const char* __tsan_default_suppressions() {
+  return "race:_Sp_counted_ptr_inplace<duckdb::\n"
+         "race:pthread_rwlock_destroy\n"  // only librdkafka has such locks
+         "race:duckdb::CopyFileLifecycleTask\n"
+         "race:duckdb::GlobalWriteCSVData\n"
+         "race:duckdb::CSVWriter\n"
+         "race:duckdb::PhysicalCopyToFile\n";
+}
+
+// librdkafka uses C11 threads, which the sanitizer does not intercept, and in which it crashes.
+// These replacements call POSIX threads, whose types have the same layout in glibc.
+int thrd_create(thrd_t* thread, thrd_start_t function, void* argument) {
+  return result_of(pthread_create(thread, nullptr, run, new Start{function, argument}));
+}
+int thrd_join(thrd_t thread, int* result) {
+  void* value = nullptr;
+  const int error = pthread_join(thread, &value);
+  if (result != nullptr) {
+    *result = static_cast<int>(reinterpret_cast<intptr_t>(value));
+  }
+  return result_of(error);
+}
+int mtx_lock(mtx_t* mutex) { return result_of(pthread_mutex_lock(native(mutex))); }
+int mtx_unlock(mtx_t* mutex) { return result_of(pthread_mutex_unlock(native(mutex))); }
+int cnd_wait(cnd_t* condition, mtx_t* mutex) {
+  return result_of(pthread_cond_wait(native(condition), native(mutex)));
+}
+int cnd_timedwait(cnd_t* condition, mtx_t* mutex, const timespec* deadline) {
+  const int error = pthread_cond_timedwait(native(condition), native(mutex), deadline);
+  return error == 0 ? thrd_success : thrd_timedout;
+}
+
+}  // extern "C"
