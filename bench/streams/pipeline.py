@@ -34,6 +34,12 @@ def producer_of(brokers):
                                      "delivery.report.only.error": True, **PROMPT})
 
 
+def produce(producer, topic, row):
+    producer.produce(topic, json.dumps(row))
+    if row["id"] % 10 == 9:
+        producer.poll(0)  # delivered messages fill the producer's queue until it is polled
+
+
 def messages_of(brokers, topic):
     import confluent_kafka  # pylint: disable=import-outside-toplevel
     consumer = confluent_kafka.Consumer({"bootstrap.servers": brokers, "group.id": topic,
@@ -52,16 +58,15 @@ def send(brokers, topic, count):
     for number in range(count):
         due = begin + number // 10 * 10_000_000_000 // EVENTS_PER_SECOND
         if (early := due - time.time_ns()) > 0:
-            producer.poll(0)
             time.sleep(early / 1e9)
-        producer.produce(topic, json.dumps({"id": number, "value": number, "due": due}))
+        produce(producer, topic, {"id": number, "value": number, "due": due})
     producer.flush()
 
 
 def relay(brokers, source, target):
     producer = producer_of(brokers)
     for row in filter(is_kept, map(double, messages_of(brokers, source))):
-        producer.produce(target, json.dumps(row))
+        produce(producer, target, row)
 
 
 def receive(brokers, topic, count):
