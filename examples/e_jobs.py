@@ -2,7 +2,7 @@
 """The three benchmark jobs of system E, over records like {"id": 7, "value": 7, "timestamp": 1000}.
 
     export PYTHONPATH=clients/python
-    python3 examples/e_jobs.py simple|stateful|chained < records.json
+    echo '{"id": 7, "value": 7, "timestamp": 1000}' | python3 examples/e_jobs.py stateful
     python3 examples/e_jobs.py simple|stateful|chained BROKERS NODES
 
 The second form submits the job to a cluster, which needs a `quorate stream worker --python`. The

@@ -108,8 +108,7 @@ def measure(results, names, options):
 
 def main():
     parser = argparse.ArgumentParser(prog="./dev bench originals", description=__doc__)
-    parser.add_argument("--quick", action="store_true",
-                        help="short loads, and E-checkpoints only if --only names it")
+    parser.add_argument("--quick", action="store_true", help="use short loads")
     parser.add_argument("--only", nargs="+", choices=[*"ABCDE", *STEPS], default=[*"ABCDE"],
                         metavar="NAME", help="these systems or steps: %(choices)s")
     parser.add_argument("--resume", action="store_true", help="continue an interrupted run")
@@ -119,8 +118,6 @@ def main():
     options = parser.parse_args()
     results = json.loads(page.RESULTS.read_text())
     names = [name for name in STEPS if name.startswith(tuple(options.only))]
-    if options.quick and "E-checkpoints" not in options.only:  # it takes minutes to fill 1 GB
-        names = [name for name in names if name != "E-checkpoints"]
     failed = [] if options.redraw else measure(results, names, options)
     page.PAGE.write_text(page.text_of(results))
     plots.draw_all(page.figures_of(results), ROOT / "docs/images")

@@ -64,7 +64,7 @@ def summary_of(results):
                         for fact in ("machine", "size", "date")),
                       f"{sum(step['seconds'] for step in steps)} s",
                       f"{others} %" + ": **busy**" * (others > BUSY_PERCENT)])
-    return markdown(["system", "published figures beaten", "machine", "mode", "date", "took",
+    return markdown(["system", "comparisons won", "machine", "mode", "date", "took",
                      "other load, in the worst step"], lines)
 
 

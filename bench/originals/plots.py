@@ -7,6 +7,7 @@ from published import HIGHER, LOWER, TABLES
 from results import save_plot
 
 TITLES = {LOWER: "lower is better", HIGHER: "higher is better", None: "the loads differ"}
+PUBLISHED = {"a-rate": "published (apparently 1,000 times too high)"}
 # The panels of each image: the table, the numbers of its rows, and the label of the x axis.
 IMAGES = {
     "a": [("a-latency", (0, 3, 6), "nodes"), ("a-rate", (0, 1, 2, 3), "nodes")],
@@ -32,13 +33,16 @@ def draw_curves(axes, figures, name, numbers, x_label):
     has_one_original = len({row.published for row in rows if row.published}) == 1
     for at, row in enumerate(rows):
         columns, ours, theirs = zip(*table.cells(row, figures))
+        if x_label == "percentile":
+            columns = list(table.columns.values())  # evenly spaced, so that the tail is visible
         axes.plot(columns, ours, f"C{at}o-", label=f"measured: {row.label}")
         if row.published and not has_one_original:
             axes.plot(columns, theirs, f"C{at}x--", label=f"published: {row.label}")
         elif at == 0:
-            axes.plot(columns, theirs, "kx--", label="published")
-    axes.set_xticks(list(table.columns))
-    axes.set_title(TITLES[rows[0].better], size="medium")
+            axes.plot(columns, theirs, "kx--", label=PUBLISHED.get(name, "published"))
+    axes.set_xticks(columns)
+    subject = f"{rows[0].what}: " if len(rows) == 1 else ""
+    axes.set_title(subject + TITLES[rows[0].better], size="medium")
     finish(axes, x_label, table.title)
 
 
@@ -60,7 +64,7 @@ def draw_routes(axes, figures):
             continue
         axes.bar_label(axes.bar([at + shift for at in range(len(values))], values, 0.4,
                                 label=label, color=colour), fmt="%.2g")
-    axes.set_xticks(range(len(ours)), table.columns.values(), size="small")
+    axes.set_xticks(range(len(ours)), [name.replace(" ", "\n") for name in table.columns.values()])
     finish(axes, "route", "mean latency, ms")
 
 

@@ -59,7 +59,7 @@ def growth(value, base):
 ONE = {"": "Quorate (published)"}
 SYNC = "waits for the one disk that all nodes share"
 CORES = "all nodes and the load share the cores"
-BACKLOG = "the nodes and the load share the cores, which three nodes saturate at B's rate"
+BACKLOG = "the nodes and the load share the cores, and B's rate is near or above their capacity"
 HEADLINE = "the published figure appears to be 1,000 times too high"
 MODES = (("unsynced", CORES), ("synced", SYNC))
 
@@ -167,11 +167,11 @@ B = {
 
 C_ROUTES = named("{}", "GET /cache", "POST /cache", "POST /lock", "POST /unlock",
                  "POST /queue/produce", "GET /queue/consume") | {"Aggregated": "all"}
+CONSUME = "a consume is two synced writes: the delivery and its acknowledgement"
 C = {
     "c-routes": Table("by route", C_ROUTES, [
-        Row("mean, ms", "locust {} mean", (3, 6, 38, 59, 8, 5, 22)),
-        Row("minimum, ms", "locust {} min", (1, 2, 8, 10, 2, 1, 1),
-            cause="a consume is two synced writes: the delivery and its acknowledgement"),
+        Row("mean, ms", "locust {} mean", (3, 6, 38, 59, 8, 5, 22), cause=CONSUME),
+        Row("minimum, ms", "locust {} min", (1, 2, 8, 10, 2, 1, 1), cause=CONSUME),
         Row("maximum, ms", "locust {} max", (15, 22, 95, 101, 28, 18, 101),
             cause="a single request, probably delayed because Locust shares the cores"),
         Row("requests a second", "locust {} rate", (25.06, 2.62, 14.53, 14.53, 14.16, 3.93, 74.83),
@@ -223,7 +223,8 @@ D = {
         *(Row(f"% of a core at {rate:,} tasks a second", f"usage_{{}}_{rate}_cpu", published, None)
           for rate, published, _ in D_LOADS),
         *(Row(f"kB/s to other nodes at {rate:,} tasks a second", f"usage_{{}}_{rate}_sent",
-              published, None) for rate, _, published in D_LOADS),
+              published, None if rate else LOWER, "nodes exchange heartbeats every 50 ms")
+          for rate, _, published in D_LOADS),
         *(Row(f"MB with {tasks:,} tasks", f"memory_{{}}_{tasks}_resident", published)
           for tasks, published in ((0, (180, 210, 240)), (1000, (320, 350, 380)),
                                    (10_000, (780, 820, 850)), (100_000, (2400, 2600, 2700))))]),
@@ -251,7 +252,7 @@ D = {
         Row("memory, MB", "compaction_1_{}_memory"),
         Row("change of memory, %", (growth, "compaction_1_{}_memory", "compaction_1_1024_memory"),
             (-45, -40, -25), cause="the log is on disk, so there is little memory to save"),
-        Row("processor time of a write, µs", "compaction_1_{}_cpu"),
+        Row("processor time of a write, µs (derived)", "compaction_1_{}_cpu"),
         Row("change of processor time, %", (growth, "compaction_1_{}_cpu", "compaction_1_1024_cpu"),
             (3, 1.5, 0.5), None)]),
 }
@@ -267,7 +268,7 @@ E = {
         Row("per processor second", "kafka_{}_per_cpu", (50_000, 50_000, 50_000), HIGHER,
             "Python handles each record, and the time includes the start")]),
     "e-failures": Table("seconds", ONE, [
-        Row("an incremental checkpoint, while the state grows to 1 GB and changes; mean",
+        Row("an incremental checkpoint, while the state grows to 1.6 GB and changes; mean",
             "checkpoint_seconds", (1,)),
         Row("a worker is killed: the longest delay of a record", "kafka_recovery", (10,))]),
 }

@@ -1,5 +1,6 @@
--- A state of about 1 GB, of which 5 % change from one checkpoint to the next, for a minute. The first
--- seconds fill it. To see how long checkpoints stop the job, and when they are complete:
+-- A state of 12 million running totals, which takes 1.6 GB in a checkpoint. It is filled first,
+-- and then changed by 600,000 rows a second, or as fast as the machine can.
+-- To see how long checkpoints stop the job, and when they are complete:
 -- quorate stream bench --checkpoints /tmp/state --interval 1000 bench/streams/large_state.sql
 CREATE TABLE keys (id BIGINT, amount BIGINT, seen TIMESTAMP)
   WITH (connector = 'generator', rows = 12000000, watermark = 'seen',

@@ -259,7 +259,7 @@ def measure_latency(report, directory, rate, seconds):
 def measure_state(report, directory):
     text = engine(directory, "bench", ROOT / "bench/streams/large_state.sql",
                   options=kept(directory, 1000))
-    what = "1 GB of state, of which 5 % have changed"
+    what = "1.6 GB of state, of which up to 5 % have changed"
     proof = rows_read(text, 48_000_000)
     report.add("checkpoint", figure(text.split("complete after")[1], "ms on average"), ("ms", 1000),
                "a checkpoint on average, with the first ones, which hold all; " + what, proof)
@@ -442,9 +442,9 @@ def measure_all(report, directory, options):
 
 def main():
     parser = argparse.ArgumentParser(prog="./dev bench streams", description=__doc__)
-    parser.add_argument("--quick", action="store_true", help="fewer events; skip the 1 GB state")
+    parser.add_argument("--quick", action="store_true", help="fewer events; skip the large state")
     parser.add_argument("--smallest", action="store_true",
-                        help="run a smoke test; skip the 1 GB state, Kafka and Flink")
+                        help="run a smoke test; skip the large state, Kafka and Flink")
     parser.add_argument("--only", default="", metavar="ID",
                         help="run only rows whose id has one of these comma-separated prefixes")
     parser.add_argument("--runs", type=int, default=1,
