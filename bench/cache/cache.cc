@@ -133,7 +133,7 @@ void measure_hit_rates(Report& report, const Arguments& arguments, const Quorate
     char note[80];
     std::snprintf(note, sizeof(note), "measured %.1f %%, simulated %.1f %%", measured, theory);
     report.add({id,
-                std::string("hit rate lost against a simulation of ") + name +
+                std::string("hit rate shortfall vs. simulated ") + name +
                     ", 1,000 of 10,000 keys, Zipf 0.99",
                 theory - measured, "points", 1, Better::kLower, note},
                {"reads that found their value", load.found, requests});
@@ -168,7 +168,7 @@ void measure_embedded_hits(Report& report, const Arguments& arguments,
     }
     took.record(nanos_between(begin, Time::now()) / kTogether);
   }
-  report.add({"cache_embedded_p50", "hit p50 embedded, in a program that is a node",
+  report.add({"cache_embedded_p50", "hit p50 in a program with an embedded node",
               static_cast<double>(took.quantile(500'000)) / 1e3, "us", 0.5, Better::kLower,
               "100 bytes, on a thread of the program"},
              {"reads that found their value", found, rounds * kTogether});
@@ -261,7 +261,7 @@ class CacheBench {
     hits.begin(100);
     const Ran hit = run_closed_loop({http}, 1, {arguments_.sized(50'000U, 5'000, 20)}, hits);
     report_.add({"cache_hit_p50", "hit p50 by HTTP, one client", millis_at(hit.took, 500'000), "ms",
-                 0.3, Better::kLower, "at a node that does not lead the key"},
+                 0.3, Better::kLower, "at a node that is not the key's leader"},
                 hits.find_written({http}));
     const uint64_t keys = arguments_.sized(20'000, 2'000, 20);
     const auto key_of = [](uint64_t number) { return "new-" + std::to_string(number); };

@@ -68,7 +68,7 @@ class Regions {
     const double one_trip = 1.15 * trip_ + 3;
     time(millis_row("preset_read", "GET at the leader", 2), store_.leader(), {"GET", "key"});
     time(millis_row("preset_read_other", "GET at another node", one_trip), other, {"GET", "key"});
-    time(millis_row("preset_follower", "READ FOLLOWER there", one_trip), other,
+    time(millis_row("preset_follower", "READ FOLLOWER at another node", one_trip), other,
          {"READ", "FOLLOWER", "GET", "key"});
     count_local("preset_bounded", other, {"READ", "BOUNDED", "1000", "GET", "key"});
     count_local("preset_cache", other, {"CACHE.GET", "default", "key"});
@@ -162,7 +162,7 @@ class Regions {
       }
       std::this_thread::sleep_for(std::chrono::duration<double, std::milli>(kGapMillis));
     }
-    add({id, words[0] + " " + words[1] + " at another node, served there",
+    add({id, words[0] + " " + words[1] + " at another node, served locally",
          100 * local / (local + slow), "%", 90, Better::kHigher, ""},
         {"values read", found, reads});
   }
@@ -183,7 +183,7 @@ class Regions {
     add({"renewals", "renewals of locks that succeed, at all nodes",
          100 * static_cast<double>(renewed) / static_cast<double>(3 * times), "%", 100,
          Better::kHigher, ""},
-        {"owners found again", alive, 3});
+        {"lock owners still alive", alive, 3});
   }
 
   void find_deadlocks() {
@@ -195,8 +195,8 @@ class Regions {
       found += millis.has_value() ? 1 : 0;
       longest = std::max(longest, millis.value_or(0));
     }
-    add({"deadlock", "a deadlock through two domains is resolved, at worst", longest / 1e3, "s",
-         1 + 0.01 * trip_, Better::kLower, ""},
+    add({"deadlock", "longest time to resolve a deadlock across two lock domains", longest / 1e3,
+         "s", 1 + 0.01 * trip_, Better::kLower, ""},
         {"deadlocks resolved", found, times});
   }
 
@@ -219,9 +219,10 @@ class Regions {
     std::this_thread::sleep_for(std::chrono::duration<double>(minutes * 60));
     relay_.set_late(0);
     const auto [after, seen] = terms_and_groups();
-    add({"elections", "elections while 0.5 % of the packets come 2 R late",
-         (after - before) / minutes, "/min", 1, Better::kLower, "no group rests"},
-        {"groups seen again", seen, groups});
+    add({"elections", "elections while 0.5 % of the packets are two round trips late",
+         (after - before) / minutes, "/min", 1, Better::kLower,
+         "idle groups keep sending heartbeats"},
+        {"groups reported afterwards", seen, groups});
   }
 
   void fail_over(double bar) {
@@ -240,7 +241,7 @@ class Regions {
       store_.start_node(leader);
       written += RedisClient(leader).ask({"GET", "key"}) == bulk("value") ? 1 : 0;
     }
-    add({"failover", "the leader is killed, until the next write", median(seconds), "s", bar,
+    add({"failover", "leader killed: time until a write succeeds", median(seconds), "s", bar,
          Better::kLower, "median"},
         {"values read back", written, seconds.size()});
   }

@@ -218,7 +218,7 @@ void measure_sizes(Report& report, const Arguments& arguments, const std::string
                 keys.cpu_us / cost_us, "x", 1.3, Better::kLower, cost_note(keys)},
                keys.proof);
     const double predicted = 1e6 / cost_us * groups / std::ceil(groups / nodes);
-    report.add({id + "formula", what + "error of the formula for capacity",
+    report.add({id + "formula", what + "error of the predicted capacity",
                 100 * std::abs(predicted / keys.per_busiest_second - 1), "%", 35, Better::kLower,
                 "it predicts " + std::to_string(std::lround(predicted))},
                keys.proof);

@@ -232,7 +232,8 @@ class ServicesBench {
             {state, 100 * sum_of(after, state) / std::max(sum_of(after, "entries"), 1.0), "%"});
       }
     }
-    report_.add_values(id_ + name, "LRU with 1,000 of 10,000 keys; the ID has the skew times 100",
+    report_.add_values(id_ + name,
+                       "LRU with 1,000 of 10,000 keys; the number in the ID is the Zipf skew x 100",
                        values, cache_.find_written(ports_));
   }
 

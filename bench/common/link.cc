@@ -44,7 +44,7 @@ Listener listen_anywhere(int flags) {
   auto* const any = reinterpret_cast<sockaddr*>(&address);
   require(bind(descriptor, any, size) == 0 && listen(descriptor, SOMAXCONN) == 0 &&
               getsockname(descriptor, any, &size) == 0,
-          "there is no port to listen at");
+          "no free port to listen on");
   return {descriptor, ntohs(address.sin_port)};
 }
 
@@ -89,7 +89,7 @@ bool read_more(int descriptor, std::string& heard) {
 void wait_for(std::string_view what, const std::function<bool()>& is_done) {
   const auto end = std::chrono::steady_clock::now() + std::chrono::seconds(kTimeoutSeconds);
   while (!is_done()) {
-    require(std::chrono::steady_clock::now() < end, "waited in vain for " + std::string(what));
+    require(std::chrono::steady_clock::now() < end, "timed out waiting for " + std::string(what));
     std::this_thread::sleep_for(std::chrono::milliseconds(3));
   }
 }

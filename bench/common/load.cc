@@ -131,7 +131,7 @@ bool Host::run_until(const std::function<bool()>& condition, Duration limit) {
 
 void Host::await(std::string_view what, const std::function<bool()>& condition) {
   require(run_until(condition, Duration::seconds(kTimeoutSeconds)),
-          "waited in vain for " + std::string(what));
+          "timed out waiting for " + std::string(what));
 }
 
 bool Host::leads_all() {
@@ -361,7 +361,7 @@ Cluster::Cluster(const HostOptions& options, uint32_t members) {
   own.id = 1;
   own.priority = 10;
   host_ = std::make_unique<Host>(own);
-  host_->await("the node with the load to lead", [this] { return host_->leads_all(); });
+  host_->await("the load-generating node to become leader", [this] { return host_->leads_all(); });
   // A new node preallocates spare WAL segments in the background. Wait until it has finished, so
   // that this disk traffic does not affect the results.
   (void)host_->run_until(

@@ -33,7 +33,7 @@ void require(bool holds, std::string_view otherwise) {
 
 Proof::Proof(std::string_view what, uint64_t found, uint64_t expected)
     : text_(std::to_string(found) + " " + std::string(what)) {
-  require(expected > 0, "the load did nothing: it expects no " + std::string(what));
+  require(expected > 0, "the workload did nothing: it expects 0 " + std::string(what));
   require(found == expected, text_ + ", but " + std::to_string(expected) + " were expected");
 }
 
@@ -120,7 +120,7 @@ void watch_other_load(Report& report, const std::function<void()>& run) {
   const double percent = std::max(0.0, 100 * (1 - (idle_or_own_seconds() - before) / capacity));
   report.fact("other_load_percent", number(std::round(percent)));
   if (percent > kBusyPercent) {
-    std::printf("WARNING: the machine was busy with other programs, which distorts the figures\n");
+    std::printf("WARNING: the machine was busy with other programs, which distorts the results\n");
   }
 }
 
@@ -268,7 +268,7 @@ int run_bench(const Arguments& arguments, const char* about,
   Report report(arguments.name);
   std::printf("bench %s: %s\n", arguments.name.c_str(), about);
   describe_machine(report);
-  report.fact("size", arguments.sized("full", "quick", "smallest: the figures mean nothing"));
+  report.fact("size", arguments.sized("full", "quick", "smallest: results are meaningless"));
   report.fact("directory", directory.string());
   allow_many_files();
   watch_other_load(report, [&] { run(report, directory.string()); });

@@ -120,7 +120,8 @@ void add_ratio(Report& report, Row row, const std::vector<Measured>& measured) {
   const Measured& theirs = measured.back();
   char note[160];
   if (measured.size() == 1) {
-    std::snprintf(note, sizeof(note), "the peer is not in PATH; ours: %.0f/s", ours.per_second);
+    std::snprintf(note, sizeof(note), "the server to compare with is not in PATH; Quorate: %.0f/s",
+                  ours.per_second);
     return report.skip(row.id, row.what, note);
   }
   std::snprintf(note, sizeof(note),

@@ -118,7 +118,7 @@ struct CoreBench::Outside {
               done = true;
               answered = status.ok() ? origin.node : NodeId();
             });
-    host->await("a write to end", [&] { return done; });
+    host->await("a write to complete", [&] { return done; });
     if (!answered.none()) {
       stored.push_back({GroupId(1), key});
     }
@@ -274,8 +274,8 @@ void CoreBench::idle() {
   {
     const QuorateStore small(arguments_, directory_ + "/idle", 3);
     const Proof proof = write_and_read(small);
-    add({"idle_mb", "idle server of three, 12 groups, resident", small.resident_mb(), "MB", 30,
-         Better::kLower, ""},
+    add({"idle_mb", "resident memory of an idle node, 3 nodes, 12 groups", small.resident_mb(),
+         "MB", 30, Better::kLower, ""},
         proof);
   }
   (void)large.leader();  // waits until the cluster has started and balanced its leaders
@@ -287,8 +287,8 @@ void CoreBench::idle() {
   const double used = (large.cpu_seconds() - before) / 3 / measured.count();
   const std::string note = std::to_string(groups) + " groups";
   const Proof proof = write_and_read(large);
-  add({"idle_groups_cpu", "idle groups in servers of three, share of one core per node", used * 100,
-       "%", 2, Better::kLower, note},
+  add({"idle_groups_cpu", "idle groups on 3 nodes, share of one core per node", used * 100, "%", 2,
+       Better::kLower, note},
       proof);
   add({"idle_groups_mb", "the same, resident memory of the largest node", large.resident_mb(), "MB",
        100, Better::kLower, note},
@@ -343,7 +343,7 @@ void CoreBench::catch_up() {
     }
     has_stopped = true;
   });
-  joining.await("the new node to hold everything", [&] { return holds_everything(joining); });
+  joining.await("the new node to catch up", [&] { return holds_everything(joining); });
   const double seconds = static_cast<double>((joining.clock.now() - begun).micros()) / 1e6;
   over = true;
   // Keep running the new node's event loop, because the client's last write may need this node.
@@ -358,7 +358,7 @@ void CoreBench::catch_up() {
                 writer.note().c_str());
   const double bar = 15.0 * megabytes / 1024;
   add({"catchup_s",
-       "a node joins 2 others and holds all of " + std::to_string(megabytes) +
+       "time for a third node to join and replicate " + std::to_string(megabytes) +
            " MB as a voter of every group (bar: 15 s for 1,024 MB, in proportion)",
        seconds, "s", bar, Better::kLower, note},
       find_keys(joining, cluster.stored, cluster.value, {state::Consistency::kEventual, {}}));
@@ -386,9 +386,10 @@ void CoreBench::put1() {
   const double base = (sync.p50_us + after.p50_us) / 2;
   const double p50 = static_cast<double>(result.latency.quantile(500'000)) / 1000.0;
   char text[160];
-  std::snprintf(text, sizeof(text), "; fdatasync p50 %.0f p99 %.0f us; bare round %.0f us = %.2f x",
-                base, sync.p99_us, bare.p50_us, base > 0 ? bare.p50_us / base : 0);
-  add({"put1_p50_x", "one client, durable put, 3 nodes, p50 over the fdatasync of the run",
+  std::snprintf(text, sizeof(text),
+                "; fdatasync p50 %.0f p99 %.0f us; baseline quorum write %.0f us = %.2f x", base,
+                sync.p99_us, bare.p50_us, base > 0 ? bare.p50_us / base : 0);
+  add({"put1_p50_x", "one client, durable put, 3 nodes, p50 as a multiple of fdatasync p50",
        p50 / base, "x", 2.4, Better::kLower, result.note() + text},
       *result.proof);
 }
@@ -409,7 +410,8 @@ void CoreBench::put64() {
   put64_ = result.per_second();
   const double mean = (before.mean_us + after.mean_us) / 2;
   char text[120];
-  std::snprintf(text, sizeof(text), "; bare rounds of 64 commands, one after the other: %.0f op/s",
+  std::snprintf(text, sizeof(text),
+                "; baseline (sequential quorum writes of 64 commands): %.0f op/s",
                 mean > 0 ? 64e6 / mean : 0);
   add({"put64", "64 clients in the leader's process, 256 B, 3 nodes", result.per_second(), "op/s",
        120'000, Better::kHigher, result.note() + text},
@@ -479,7 +481,7 @@ void CoreBench::lease_reads() {
   }
   const double seconds = static_cast<double>((host.clock.now() - begun).micros()) / 1e6;
   char text[120];
-  std::snprintf(text, sizeof(text), "lease not at hand %.2f %%",
+  std::snprintf(text, sizeof(text), "%.2f %% of the reads found no valid lease",
                 100.0 * static_cast<double>(refused) / static_cast<double>(reads));
   add({"lease_reads", "linearizable gets by lease, in the leader's process, slot lookup included",
        static_cast<double>(reads - refused) / seconds, "op/s", 3'000'000, Better::kHigher, text},
@@ -522,11 +524,11 @@ void CoreBench::many_groups() {
     const double few = of_48.per_second();
     const double many = of_4096.per_second();
     char text[120];
-    std::snprintf(text, sizeof(text), "48: %.0f op/s, 4096: %.0f op/s; ", few, many);
+    std::snprintf(text, sizeof(text), "48 groups: %.0f op/s, 4096 groups: %.0f op/s; ", few, many);
     add({id, what, few / many, "x", 2, Better::kLower, text + of_4096.note()}, *of_4096.proof);
   };
   report("groups4096_x",
-         "4096 clients, 128 B: throughput of 48 groups over that of 4096, with a command each",
+         "4096 clients, 128 B: throughput with 48 groups divided by that with 4096 groups",
          base.few, wide.few);
   report("groups4096_busy_x", "the same with 16384 clients: four commands for each of 4096 groups",
          base.many, wide.many);

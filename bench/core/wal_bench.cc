@@ -164,7 +164,7 @@ void flushes(Bench& bench) {
   measure("flush of 12 groups, 1 entry of 4 KiB each", 12, 4096, 1000);
   measure("flush of 1 group, 1 entry of 1 MiB", 1, 1024 * 1024, 300);
   measure("flush of 4,096 groups, 1 entry of 128 B each", 4096, 128, 300);
-  measure("flush of 1 group beside them", 1, 256, 1000);
+  measure("flush of 1 group while the others are idle", 1, 256, 1000);
 }
 
 void recovery(Bench& bench) {
@@ -175,8 +175,8 @@ void recovery(Bench& bench) {
   const double seconds = micros(bench.now() - begin) / 1e6;
   const double cpu = micros(cpu_used() - cpu_before) / 1e6;
   const double megabytes = static_cast<double>(bytes) / 1e6;
-  std::printf("recovery of %.0f MB in %.3f s, %.3f s of cpu: %.0f MB/s, %.0f by cpu\n", megabytes,
-              seconds, cpu, megabytes / seconds, megabytes / cpu);
+  std::printf("recovery of %.0f MB in %.3f s, %.3f s of cpu: %.0f MB/s, %.0f MB per cpu second\n",
+              megabytes, seconds, cpu, megabytes / seconds, megabytes / cpu);
 }
 
 }  // namespace

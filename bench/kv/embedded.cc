@@ -240,7 +240,7 @@ void measure_bare_writes(Report& report, const Arguments& arguments, const std::
                     {"keys found", table.size(), kKeys});
   const double sync = measure_bare_sync(directory, arguments.sized(5'000, 1'000, 5)).p50_us;
   report.add_values("bare", "a write and fdatasync of 4 KiB, p50", {{"sync", sync, "us"}},
-                    {"series without an error", sync > 0 ? 1U : 0U, 1});
+                    {"measurements without an error", sync > 0 ? 1U : 0U, 1});
 }
 
 void measure_embedded_sizes(Report& report, const Arguments& arguments,
@@ -308,7 +308,7 @@ class FollowerReads {
 
   // Stores the keys, and waits until this node is a follower in every group and has all of them.
   void prepare() {
-    host_.await("the node to follow", [this] { return follows(); });
+    host_.await("the node to become a follower", [this] { return follows(); });
     store();
     host_.await("the node to have all keys", [this] { return has_all(); });
   }
@@ -331,7 +331,7 @@ class FollowerReads {
   [[nodiscard]] Proof proof() const { return {"keys found", answered_, runs_ * kReadsOfRun}; }
   [[nodiscard]] std::string note() const {
     char text[120];
-    std::snprintf(text, sizeof(text), "%zu keys, 3 nodes; %.2f%% answered by this one at once",
+    std::snprintf(text, sizeof(text), "%zu keys, 3 nodes; %.2f%% served locally without waiting",
                   keys_.size(),
                   100.0 * static_cast<double>(here_) / static_cast<double>(answered_));
     return text;
@@ -429,11 +429,11 @@ void run_kv_reads(Report& report, const Arguments& arguments, const std::string&
     report.add({id, what, micros, "us", 1, Better::kLower, reads.note()}, reads.proof());
   };
   if (eventual) {
-    add("kv_eventual_read", "eventual read on the thread of a node that follows, p50",
+    add("kv_eventual_read", "eventual read on a follower's thread, p50",
         {state::Consistency::kEventual, {}});
   }
   if (bounded) {
-    add("kv_bounded_read", "bounded read (100 ms) on the thread of a node that follows, p50",
+    add("kv_bounded_read", "bounded read (100 ms) on a follower's thread, p50",
         {state::Consistency::kBounded, kBound});
   }
 }

@@ -286,7 +286,7 @@ class KvBench {
       return;
     }
     if (redis_ == nullptr) {
-      return report_.skip("set1_p50_3", kWhat, "the peer is not in PATH");
+      return report_.skip("set1_p50_3", kWhat, "the server to compare with is not in PATH");
     }
     Workload workload = set_workload();
     workload.clients = 1;
@@ -335,10 +335,11 @@ class KvBench {
       etcd = std::make_unique<EtcdStore>(directory_ + "/etcd");
       sides.push_back(etcd_puts(*etcd, workload.clients));
     }
-    add_ratio(report_,
-              {"etcd_put64_x", "puts of 100 B from 64 clients, 3 nodes, against etcd's 3 by gRPC",
-               0, "", 3, Better::kHigher, ""},
-              by_turns(arguments_, std::move(sides)));
+    add_ratio(
+        report_,
+        {"etcd_put64_x", "puts of 100 B from 64 clients, 3 nodes, against 3 etcd nodes (gRPC)", 0,
+         "", 3, Better::kHigher, ""},
+        by_turns(arguments_, std::move(sides)));
   }
 
   // Measures tail latency at fixed request rates, because latency under saturation says little. The
@@ -367,9 +368,9 @@ class KvBench {
     const Latency bare = measure_bare_round(directory_, arguments_.sized(5'000, 1'500, 5));
     char note[320];
     std::snprintf(note, sizeof(note),
-                  "%u/s at even distances, %u%% reads, lifetime %u s; p50 %.2f ms, p99 %.2f ms; "
-                  "p99.9 of reads %.2f ms, of all less what the machine stood still %.2f ms; bare "
-                  "rounds of this disk: p99 %.2f ms, p99.9 %.2f ms",
+                  "%u/s evenly spaced, %u%% reads, TTL %u s; p50 %.2f ms, p99 %.2f ms; p99.9 of "
+                  "reads %.2f ms, of all requests excluding machine stalls %.2f ms; baseline "
+                  "quorum write: p99 %.2f ms, p99.9 %.2f ms",
                   stated.per_second, load.reads_percent, load.lifetime_s,
                   millis_at(stated.seconds, 500'000), millis_at(stated.seconds, 990'000),
                   millis_at(stated.reads, 999'000), millis_at(stated.moving, 999'000),
@@ -388,7 +389,7 @@ class KvBench {
                     result.per_second, millis_at(result.seconds, 999'000));
       attempted += note;
     }
-    report_.add({"sessions_per_s", "the highest rate of those with p99.9 of at most 5 ms", best,
+    report_.add({"sessions_per_s", "highest tested request rate with p99.9 of at most 5 ms", best,
                  "/s", 3'000, Better::kHigher, attempted},
                 proof);
   }
@@ -404,23 +405,23 @@ class KvBench {
 }  // namespace
 
 int run_kv(const Arguments& arguments) {
-  return run_bench(arguments,
-                   "all servers are processes with their own logs on this machine; so is the\n"
-                   "load, with values of 100 B; Redis syncs each write as we do",
-                   [&arguments](Report& report, const std::string& directory) {
-                     report.fact("redis", RedisStore::version());
-                     report.fact("etcd", EtcdStore::version());
-                     report.header();
-                     // Start the servers first, so that they can elect and balance their leaders
-                     // during the measurements that do not need them.
-                     KvBench servers(report, arguments, directory);
-                     const std::function<void()> pauses =
-                         begin_kv_pauses(report, arguments, directory);
-                     run_kv_state(report, arguments);
-                     run_kv_reads(report, arguments, directory);
-                     servers.run();
-                     pauses();
-                   });
+  return run_bench(
+      arguments,
+      "the load generator and all servers, each with its own log, share this machine;\n"
+      "values have 100 B; Redis syncs each write, as Quorate does",
+      [&arguments](Report& report, const std::string& directory) {
+        report.fact("redis", RedisStore::version());
+        report.fact("etcd", EtcdStore::version());
+        report.header();
+        // Start the servers first, so that they can elect and balance their leaders
+        // during the measurements that do not need them.
+        KvBench servers(report, arguments, directory);
+        const std::function<void()> pauses = begin_kv_pauses(report, arguments, directory);
+        run_kv_state(report, arguments);
+        run_kv_reads(report, arguments, directory);
+        servers.run();
+        pauses();
+      });
 }
 
 }  // namespace quorate::bench

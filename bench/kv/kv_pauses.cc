@@ -128,7 +128,7 @@ class ExpiryPause {
     if (clock_.now() + kCountedBefore / 2 > first_end) {
       return false;
     }
-    const Proof proof("keys before the first was due, and none afterwards", before, plan_.keys);
+    const Proof proof("keys before the first expiry, and none afterwards", before, plan_.keys);
     wait_for("the keys to expire", [port] {
       sleep_for(Duration::millis(50));
       return count_keys(port) == 0;
@@ -143,18 +143,18 @@ class ExpiryPause {
   void tell(const Seen& before, const Seen& during, Duration took, const Proof& proof) {
     if (arguments_.wants("kv_expiry_seen")) {
       char note[120];
-      std::snprintf(note, sizeof(note), "%zu keys due within %.1f s were gone after %.2f s",
+      std::snprintf(note, sizeof(note), "%zu keys expiring within %.1f s were gone after %.2f s",
                     plan_.keys, millis_of_pause(plan_.ends_within) / 1e3,
                     millis_of_pause(took) / 1e3);
-      report_.add({"kv_expiry_seen", "a million keys end on one node: rate seen by a client",
+      report_.add({"kv_expiry_seen", "a million keys expire on one node: rate seen by a client",
                    static_cast<double>(plan_.keys) / (millis_of_pause(took) / 1e3), "keys/s",
                    100'000, Better::kHigher, note},
                   proof);
     }
     if (arguments_.wants("kv_expiry_pause")) {
-      report_.add({"kv_expiry_pause", "a million keys end: pause seen by a client",
+      report_.add({"kv_expiry_pause", "a million keys expire: pause seen by a client",
                    pause_ms(during, before), "ms", 5, Better::kLower,
-                   told("while they end", during) + "; " + told("before", before)},
+                   told("during expiry", during) + "; " + told("before", before)},
                   proof);
     }
   }
@@ -292,17 +292,17 @@ class SnapshotPause {
     const auto [during_raw, before_raw] = compare(prober, made, nullptr);
     char note[240];
     std::snprintf(note, sizeof(note),
-                  "%zu keys; medians of %zu, %.2f s each, beside %zu SETs that were written "
-                  "meanwhile; %.2f ms with what the machine stood still; ",
+                  "%zu keys; medians of %zu snapshots, %.2f s each, with %zu concurrent SETs; %.2f "
+                  "ms including machine stalls; ",
                   plan_.keys, made.size(),
                   millis_of_pause(took) / 1e3 / static_cast<double>(made.size()), written,
                   pause_ms(during_raw, before_raw));
     report_.add({"kv_snapshot_pause", kWhat, pause_ms(during, before), "ms", 1, Better::kLower,
-                 note + told("while it is made", during) + "; " + told("before", before)},
+                 note + told("during a snapshot", during) + "; " + told("before", before)},
                 proof);
   }
 
-  static constexpr const char* kWhat = "a snapshot is made: pause seen by a client";
+  static constexpr const char* kWhat = "pause seen by a client during a snapshot";
 
   Report& report_;
   const SnapshotPlan plan_;

@@ -46,7 +46,7 @@ class Steps {
   }
   [[nodiscard]] std::string note() {
     char text[96];
-    std::snprintf(text, sizeof(text), "%zu steps, p99.9 %.0f us, longest of own time %.0f us",
+    std::snprintf(text, sizeof(text), "%zu steps, p99.9 %.0f us, longest CPU time %.0f us",
                   took_.size(), p999(), longest_own_);
     return text;
   }
@@ -173,13 +173,13 @@ class StateBench {
                   steps.note().c_str());
     if (arguments_.wants("kv_expiry")) {
       report_.add(
-          {"kv_expiry", "keys that end, all due within 10 s",
+          {"kv_expiry", "expiry rate of keys that all expire within 10 s",
            static_cast<double>(ending_) / seconds, "keys/s", 100'000, Better::kHigher, note},
           proof);
     }
     if (arguments_.wants("kv_expiry_step")) {
-      report_.add({"kv_expiry_step", "longest step of that", steps.longest() / 1'000, "ms", 5,
-                   Better::kLower, note},
+      report_.add({"kv_expiry_step", "longest step during that expiry", steps.longest() / 1'000,
+                   "ms", 5, Better::kLower, note},
                   proof);
     }
   }

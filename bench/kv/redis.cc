@@ -140,7 +140,7 @@ Workload limiting(uint16_t ours) {
       for (uint64_t user = 0; user < kUsers; ++user) {
         found += client.ask_number({"LLEN", "user:" + digits_of(user)});
       }
-      return Proof("calls in the windows", found, calls);
+      return Proof("calls recorded by the rate limiter", found, calls);
     };
   };
   const std::string sha = RedisClient(ours).ask({"SCRIPT", "LOAD", kLimiter}).substr(5, 40);
@@ -276,7 +276,7 @@ class RedisBench {
       }
       const double factor = std::min(set_ratio_, 1.0);
       char note[40];
-      std::snprintf(note, sizeof(note), "must %.1f x %.2f", title.must, factor);
+      std::snprintf(note, sizeof(note), "target %.1f x %.2f", title.must, factor);
       row.bar *= factor;
       row.note = note;
     }
@@ -328,7 +328,7 @@ class RedisBench {
                  "log entries while " + std::to_string(count) + " clients block or subscribe",
                  entries, "", 0, Better::kLower,
                  "in " + std::to_string(time.count()) + " ms; " +
-                     std::to_string(std::lround(before - at_first)) + " when they began"},
+                     std::to_string(std::lround(before - at_first)) + " while they began to wait"},
                 {"clients woken afterwards", woken, count});
   }
 
@@ -388,7 +388,7 @@ class RedisBench {
         client.ask({"GET", "script"}) == bulk(arguments_.quick ? "changed" : "undone");
     report_.add({"turn_script", "longest wait of a PING during a script, 1 node", longest, "ms", 20,
                  Better::kLower, "the script ran for " + std::to_string(took_ms) + " ms"},
-                {"keys as the script must leave them", is_right ? 1U : 0U, 1});
+                {"keys with the expected value after the script", is_right ? 1U : 0U, 1});
   }
 
   // Measures the memory per element of each collection type, on a new node each time. It waits
@@ -420,8 +420,8 @@ class RedisBench {
         const uint64_t bytes = client.ask_number({"MEMORY", "USAGE", type->name, "SAMPLES", "0"});
         note += "; Redis " + std::to_string(bytes / elements) + " B";
       }
-      report_.add({id, std::string("a node's state for each element of 16 B of a ") + type->name,
-                   each, "B", type->bytes_bar, Better::kLower, note},
+      report_.add({id, std::string("memory per 16 B element of a ") + type->name, each, "B",
+                   type->bytes_bar, Better::kLower, note},
                   proof);
     }
   }
@@ -478,15 +478,16 @@ class RedisBench {
 }  // namespace
 
 int run_redis(const Arguments& arguments) {
-  return run_bench(arguments,
-                   "50 clients at the leader of three nodes, and by turns at one Redis with\n"
-                   "appendfsync always; all on this machine. The bar of a ratio is its must, times "
-                   "the\nratio of SET if that is below 1",
-                   [&arguments](Report& report, const std::string& directory) {
-                     report.fact("redis", RedisStore::version());
-                     report.header();
-                     RedisBench(report, arguments, directory).run();
-                   });
+  return run_bench(
+      arguments,
+      "50 clients alternate between the leader of three nodes and one Redis with\n"
+      "appendfsync always; all on this machine. The target (bar) of a ratio is scaled\n"
+      "down by the ratio measured for SET if that is below 1",
+      [&arguments](Report& report, const std::string& directory) {
+        report.fact("redis", RedisStore::version());
+        report.header();
+        RedisBench(report, arguments, directory).run();
+      });
 }
 
 }  // namespace quorate::bench

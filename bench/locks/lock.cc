@@ -125,12 +125,12 @@ class LockBench {
                  note_of(result)},
                 proof);
     report_.add({id + "_p99", what + ", p99", millis_at(result.operation, kP99), "ms",
-                 title.bar_p99_ms, Better::kLower, "acquire with its wait, and release"},
+                 title.bar_p99_ms, Better::kLower, "acquire (including the wait) and release"},
                 proof);
     if (alone > 0) {
       char note[80];
       std::snprintf(note, sizeof(note), "%.0f/s against %.0f/s", alone, result.per_second());
-      report_.add({"lock_1_to_3", "what three nodes lose against one, over HTTP",
+      report_.add({"lock_1_to_3", "throughput lost from 1 node to 3 nodes, over HTTP",
                    (1 - result.per_second() / alone) * 100, "%", 40, Better::kLower, note},
                   proof);
     }
@@ -156,8 +156,8 @@ class LockBench {
     std::snprintf(note, sizeof(note), "acquire %.3f, release %.3f ms; fdatasync p50 %.3f ms",
                   acquire_ms, release_ms, sync_ms);
     report_.add({"lock_one_p50_x",
-                 "one client, uncontended, 3 nodes, p50 of the slower of acquire and release over "
-                 "the fdatasync of the run",
+                 "one client, uncontended, 3 nodes, p50 of the slower of acquire and release, as a "
+                 "multiple of fdatasync p50",
                  std::max(acquire_ms, release_ms) / sync_ms, "x", 2.5, Better::kLower, note},
                 proof);
   }
@@ -176,12 +176,12 @@ class LockBench {
     options.seconds = arguments_.sized(8.0, 1.5, 0.05);
     const auto [result, proof] = measure(options);
     char note[120];
-    std::snprintf(note, sizeof(note), "p50 %.2f ms, %llu times", millis_at(result.hand_over, kP50),
+    std::snprintf(note, sizeof(note), "p50 %.2f ms, %llu hand-overs",
+                  millis_at(result.hand_over, kP50),
                   static_cast<unsigned long long>(result.hand_over.count()));
-    report_.add(
-        {"lock_hand_over_p99", "from a release that is sent to the next waiter's grant, p99",
-         millis_at(result.hand_over, kP99), "ms", 3, Better::kLower, note},
-        proof);
+    report_.add({"lock_hand_over_p99", "from sending a release to the next waiter's grant, p99",
+                 millis_at(result.hand_over, kP99), "ms", 3, Better::kLower, note},
+                proof);
   }
 
   void deadlocks() {
@@ -200,8 +200,7 @@ class LockBench {
         longest_ms = std::max(longest_ms, took_ms.value_or(0));
       }
       report_.add(
-          {id,
-           std::string("deadlocks on purpose in ") + what + ": longest time until one is refused",
+          {id, std::string("provoked deadlocks in ") + what + ": longest time to detect one",
            longest_ms, "ms", 100, Better::kLower, ""},
           {"deadlocks resolved", resolved, static_cast<uint64_t>(times)});
     }
@@ -260,8 +259,7 @@ class LockBench {
       }
     }
     report_.add({"lock_deadlocks_false",
-                 "waits through two domains that look like a deadlock and are none, called one, of "
-                 "1,000",
+                 "falsely reported deadlocks among 1,000 waits across two lock domains",
                  static_cast<double>(false_ones), "", 0, Better::kLower, ""},
                 {"waits that have ended", granted + false_ones, 2 * rounds * pairs});
   }
@@ -376,7 +374,7 @@ class LockBench {
 
 int run_lock(const Arguments& arguments) {
   return run_bench(arguments,
-                   "all servers are processes with their own logs on this machine; so is the load",
+                   "the load generator and all servers, each with its own log, share this machine",
                    [&arguments](Report& report, const std::string& directory) {
                      report.fact("redis", RedisStore::version());
                      report.fact("etcd", EtcdStore::version());

@@ -131,8 +131,8 @@ class QueueBench {
       report_.add({id, what, millis_at(took, kMedianPart), "ms", bar, Better::kLower, note}, proof);
     };
     add("queue_p50_send", "enqueue p50 at 1,000/s, HTTP", stocked.enqueue, 1);
-    add("queue_p50_take", "dequeue p50 at 1,000/s, HTTP, of a message that is there",
-        stocked.dequeue, 1);
+    add("queue_p50_take", "dequeue p50 at 1,000/s, HTTP, from a non-empty queue", stocked.dequeue,
+        1);
     add("queue_p50_way", "from enqueue to a consumer that waits, p50 at 1,000/s, HTTP",
         waiting.delivery, 2);
   }
@@ -252,13 +252,14 @@ class QueueBench {
     const double ten_million = resident[1] + (kMany - messages) * each / kMebibyte;
     char note[160];
     std::snprintf(note, sizeof(note),
-                  "%.0f MB with 500,000, %.0f MB with 2,000,000; so %.0f MB with 10,000,000",
+                  "%.0f MB with 500,000 messages, %.0f MB with 2,000,000; extrapolated: %.0f MB "
+                  "with 10,000,000",
                   resident[0], resident[1], ten_million);
-    report_.add({"queue_waiting", "memory that a waiting message of 1 KB takes of a node", each,
-                 "B", 70, Better::kLower, note},
+    report_.add({"queue_waiting", "memory per queued 1 KB message on one node", each, "B", 70,
+                 Better::kLower, note},
                 proof);
-    report_.add({"queue_waiting_10m", "derived: a node with ten million of them", ten_million, "MB",
-                 1'000, Better::kLower, ""},
+    report_.add({"queue_waiting_10m", "extrapolated: a node with ten million messages", ten_million,
+                 "MB", 1'000, Better::kLower, ""},
                 proof);
   }
 
@@ -275,7 +276,7 @@ class QueueBench {
 
 int run_queue(const Arguments& arguments) {
   return run_bench(arguments,
-                   "all servers are processes with their own logs on this machine; so is the load",
+                   "the load generator and all servers, each with its own log, share this machine",
                    [&arguments](Report& report, const std::string& directory) {
                      report.header();
                      QueueBench(report, arguments, directory).run();

@@ -284,12 +284,13 @@ class TaskBench {
 }  // namespace
 
 int run_tasks(const Arguments& arguments) {
-  return run_bench(arguments,
-                   "three nodes with their own synced logs on this machine; so is the load",
-                   [&arguments](Report& report, const std::string& directory) {
-                     report.header();
-                     TaskBench(report, arguments, directory).run();
-                   });
+  return run_bench(
+      arguments,
+      "the load generator and three nodes, each with its own synced log, share this machine",
+      [&arguments](Report& report, const std::string& directory) {
+        report.header();
+        TaskBench(report, arguments, directory).run();
+      });
 }
 
 }  // namespace quorate::bench

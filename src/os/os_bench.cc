@@ -149,8 +149,8 @@ void bench_linked(const std::string& directory) {
   }
   ::io_uring_queue_exit(&ring);
   ::close(file);
-  print("linked in a bare ring, 4 KiB write and sync, p50", micros(percentile(times, 500)), "us");
-  print("linked in a bare ring, 4 KiB write and sync, p99", micros(percentile(times, 990)), "us");
+  print("raw io_uring, linked 4 KiB write and sync, p50", micros(percentile(times, 500)), "us");
+  print("raw io_uring, linked 4 KiB write and sync, p99", micros(percentile(times, 990)), "us");
 }
 
 // ---- network ----
@@ -236,7 +236,7 @@ double frames_per_second(size_t size, int window, Duration spin) {
 
 void bench_syncs(const std::string& directory) {
   const Result<SyncProbe> probe = measure_sync(directory, 2000);
-  ASSERT(probe.ok(), "the probe of the disk");
+  ASSERT(probe.ok(), "cannot measure the disk's sync latency");
   print("4 KiB overwrite and fdatasync, bare, p50", micros(probe->p50), "us");
   print("4 KiB overwrite and fdatasync, bare, p99", micros(probe->p99), "us");
   bench_linked(directory);
@@ -251,9 +251,8 @@ void bench_net() {
   print("128 B ping-pong, two threads", frames_per_second(128, 1, Duration()), "/s");
   print("128 B ping-pong, two threads, one spins 50 us",
         frames_per_second(128, 1, Duration::micros(50)), "/s");
-  print("128 B frames, 256 under way, there and back", frames_per_second(128, 256, Duration()),
-        "/s");
-  print("64 KiB frames, 32 under way, there and back",
+  print("128 B frames, 256 in flight, round trips", frames_per_second(128, 256, Duration()), "/s");
+  print("64 KiB frames, 32 in flight, round trips",
         frames_per_second(65536, 32, Duration()) * 65536 / 1e6, "MB/s");
 }
 

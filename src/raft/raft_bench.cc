@@ -106,7 +106,7 @@ void bench_commits(int per_turn, size_t bytes, double seconds) {
     }
     elapsed = static_cast<double>((now() - begin).nanos()) / 1e9;
   }
-  std::printf("%4d entries a turn, %5zu B: %10.0f committed/s\n", per_turn, bytes,
+  std::printf("%4d entries per batch, %5zu B: %10.0f committed/s\n", per_turn, bytes,
               static_cast<double>(entries) / elapsed);
 }
 
