@@ -515,7 +515,8 @@ Result<TxnDone> done_of(const kv::Ran& ran) {
   wire::Parsed parsed = Reply{};
   std::string_view rest = bytes;
   const bool is_whole = parser.parse(rest, parsed) == wire::ReplyParser::Step::kReply;
-  ASSERT(is_whole && rest.empty(), "a reply is whole");
+  ASSERT(is_whole && rest.empty(),
+         "the transaction's result must encode as exactly one RESP reply");
   return parsed.ok() ? wire::as_txn_done(std::move(*parsed)) : Result<TxnDone>(parsed.status());
 }
 

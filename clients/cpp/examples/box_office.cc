@@ -29,27 +29,30 @@ int main(int count, char** arguments) {
   // With a single partition, transactions and the order of changes span all keys of the keyspace.
   const std::string show = example::fresh("hamlet");
   example::must(cluster.front()->create_keyspace(show), "create a keyspace");
-  const auto here = example::must(cluster.front()->keyspace(show), "its keys, here");
-  const auto there = example::must(cluster.back()->keyspace(show), "its keys, there");
+  const auto here = example::must(cluster.front()->keyspace(show), "open the keyspace");
+  const auto there = example::must(cluster.back()->keyspace(show), "open it on another node");
 
   std::unique_ptr<Watch> display = example::must(here->watch("seat:"), "watch");
-  example::check(sell(*here, show, "12A", "ada"), "the first gets the seat");
+  example::check(sell(*here, show, "12A", "ada"), "the first buyer gets the seat");
   example::check(sell(*here, show, "12A", "ada"), "a retry gets the same response");
-  example::check(!sell(*there, show, "12A", "eve"), "nobody else gets it");
-  example::check(sell(*there, show, "12B", "eve"), "another one is free");
-  example::check(example::must(here->get("sold"), "the till").value == "2", "two were sold");
+  example::check(!sell(*there, show, "12A", "eve"), "a sold seat cannot be sold again");
+  example::check(sell(*there, show, "12B", "eve"), "another seat can be sold");
+  example::check(example::must(here->get("sold"), "get the counter").value == "2",
+                 "two seats were sold");
 
-  const Change first = example::must(display->next().wait(), "a sale");
+  const Change first = example::must(display->next().wait(), "read the watch");
   example::check(first.key == "seat:12A" && first.value == "ada",
                  "the watch reports the first sale");
-  display = example::must(there->watch("seat:", first.cursor), "watch elsewhere");
-  example::check(example::must(display->next().wait(), "a sale").value == "eve", "then the second");
+  display = example::must(there->watch("seat:", first.cursor), "resume the watch on another node");
+  example::check(example::must(display->next().wait(), "read the watch").value == "eve",
+                 "the resumed watch reports the second sale");
 
   // A refund: the seat is released only if it still belongs to this buyer.
-  example::check(!there->remove_if("seat:12A", {.if_value = "eve"}).ok(), "not hers");
-  example::check(example::must(there->remove_if("seat:12B", {.if_value = "eve"}), "give back"),
+  example::check(!there->remove_if("seat:12A", {.if_value = "eve"}).ok(),
+                 "only the buyer can return a seat");
+  example::check(example::must(there->remove_if("seat:12B", {.if_value = "eve"}), "refund"),
                  "the seat is free again");
-  example::must(cluster.front()->drop_keyspace(show), "the show is over");
+  example::must(cluster.front()->drop_keyspace(show), "drop the keyspace");
   std::cout << "box office: ok\n";
   return 0;
 }

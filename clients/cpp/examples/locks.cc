@@ -32,7 +32,7 @@ void one_writer_at_a_time(const example::Cluster& cluster) {
       uint64_t last = 0;
       for (int turn = 0; turn < 5; ++turn) {
         const Held held = example::must(session->acquire(name), "acquire");
-        example::check(held.token() > last, "tokens grow");
+        example::check(held.token() > last, "fencing tokens increase");
         last = held.token();
         const uint64_t seen = number;
         std::this_thread::yield();
@@ -56,9 +56,9 @@ void a_leader_and_its_successor(const example::Cluster& cluster) {
   std::thread successor([&] {
     const auto second = session_at(*cluster[1]);
     quorate::Election two(*second, name);
-    example::check(two.leader()->first == first->owner(), "everybody sees who leads");
+    example::check(two.leader()->first == first->owner(), "another session sees the leader");
     seen.set_value();
-    example::check(example::must(two.campaign(), "campaign") > term, "terms grow");
+    example::check(example::must(two.campaign(), "campaign") > term, "the term increases");
     example::check(two.leads(), "the successor leads");
   });
   seen.get_future().wait();
@@ -76,7 +76,7 @@ void a_barrier(const example::Cluster& cluster) {
       quorate::Barrier barrier(*node, name, 3);
       ++came;
       example::must(barrier.wait(Duration::seconds(30)), "barrier");
-      example::check(came == 3, "nobody went on before all had come");
+      example::check(came == 3, "no party passes the barrier before all have arrived");
     });
   }
   for (std::thread& party : parties) {

@@ -34,7 +34,7 @@ int main(int count, char** arguments) {
     server.join();
   }
   std::cout << "rate limits: " << served << " served, " << refused << " refused\n";
-  example::check(served == 20 && refused == 100, "exactly what the bucket held");
+  example::check(served == 20 && refused == 100, "exactly the burst size is allowed");
 
   const int64_t hits = example::must(cluster[0]->increment(user + ":hits", served), "count");
   example::check(hits == 20, "counted");

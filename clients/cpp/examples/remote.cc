@@ -39,9 +39,9 @@ int main(int count, char** arguments) {
   const std::string key = example::fresh("greeting");
   example::must(client->set(key, "hello", {.ttl = Duration::seconds(60)}).wait(), "set");
   const auto value = example::must(client->get(key).wait(), "get");
-  example::check(value == "hello", "what was set is there");
+  example::check(value == "hello", "get returns the value that was set");
   example::check(!example::must(client->set(key, "other", {.if_absent = true}).wait(), "set"),
-                 "a condition that does not hold is no failure");
+                 "a failed condition returns false, not an error");
 
   // Start all calls before waiting for any, so that they share packets and rounds of consensus.
   std::vector<Pending<int64_t>> visits;
@@ -53,8 +53,9 @@ int main(int count, char** arguments) {
     example::must(visit.wait(), "increment");
   }
   const int64_t moved = move_one(*client, page, page + "-moved").wait();
-  example::check(moved == 1, "one was moved");
-  example::check(example::must(client->get(page).wait(), "get") == "999", "each counted once");
+  example::check(moved == 1, "one visit was moved");
+  example::check(example::must(client->get(page).wait(), "get") == "999",
+                 "each increment was applied once");
   std::cout << "remote: ok\n";
   return 0;
 }

@@ -39,7 +39,7 @@ void take_turns(const std::string& address, Client& client) {
     worker.join();
   }
   const auto turns = example::must(client.get(name + "/turns").wait(), "get");
-  example::check(turns == "20", "all had their turns");
+  example::check(turns == "20", "all 20 turns under the lock were counted");
 }
 
 void at_most_two(const std::string& address) {
@@ -50,7 +50,7 @@ void at_most_two(const std::string& address) {
     workers.emplace_back([&] {
       const auto session = session_at(address);
       const auto slot = example::must(quorate::Semaphore(*session, name, 2).acquire(), "slot");
-      example::check(++inside <= 2, "no more than two at a time");
+      example::check(++inside <= 2, "the semaphore has at most two holders");
       --inside;
     });
   }
@@ -66,9 +66,9 @@ void one_leads(const std::string& address) {
   quorate::Election one(*first, name);
   quorate::Election two(*second, name);
   const uint64_t term = example::must(one.campaign(), "campaign");
-  example::check(two.leader()->first == first->owner(), "everybody sees who leads");
+  example::check(two.leader()->first == first->owner(), "another session sees the leader");
   one.resign();
-  example::check(example::must(two.campaign(), "campaign") > term, "terms grow");
+  example::check(example::must(two.campaign(), "campaign") > term, "the term increases");
 }
 
 }  // namespace

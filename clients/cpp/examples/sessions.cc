@@ -47,19 +47,19 @@ int main(int count, char** arguments) {
   Sessions there(*cluster.back(), lifetime);
 
   const std::string first = example::fresh("8f3a");
-  example::check(here.create(first, "ada"), "a new session");
-  example::check(!there.create(first, "eve"), "nobody takes a session over");
+  example::check(here.create(first, "ada"), "a session is created");
+  example::check(!there.create(first, "eve"), "an existing session cannot be overwritten");
   for (int request = 0; request < 5; ++request) {
     std::this_thread::sleep_for(std::chrono::milliseconds(750));
-    example::check(there.user_of(first) == "ada", "a session that is used lives on");
+    example::check(there.user_of(first) == "ada", "an active session does not expire");
   }
   std::this_thread::sleep_for(std::chrono::milliseconds(3500));
-  example::check(here.user_of(first).empty(), "a session that is not used ends");
+  example::check(here.user_of(first).empty(), "an idle session expires");
 
   const std::string second = example::fresh("77b0");
-  example::check(here.create(second, "bob"), "another session");
+  example::check(here.create(second, "bob"), "a second session is created");
   here.end(second);
-  example::check(there.user_of(second).empty(), "logged out at one server is logged out at all");
+  example::check(there.user_of(second).empty(), "a logout is visible on other nodes");
   std::cout << "sessions: ok\n";
   return 0;
 }
