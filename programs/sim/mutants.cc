@@ -188,11 +188,12 @@ constexpr MutantRow kTable[] = {
     {"pipeline_reports_lost_leader", "redis_outages", 20,
      "a plain client gets an error when no leader answers"},
     {"pipeline_reads_overtake_writes", "redis", 20, "a local read overtakes an earlier write"},
-    {"pipelined_pops_share_a_hold", "redis", 20, "a pop acknowledges a reply that is in flight"},
+    {"pipelined_pops_share_a_hold", "redis", 20,
+     "a pipelined pop acknowledges the previous pop's undelivered reply"},
     {"sent_pops_count_as_delivered", "redis", 20,
      "a popped element is not put back when its reply is lost"},
     {"subscriber_repeats_buffered_messages", "redis_outages", 20,
-     "a confirmation is followed by the earlier messages instead of the later ones"},
+     "messages from before a subscription change are repeated, and later ones are lost"},
     // Bugs in the task service: which worker runs a task, and which result counts.
     {"task_counts_late_results", "tasks", 40, "the result of a superseded attempt is accepted"},
     {"task_loses_tasks_of_lost_workers", "tasks", 20,
@@ -258,7 +259,7 @@ size_t run_mutants(const std::vector<Plan>& plans, std::string_view only, size_t
     }
     const auto plan = std::find_if(plans.begin(), plans.end(),
                                    [&row](const Plan& one) { return one.name == row.plan; });
-    ASSERT(plan != plans.end(), "a row names a plan");
+    ASSERT(plan != plans.end(), "the mutant table names an unknown plan");
     const Hunt verdict = hunt(plans, *plan, row, jobs);
     ++hunted;
     survivors += verdict.is_caught ? 0 : 1;

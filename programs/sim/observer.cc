@@ -239,7 +239,7 @@ void Observer::check_leases(NodeId id, const node::Group& group) {
       report(id, group,
              "leads in term " + text(group.raft().term()) + " while the lease of node " +
                  std::to_string(other.value()) + " in term " + text(peer->raft().term()) +
-                 " still runs");
+                 " is still valid");
     }
   }
 }
@@ -274,7 +274,7 @@ void Observer::check_leader(NodeId id, const node::Group& group, const History& 
 void Observer::check_commit(NodeId id, const node::Group& group, Seen& seen) {
   const raft::Node& raft = group.raft();
   if (raft.commit() < seen.commit) {
-    report(id, group, "the commit went back from " + text(seen.commit));
+    report(id, group, "the commit index went back from " + text(seen.commit));
   }
   std::vector<Committed>& entries = histories_[group.id()].entries;
   const uint64_t last = raft.commit().value();
@@ -297,7 +297,7 @@ void Observer::check_commit(NodeId id, const node::Group& group, Seen& seen) {
     if (known.hash != 0 && hash != 0 && known.hash != hash) {
       report(id, group,
              "entry " + std::to_string(i) + " differs from that of node " +
-                 std::to_string(known.first_seen_at.value()) + " in equal terms");
+                 std::to_string(known.first_seen_at.value()) + " although their terms are equal");
       return;
     }
     if (known.term.none()) {
@@ -322,8 +322,8 @@ void Observer::check_config(NodeId id, const node::Group& group, Seen& seen) {
     }
     if (raft.config_index() < i) {
       report(id, group,
-             "counts by the configuration of entry " + text(raft.config_index()) +
-                 ", but its log has one at " + text(i));
+             "uses the configuration of entry " + text(raft.config_index()) +
+                 ", but its log has a newer one at " + text(i));
     }
     return;
   }
@@ -335,7 +335,7 @@ void Observer::check_digest(NodeId id, const node::Group& group, Seen& seen) {
   }
   seen.applied = group.applied();
   if (group.state().is_halted() && !cluster_.has_run_newer(id)) {
-    report(id, group, "got a command that this release has never known");
+    report(id, group, "is halted, although this node never ran a newer release");
   }
   if (group.state().is_halted()) {
     return;  // a halted replica may lack a snapshot that a newer release wrote
@@ -347,7 +347,9 @@ void Observer::check_digest(NodeId id, const node::Group& group, Seen& seen) {
   const uint64_t digest = group.machine().digest();
   const auto [it, fresh] = digests.emplace(group.applied(), digest);
   if (!fresh && it->second != digest) {
-    report(id, group, "has another digest than a peer at applied index " + text(group.applied()));
+    report(
+        id, group,
+        "has a state digest that differs from a peer's at applied index " + text(group.applied()));
   }
   if (digests.size() > kDigestsMax) {
     digests.erase(digests.begin());
@@ -374,10 +376,10 @@ std::string Observer::differences() {
     const node::Group& first = *cluster_.node(leader)->group(id);
     const raft::Config& config = first.raft().config();
     if (config.joint()) {
-      return "group " + std::to_string(g) + " is still joint";
+      return "group " + std::to_string(g) + " is still in joint consensus";
     }
     if (std::count(config.voters.begin(), config.voters.end(), leader) == 0) {
-      return "group " + std::to_string(g) + " is led by one that does not belong to it";
+      return "group " + std::to_string(g) + " has a leader that is not a voter";
     }
     for (const NodeId peer : cluster_.ids()) {
       const bool member = std::count(config.voters.begin(), config.voters.end(), peer) +
@@ -395,11 +397,11 @@ std::string Observer::differences() {
       }
       if (group->applied() != first.raft().last_index() || group->raft().has_holes()) {
         return who + " applied " + text(group->applied()) + " of " +
-               text(first.raft().last_index()) + (group->raft().has_holes() ? ", with holes" : "") +
-               replicas_of(id);
+               text(first.raft().last_index()) +
+               (group->raft().has_holes() ? ", with lost entries" : "") + replicas_of(id);
       }
       if (group->machine().digest() != first.machine().digest()) {
-        return who + " has another digest than its leader";
+        return who + " has a state digest that differs from its leader's";
       }
     }
   }

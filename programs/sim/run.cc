@@ -214,11 +214,11 @@ class Simulation {
   Messages messages_;
   Administrator administrator_;
   const Load loads_[13] = {{registers_, "does not answer"},
-                           {locks_, "keeps locks"},
+                           {locks_, "does not release its locks"},
                            {queues_, "does not empty its queues"},
                            {jobs_, "does not finish its jobs"},
-                           {fleet_, "does not end its runs"},
-                           {documents_, "does not show its documents"},
+                           {fleet_, "does not finish its task runs"},
+                           {documents_, "does not serve its index reads and watches"},
                            {store_, "leaves the store's clients waiting"},
                            {unlogged_, "leaves cached values unwritten"},
                            {written_back_, "leaves cached values unsaved"},

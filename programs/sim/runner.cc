@@ -90,7 +90,7 @@ class Worker {
     report.plan = plan_.name;
     report.seed = seed_;
     const bool endless = WIFSIGNALED(status) && WTERMSIG(status) == SIGXCPU;
-    report.failure = endless ? "runs without end" : "died: " + text_.substr(0, mark);
+    report.failure = endless ? "exceeded its CPU time limit" : "died: " + text_.substr(0, mark);
     return report;
   }
 

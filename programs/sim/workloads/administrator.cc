@@ -58,8 +58,9 @@ void Administrator::send(const Verb& verb) {
       on_answer(answer);
     }
   };
-  world_.after(kAdministratorTimeout,
-               [on_result] { on_result(Status(Code::kUnknownOutcome, "the node is silent"), {}); });
+  world_.after(kAdministratorTimeout, [on_result] {
+    on_result(Status(Code::kUnknownOutcome, "the node does not respond"), {});
+  });
   via->queues.call(verb, {.timeout = Duration::seconds(1)}, on_result);
 }
 
@@ -98,7 +99,7 @@ void Administrator::on_answer(const Result<queue::QueueDetails>& details) {
                     (details.ok()
                          ? " has " + std::to_string(details->counts.waiting) + " messages in " +
                                std::to_string(details->settings.partitions) + " partitions"
-                         : " is not shown: " + details.status().to_string()));
+                         : " cannot be read: " + details.status().to_string()));
   }
   advance();
 }

@@ -236,7 +236,7 @@ int64_t Commands::value_in(uint32_t key, const RedisReply& reply) {
     }
   }
   if (value < 0) {
-    complain(names_[key] + " was seen in a state that no command leaves: " + reply.text);
+    complain(names_[key] + " was read in an intermediate state: " + reply.text);
   }
   return value;
 }

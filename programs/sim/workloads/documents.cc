@@ -232,7 +232,8 @@ void Documents::take_hits(Comparison& comparison, const Status& status, const kv
     comparison.found.push_back(place);
     if (hit.place != place) {
       complain("the index " + comparison.index + " gives " + key +
-               " by a value that it has not: " + std::string(hit.item.value.substr(0, 40)));
+               " under a value that the document does not have: " +
+               std::string(hit.item.value.substr(0, 40)));
     }
   }
 }
@@ -251,7 +252,8 @@ void Documents::end_comparison(const Comparison& comparison) {
   }
   if (std::min(comparison.found_at, comparison.scanned_at) < comparison.least) {
     complain("a read at revision " + std::to_string(comparison.scanned_at.value()) +
-             " began after revision " + std::to_string(comparison.least.value()) + " was answered");
+             " began after revision " + std::to_string(comparison.least.value()) +
+             " was acknowledged");
   }
   check_unique(comparison);
   if (comparison.found_at != comparison.scanned_at) {
@@ -265,7 +267,8 @@ void Documents::end_comparison(const Comparison& comparison) {
   if (comparison.found != expected) {
     complain("at revision " + std::to_string(comparison.found_at.value()) + " the index " +
              comparison.index + " has " + std::to_string(comparison.found.size()) +
-             " documents that are not the " + std::to_string(expected.size()) + " of a scan");
+             " documents, which differ from the " + std::to_string(expected.size()) +
+             " found by a scan");
   }
   world_.count("index_compared");
   compared_ = compared_ || stopped_;
@@ -280,7 +283,7 @@ void Documents::check_unique(const Comparison& comparison) {
   std::set<std::string> badges;
   for (const Document& document : comparison.scanned) {
     if (!badges.insert(ordered_of(document.second, kBadge)).second) {
-      complain("the badge of " + document.first + " is that of another too");
+      complain("the unique field 'badge' of " + document.first + " is a duplicate");
     }
   }
 }
@@ -309,7 +312,8 @@ void Documents::on_changes(const state::ReadMode& mode, const Status& status,
   }
   if (status.code() == Code::kInvalidArgument &&
       mode.consistency != state::Consistency::kEventual) {
-    complain("revision " + std::to_string(watched_.value()) + " was seen, and is gone");
+    complain("revision " + std::to_string(watched_.value()) +
+             " was observed earlier, but is now unknown");
   }
   if (!status.ok()) {
     return;

@@ -175,14 +175,14 @@ void Fleet::on_events(uint64_t number, const task::EventPage& page) {
   Run& run = runs_.at(number);
   for (const task::TaskView& view : page.tasks) {
     if (view.sequence <= run.seen || !run.ended.insert(view.task).second) {
-      complain("the end of a task of run " + run.name + " was seen twice");
+      complain("the completion of a task of run " + run.name + " was seen twice");
       return;
     }
     run.seen = view.sequence;
   }
   if (page.ended && !std::exchange(run.is_over, true)) {
     if (run.ended.size() < run.sent) {
-      complain("run " + run.name + " has ended, and the end of a task was not seen");
+      complain("run " + run.name + " has ended, but a task's completion event is missing");
       return;
     }
     world_.count("task_run_ended");
@@ -206,7 +206,7 @@ void Fleet::audit(uint64_t number, uint64_t after) {
                     }
                     Run& ended = runs_.at(number);
                     if (page->submitted != page->ended || page->submitted < ended.sent) {
-                      complain("run " + ended.name + " has tasks without an end");
+                      complain("run " + ended.name + " has unfinished tasks");
                     }
                     for (const task::Proof& proof : page->tasks) {
                       check_proof(ended, proof, proofs_[number]);
@@ -243,7 +243,7 @@ void Fleet::check_proof(Run& run, const task::Proof& proof,
   for (const TaskNumber other : run.tasks[proof.task.value() - 1].after) {
     const auto before = proofs.find(other);
     if (before == proofs.end() || before->second.counted > proof.token) {
-      complain(name + " began before one that it waits for had ended");
+      complain(name + " started before one of its dependencies had ended");
     }
   }
 }
@@ -255,7 +255,7 @@ std::string Fleet::unfinished() {
     }
     if (!run.tasks.empty() && !run.is_over) {
       return "run " + run.name + " has not ended: " + std::to_string(run.ended.size()) + " of " +
-             std::to_string(run.tasks.size()) + " tasks have";
+             std::to_string(run.tasks.size()) + " tasks have ended";
     }
   }
   return "";

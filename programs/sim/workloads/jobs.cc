@@ -226,7 +226,7 @@ void Jobs::on_beat(Worker& worker, const Beat& beat, const Result<stream::Beaten
       return;
     }
     if (beat.heard != Instant() && world_.now() + kLeaseMargin < beat.heard + worker.lease) {
-      complain(worker.name + " was lost before its lease was over");
+      complain(worker.name + " was declared dead before its lease expired");
     }
     world_.count(beat.heard != Instant() ? "stream_worker_lost" : "stream_worker_unknown");
     worker.heard = {};
@@ -386,9 +386,9 @@ void Jobs::note(uint64_t number, const Event& event) {
     const Event& after = other.at < event.at ? event : other;
     const std::string what = job.name + " (script " + std::to_string(number) + ")";
     if (before.is_end) {
-      complain(what + " went on after its end");
+      complain(what + " was updated after it had ended");
     } else if (after.token < before.token) {
-      complain(what + " listened to a worker that had lost it");
+      complain(what + " accepted an update from a superseded worker");
     } else if (after.checkpoint < before.checkpoint) {
       complain(what + " went back from checkpoint " + std::to_string(before.checkpoint) + " to " +
                std::to_string(after.checkpoint));

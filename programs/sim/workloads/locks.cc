@@ -34,7 +34,7 @@ void Fenced::on_written(const LockKey& lock, Token token, Revision revision) {
   const bool leads = std::next(here) == written.end() || token <= std::next(here)->second;
   if ((!follows || !leads) && complaint_.empty()) {
     complaint_ = "the token " + std::to_string(token.value()) + " of " + lock.second +
-                 " wrote after a greater one, at revision " + std::to_string(revision.value());
+                 " was accepted out of order, at revision " + std::to_string(revision.value());
   }
 }
 
@@ -42,7 +42,7 @@ void Fenced::on_refused(const LockKey& lock, Token token) {
   world_.count("lock_fenced_off");
   if (token >= resources_[lock].sent && complaint_.empty()) {
     complaint_ = "the token " + std::to_string(token.value()) + " of " + lock.second +
-                 " was refused, and is the newest";
+                 " was rejected although it is the newest";
   }
 }
 
@@ -232,7 +232,7 @@ void Locks::check_lease(const Client& client, uint32_t domain, Instant sent) {
   for (const Held& held : client.held) {
     if (held.key.first == domain && held.since <= sent && believes(client, held)) {
       complain(client.owner + " lost " + held.key.second + " of domain " + std::to_string(domain) +
-               " before its lease was over");
+               " before its lease expired");
     }
   }
 }
@@ -425,7 +425,7 @@ void Locks::ask(Client& client, Duration wait) {
       return;
     }
     if (!leaves && cluster_.plan().faults.empty()) {
-      complain(client.owner + " was never told what became of its wait");
+      complain(client.owner + " never received the outcome of its wait");
     }
     if (cluster_.running(client.node) && cluster_.life(client.node) == life) {
       cluster_.frontend<LockFrontend>(client.node)->api().give_up(id);
@@ -502,7 +502,7 @@ void Locks::check_fair(const Client& client, Token token) {
   for (const auto& [number, theirs] : client.overtakers) {
     if (theirs < token) {
       complain("c" + std::to_string(number) + " overtook " + client.owner +
-               ", who stood in the queue when it asked");
+               ", which was queued first");
     }
   }
   if (client.is_upgrade) {
@@ -719,7 +719,7 @@ void Locks::check_domain(const Waits& waits) {
     }
   }
   for (const auto& [owner, domain] : waits.needless()) {
-    complain(owner + " stands in a queue for what is free");
+    complain(owner + " waits for a lock that is available");
   }
   for (const std::string& owner : waits.stuck()) {
     complain("a deadlock within one domain, of " + owner + " and others");
@@ -750,7 +750,7 @@ void Locks::judge_deadlock(const Client& client, const Status& status,
     return;  // the deadlock was real, even if this client was never seen queued
   }
   if (waited) {
-    complain(client.owner + " is called deadlocked and never was: " + status.message());
+    complain(client.owner + " got a false deadlock error: " + status.message());
   } else {
     check_refused(client, status, origin);
   }
@@ -773,7 +773,8 @@ void Locks::check_refused(const Client& client, const Status& status, const stat
   }
   waits.ask(client.asked, client.is_upgrade);
   if (!waits.stuck().contains(client.owner)) {
-    complain(client.owner + " was refused a wait that would have ended: " + status.message());
+    complain(client.owner +
+             " got a deadlock error for a wait that would not deadlock: " + status.message());
   }
 }
 

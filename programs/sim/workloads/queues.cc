@@ -146,7 +146,7 @@ void Queues::on_consumed(uint32_t client, size_t at, Token token,
       const auto found = messages_.find(std::stoull(std::string(view.body)));
       if (found == messages_.end() || found->second.queue != at ||
           view.body != body_of(found->first)) {
-        complain("a message came that nobody sent there: " + std::string(view.body));
+        complain("a queue delivered a message that was not sent to it: " + std::string(view.body));
         return;
       }
       check_delivery(found->second, view, origin.index);
@@ -162,12 +162,12 @@ void Queues::check_delivery(Message& message, const queue::MessageView& view, In
   world_.count(view.deliveries > 1 ? "queue_redelivered" : "queue_delivered");
   const std::string name = "message " + std::to_string(message.number);
   if (message.done != Index() && message.done < at) {
-    complain(name + " came after it was acknowledged");
+    complain(name + " was delivered after it was acknowledged");
   }
   // A message must keep its id. The exception is the strict queue, where a dead message gets a new
   // id when it is redriven.
   if (message.queue != kStrict && !message.id.none() && message.id != view.id) {
-    complain(name + " is there twice");
+    complain(name + " was enqueued twice");
   }
   message.id = view.id;
   if (view.delivery > message.last) {
@@ -191,7 +191,7 @@ void Queues::check_order(const Message& message) {
     if (other.queue == message.queue && other.key == message.key && !other.id.none() &&
         other.id < message.id) {
       complain("message " + std::to_string(message.number) + " overtook message " +
-               std::to_string(number) + " of its key");
+               std::to_string(number) + " with the same key");
     }
   }
 }
@@ -256,7 +256,7 @@ void Queues::on_acknowledged(const Taken& taken, Index at) {
   const std::map<Index, Token>& used = fences_[message.queue].used;
   for (auto each = used.begin(); each != used.end() && each->first < at; ++each) {
     if (!taken.token.none() && each->second > taken.token) {
-      complain(name + " was acknowledged under a fence that a later token had passed");
+      complain(name + " was acknowledged with a stale fencing token");
     }
   }
   message.done = at;
@@ -308,7 +308,7 @@ uint64_t Queues::left_in(std::string_view name) {
 std::string Queues::unfinished() {
   for (const auto& [number, message] : messages_) {
     if (!message.is_taken) {
-      return "message " + std::to_string(number) + " was not taken";
+      return "message " + std::to_string(number) + " was never accepted by its queue";
     }
   }
   for (const std::string_view name : kNames) {
@@ -318,7 +318,7 @@ std::string Queues::unfinished() {
   }
   for (const auto& [number, message] : messages_) {
     if (unacknowledged_.contains(number)) {
-      return "message " + std::to_string(number) + " was taken, and is lost";
+      return "message " + std::to_string(number) + " was accepted and then lost";
     }
   }
   return "";

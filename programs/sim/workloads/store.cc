@@ -345,9 +345,9 @@ void Store::take_token(Client& client, kv::Api& api) {
               of.allowed += rated->allowed ? 1 : 0;
               world_.count(rated->allowed ? "store_token" : "store_no_token");
               if (of.allowed > kBurst || (!rated->allowed && of.sent <= kBurst)) {
-                complain("a bucket of " + std::to_string(kBurst) + " gave " +
-                         std::to_string(of.allowed) + " tokens of " + std::to_string(of.sent) +
-                         " that were asked for");
+                complain("a rate limiter with a burst of " + std::to_string(kBurst) + " gave " +
+                         std::to_string(of.allowed) + " tokens for " + std::to_string(of.sent) +
+                         " requests");
               }
             });
 }
@@ -439,7 +439,7 @@ void Store::find(Client& client, kv::Api& api) {
                world_.count(is_late ? "store_found_late" : "store_found");
                judge_.of(client.group).searches.push_back(std::move(search));
              } else if (!is_late && row_of(hits.status().code()).retry == Retry::kNo) {
-               complain("an index that is ready is refused: " + hits.status().to_string());
+               complain("a query of a ready index was rejected: " + hits.status().to_string());
              }
            });
 }

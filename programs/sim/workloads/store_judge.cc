@@ -110,13 +110,13 @@ std::string StoreJudge::happen(Case& it, uint64_t revision) const {
   const auto before = it.keys.find(event.key);
   if (event.kind == Kind::kExpire &&
       (before == it.keys.end() || before->second.expires > event.at)) {
-    return event.key + " ended before its time" + at(revision);
+    return event.key + " expired early" + at(revision);
   }
   if (event.kind == Kind::kExpire) {
     const Duration life = before->second.life;
     const Duration lived = event.seen - value_of(before->second.value).made;
     if (lived < life - life / kSlewShare - kApart) {
-      return event.key + " ended long before its time, after " + std::to_string(lived.millis()) +
+      return event.key + " expired far too early, after " + std::to_string(lived.millis()) +
              " of " + std::to_string(life.millis()) + " ms" + at(revision);
     }
   }
@@ -146,7 +146,7 @@ std::string StoreJudge::judge_put(const Case& it, uint64_t revision) const {
   const StoreValue& value = value_of(event.value);
   for (const auto& [key, live] : it.keys) {
     if (value.owner && value_of(live.value).owner == value.owner && live.expires > event.at) {
-      return key + " and " + event.key + " hold one value of a unique index" + at(revision);
+      return key + " and " + event.key + " have the same value in a unique index" + at(revision);
     }
   }
   if (it.keys.size() >= keys_max_) {
@@ -157,7 +157,7 @@ std::string StoreJudge::judge_put(const Case& it, uint64_t revision) const {
     const bool is_there = other >= 1 && other <= it.truth.events.size();
     const StoreValue beside = is_there ? value_of(it.truth.events[other - 1].value) : StoreValue();
     if (beside.pair != value.pair || beside.part == value.part) {
-      return "half a transaction" + at(revision);
+      return "a transaction was only partly applied" + at(revision);
     }
   }
   return "";
@@ -179,10 +179,10 @@ std::string StoreJudge::judge(const Case& it, const Search& search) const {
     }
     if (live == it.keys.end() || live->second.value != hit.value ||
         live->second.modified != hit.modified) {
-      return name + " shows " + hit.key + " as it is not" + at(search.revision);
+      return name + " shows " + hit.key + " with a wrong value or revision" + at(search.revision);
     }
     if (live->second.expires <= now) {
-      return name + " shows " + hit.key + ", which had ended," + at(search.revision);
+      return name + " shows " + hit.key + ", which had expired," + at(search.revision);
     }
   }
   for (const auto& [key, live] : it.keys) {
@@ -190,7 +190,7 @@ std::string StoreJudge::judge(const Case& it, const Search& search) const {
     const std::optional<uint64_t> field = search.by_owner ? value.owner : value.number;
     const bool is_due = field && (!search.wanted || *search.wanted == *field);
     if (is_due != seen.contains(key) && (!is_due || live.expires == Stamp::never())) {
-      return name + (is_due ? " misses " : " has no business with ") + key + at(search.revision);
+      return name + (is_due ? " misses " : " wrongly returns ") + key + at(search.revision);
     }
   }
   return "";
@@ -198,7 +198,7 @@ std::string StoreJudge::judge(const Case& it, const Search& search) const {
 
 std::string StoreJudge::judge(const Case& it, const Told& told) {
   if (told.revision == 0 || told.revision > it.truth.events.size()) {
-    return told.key + " was written" + at(told.revision) + ", which there is not";
+    return told.key + " was written" + at(told.revision) + ", which does not exist";
   }
   const Event& event = it.truth.events[told.revision - 1];
   const bool is_same = event.is_ours && event.key == told.key && event.value == told.value;
@@ -207,20 +207,20 @@ std::string StoreJudge::judge(const Case& it, const Told& told) {
 
 std::string StoreJudge::judge(const Case& it, const Got& got) {
   if (got.modified > it.truth.events.size()) {
-    return got.key + " was read" + at(got.modified) + ", which there is not";
+    return got.key + " was read" + at(got.modified) + ", which does not exist";
   }
   if (got.modified != 0) {
     const Event& event = it.truth.events[got.modified - 1];
     if (!event.is_ours || event.key != got.key || event.value != got.value) {
-      return got.key + " was read as it never was" + at(got.modified);
+      return got.key + " was read with a value that it did not have" + at(got.modified);
     }
     const Stamp begun = got.floor == 0 ? Stamp() : it.truth.events[got.floor - 1].at;
     if (event.expires <= std::max(begun, got.asked)) {
-      return got.key + " was read after its end" + at(got.floor);
+      return got.key + " was read after it had expired" + at(got.floor);
     }
     const Duration life = life_of(event);
     if (life > Duration() && got.when > event.seen + life + life / (kSlewShare - 1) + kHandover) {
-      return got.key + " was read long after its end" + at(got.floor);
+      return got.key + " was read long after it had expired" + at(got.floor);
     }
   }
   // Check for a stale read: if the key had a change after the returned value but before the read
@@ -234,7 +234,7 @@ std::string StoreJudge::judge(const Case& it, const Got& got) {
           it.truth.events.begin() + static_cast<ptrdiff_t>(revision), it.truth.events.end(),
           [&](const Event& next) { return next.is_ours && next.key == got.key; });
       const bool is_stale = got.modified != 0 || (!may_be_gone && !is_later);
-      return is_stale ? got.key + " was read stale: not" + at(revision) : "";
+      return is_stale ? got.key + " had a stale read that missed the change" + at(revision) : "";
     }
   }
   return "";
@@ -267,16 +267,16 @@ std::string StoreJudge::judge(const Case& it, const Watched& watched) {
       continue;
     }
     if (next == watched.changes.size() || watched.changes[next].revision != revision) {
-      return "a watch did not hear of " + event.key + at(revision) + " in its turn";
+      return "a watch did not report " + event.key + at(revision) + " in order";
     }
     const Heard& heard = watched.changes[next++];
     if (heard.key != event.key || heard.kind != event.kind || heard.value != event.value) {
-      return "a watch heard of " + heard.key + at(revision) + " what was not so";
+      return "a watch reported " + heard.key + at(revision) + " with a wrong key, kind or value";
     }
   }
   return next == watched.changes.size()
              ? ""
-             : "a watch heard of a change twice or too early" + at(watched.changes[next].revision);
+             : "a watch reported a change twice or too early" + at(watched.changes[next].revision);
 }
 
 const StoreValue& StoreJudge::value_of(const std::string& text) const {

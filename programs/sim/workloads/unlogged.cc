@@ -137,8 +137,8 @@ void Unlogged::judge(Client& owner, uint64_t epoch, uint64_t floor, uint64_t ack
                      uint64_t seen) {
   world_.count(seen != 0 ? "unlogged_read" : "unlogged_missing");
   if (seen != 0 && seen < floor) {
-    complain("a cached value that no log has went back: " + std::to_string(seen) +
-             " was read of client " + std::to_string(owner.number) + " after " +
+    complain("stale read of a memory-only cache value: " + std::to_string(seen) +
+             " was read from the key of client " + std::to_string(owner.number) + " after " +
              std::to_string(floor));
   }
   if (owner.epoch == epoch) {

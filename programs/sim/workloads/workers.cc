@@ -260,7 +260,7 @@ void Fleet::on_beat(Worker& worker, Instant sent, const Result<task::Beaten>& be
     }
   } else if (beaten.status().code() == Code::kNotFound) {
     if (worker.heard != Instant() && world_.now() + kWorkerMargin < worker.heard + kWorkerLease) {
-      complain(worker.name + " was lost before its lease was over");
+      complain(worker.name + " was declared dead before its lease expired");
     }
     world_.count("task_worker_lost");
   }
@@ -317,7 +317,7 @@ void Fleet::check_living(const Worker& worker, const std::vector<Attempt>& livin
     }
   }
   if (cpu > worker.cpu) {
-    complain(worker.name + " has more tasks than it has room for");
+    complain(worker.name + " has tasks beyond its CPU capacity");
   }
 }
 
@@ -364,14 +364,14 @@ void Fleet::on_fate(const Named& attempt, task::Fate fate, Index at) {
   }
   Task& task = task_of(attempt);
   if (task.counted != Attempt() && task.counted != attempt.second) {
-    complain("two results of a task have counted");
+    complain("two results of one task were accepted");
   }
   task.counted = attempt.second;
   for (const auto& [other, lease] : leases_) {
     if (other.first == attempt.first && other.second.run == attempt.second.run &&
         other.second.task == attempt.second.task && lease.is_certain &&
         lease.at > leases_.at(attempt).at && lease.at < at) {
-      complain("a late result has counted, while another attempt was under way");
+      complain("the result of a superseded attempt was accepted");
     }
   }
 }

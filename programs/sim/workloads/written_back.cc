@@ -187,8 +187,8 @@ void WrittenBack::read(Client& client, CacheFrontend& frontend) {
 void WrittenBack::judge(const Client& owner, const Floors& floors, Term term, uint64_t seen) {
   for (const auto& [floor_term, floor] : floors) {
     if ((floor_term == term || floor_term.none()) && seen < floor) {
-      complain("a cached value that is saved later went back: " + std::to_string(seen) +
-               " was read of client " + std::to_string(owner.number) + " after " +
+      complain("stale read of a write-back cache value: " + std::to_string(seen) +
+               " was read from the key of client " + std::to_string(owner.number) + " after " +
                std::to_string(floor) + ", in term " + std::to_string(term.value()));
     }
   }

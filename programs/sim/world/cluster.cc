@@ -236,7 +236,7 @@ void Cluster::open_failed(NodeId id, const Status& status) {
     world_.count("disk_refused");
     if (!m.damaged) {
       complaint_ = "node " + std::to_string(id.value()) +
-                   " calls its disk damaged, and nobody damaged it: " + status.to_string();
+                   " reports disk corruption, but none was injected: " + status.to_string();
       world_.stop();
     }
     return;
@@ -256,7 +256,7 @@ void Cluster::end(NodeId id, End how) {
     world_.count("ended_with_spill");
   }
   if (const Status& damage = m.process->spill->damage(); !damage.ok()) {
-    complaint_ = "nobody damaged the disk: " + damage.to_string();
+    complaint_ = "a spill file is corrupted, but no corruption was injected: " + damage.to_string();
     world_.stop();
   }
   world_.end_life(m.process->life);
@@ -331,7 +331,7 @@ std::string Cluster::unsettled() {
       continue;  // lost for good; the group checks below verify that it was replaced
     }
     if (one.state == meta::NodeState::kJoining || one.state == meta::NodeState::kDraining) {
-      return "node " + std::to_string(one.id.value()) + " comes or goes";
+      return "node " + std::to_string(one.id.value()) + " is still joining or draining";
     }
     if (one.state == meta::NodeState::kActive) {
       const std::string why = unsettled(one.id, *map);
@@ -343,14 +343,14 @@ std::string Cluster::unsettled() {
   for (const meta::Group& group : map->groups) {
     const std::string what = "group " + std::to_string(group.id.value());
     if (is_exposed(group.wanted, *map)) {
-      return what + " would stop with one of its zones";
+      return what + " would not survive the loss of one zone";
     }
     if (group.reported.members.voters != group.wanted ||
         group.reported.members.learners != group.learners) {
-      return what + " is not where it is wanted";
+      return what + " does not have its assigned members";
     }
     if (!group.preferred.none() && group.reported.leader != group.preferred) {
-      return what + " is led by another than is wanted";
+      return what + " is not led by its preferred leader";
     }
   }
   return "";
@@ -373,22 +373,23 @@ bool Cluster::is_exposed(const std::vector<NodeId>& voters, const meta::Map& map
 
 std::string Cluster::unsettled(NodeId id, const meta::Map& map) {
   if (!running(id)) {
-    return refused(id) ? "" : "does not run";
+    return refused(id) ? "" : "is not running";
   }
   const meta::Map* const seen = placement(id)->map();
   if (seen == nullptr || !(*seen == map)) {
-    return "has another map";
+    return "does not have the current cluster map";
   }
   for (const meta::Group& group : map.groups) {
     const bool wanted = meta::contains(group.wanted, id) || meta::contains(group.learners, id);
     if (wanted != (node(id)->group(group.id) != nullptr)) {
-      return "and group " + std::to_string(group.id.value());
+      return "has a missing or unassigned replica of group " + std::to_string(group.id.value());
     }
   }
   for (const GroupId suspect : node(id)->identity().suspects) {
     const node::Group* const here = node(id)->group(suspect);
-    return "may lack something in group " + std::to_string(suspect.value()) +
-           (here == nullptr ? ", which it does not hold" : ": " + here->raft().describe());
+    return "is still marked as having possibly lost data of group " +
+           std::to_string(suspect.value()) +
+           (here == nullptr ? ", of which it has no replica" : ": " + here->raft().describe());
   }
   return "";
 }
@@ -414,7 +415,7 @@ void Cluster::collect_counters(const node::Node& node) {
   world_.count("halted", counters.halts);
   if (counters.replicas_diverged + counters.states_unequal != 0 && complaint_.empty()) {
     complaint_ = "node " + std::to_string(node.id().value()) +
-                 " had another state than its leader, and no disk was taken back";
+                 " diverged from its leader, although no disk was rolled back";
   }
   const coherence::NodeStats cached = node.cache().stats();
   for (const auto& [number, region] : cached.regions) {

@@ -147,7 +147,7 @@ Verdict Search::run() {
     const bool within = point.is_return ? finish(point.op) : start(point.op);
     if (!within) {
       verdict.kind = Verdict::Kind::kUndecided;
-      verdict.story = "too many possible pasts at " + show(history_[point.op]);
+      verdict.story = "too many possible linearizations at " + show(history_[point.op]);
       break;
     }
     if (configurations_.empty()) {
@@ -278,7 +278,7 @@ bool Search::absorb(Configuration& c) const {
 
 std::string Search::story(uint32_t op) const {
   const Operation& culprit = history_[op];
-  std::string text = "no order explains " + show(culprit) + "\n  beside:";
+  std::string text = "no linearization explains " + show(culprit) + "\n  beside:";
   std::vector<uint32_t> near;
   for (uint32_t i = 0; i < history_.size(); ++i) {
     if (i != op && history_[i].start <= culprit.end) {

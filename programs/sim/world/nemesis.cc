@@ -289,7 +289,7 @@ void Nemesis::one_way(const FaultRule& rule) {
       cuts.emplace_back(outgoing ? from : id, outgoing ? id : from);
     }
   }
-  std::string text = "one way:";
+  std::string text = "one-way partition:";
   for (const auto& [a, b] : cuts) {
     text += " n" + std::to_string(a.value()) + "->n" + std::to_string(b.value());
     cluster_.network().cut(a, b);
@@ -297,7 +297,7 @@ void Nemesis::one_way(const FaultRule& rule) {
   note(text);
   world_.count("cut_one_way");
   mend_after(rule, [this, cuts] {
-    note("one way heals");
+    note("one-way partition heals");
     for (const auto& [a, b] : cuts) {
       cluster_.network().heal(a, b);
     }
@@ -353,7 +353,7 @@ void Nemesis::half_told(const FaultRule& rule) {
 // different terms.
 void Nemesis::hunt(const FaultRule& rule) {
   const GroupId group(static_cast<uint32_t>(prng_.below(cluster_.plan().groups + 1)));
-  note("the leaders of group " + std::to_string(group.value()) + " are hunted");
+  note("the leaders of group " + std::to_string(group.value()) + " are killed after each election");
   world_.count("leaders_hunted");
   hunt_again(group, Term(), world_.now() + around(rule.length));
 }
@@ -460,7 +460,7 @@ void Nemesis::full_disk(const FaultRule& rule) {
   DiskModel model = cluster_.plan().disk;
   model.capacity_bytes = cluster_.disk(id).bytes() + prng_.below(64 * 1024);
   cluster_.disk(id).set_model(model);
-  note("n" + std::to_string(id.value()) + " disk is about full");
+  note("n" + std::to_string(id.value()) + " disk is nearly full");
   mend_after(rule, [this, id] {
     note("n" + std::to_string(id.value()) + " disk has room again");
     cluster_.disk(id).set_model(cluster_.plan().disk);
@@ -572,7 +572,7 @@ void Nemesis::hand_over(GroupId group, NodeId leader, NodeId target) {
   world_.after(cluster_.life(leader), Duration(), [this, group, leader, target] {
     node::Group* const replica = cluster_.node(leader)->group(group);
     if (replica != nullptr && replica->transfer(target).ok()) {
-      note("group " + std::to_string(group.value()) + " is handed from n" +
+      note("group " + std::to_string(group.value()) + " transfers its leadership from n" +
            std::to_string(leader.value()) + " to n" + std::to_string(target.value()));
       world_.count("transfer_asked");
     }
@@ -783,7 +783,7 @@ void Nemesis::lose_zone(const FaultRule& rule) {
     for (uint32_t g = 0; was_well && !stopped_ && injected_ == faults && g <= plan.groups; ++g) {
       const NodeId leader = cluster_.leader_of(GroupId(g));
       if (leader.none() || plan.zone_of(leader) == zone) {
-        cluster_.complain("group " + std::to_string(g) + " has stopped with one zone");
+        cluster_.complain("group " + std::to_string(g) + " did not survive the loss of one zone");
       }
       world_.count("zone_survived");
     }

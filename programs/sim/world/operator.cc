@@ -32,7 +32,7 @@ void Operator::join() {
   if (id.none()) {
     return;
   }
-  note("n" + std::to_string(id.value()) + " is to join");
+  note("n" + std::to_string(id.value()) + " starts to join");
   world_.count("node_joins");
   cluster_.start(id);
   begin(Kind::kJoin, id);
@@ -41,7 +41,7 @@ void Operator::join() {
 void Operator::leave() {
   const NodeId id = spare_node();
   if (!id.none()) {
-    note("n" + std::to_string(id.value()) + " is to leave");
+    note("n" + std::to_string(id.value()) + " starts to leave");
     world_.count("node_leaves");
     begin(Kind::kLeave, id);
   }

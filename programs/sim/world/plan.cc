@@ -209,7 +209,8 @@ Result<Plan> parse_plan(const std::string& name, std::string_view text) {
       (!plan.distances.empty() && 2 * plan.distances.size() != plan.zones * (plan.zones - 1)) ||
       plan.groups == 0 || plan.keys == 0 || plan.clients == 0 || plan.lock_domains == 0 ||
       plan.locks == 0 || plan.replication > plan.nodes) {
-    return Status(Code::kInvalidArgument, "plan " + name + ": impossible numbers");
+    return Status(Code::kInvalidArgument,
+                  "plan " + name + ": the settings are out of range or inconsistent");
   }
   return plan;
 }
