@@ -128,9 +128,10 @@ Status SuiteMonitor::read_reports() {
       if (old->second.changed == stamp.changed) {
         continue;
       }
-      return Status(Code::kNotFound, report +
-                                         " has a new time but its old contents; if the command "
-                                         "writes the same each time, let it delete the file first");
+      return Status(Code::kNotFound,
+                    report +
+                        " has a new modification time but unchanged contents; if the command "
+                        "always writes the same report, make it delete the file first");
     }
     has_any = true;
     const Result<std::string> text = read_text(path);

@@ -42,7 +42,7 @@ void check_results(const std::map<uint64_t, const verbs::Proof*>& proofs,
     const auto proof = proofs.find(attempt.task.value());
     if (proof == proofs.end() || proof->second->token != attempt.token) {
       violations.push_back(result.test + ": the report has the attempt " + result.attempt +
-                           ", which does not count");
+                           ", whose result the cluster did not accept");
     }
   }
 }
@@ -57,16 +57,15 @@ void print_proof(const std::string& name, const verbs::ProofPage& audit,
   }
   const uint64_t repeated = attempts - std::min<uint64_t>(attempts, audit.tasks.size());
   std::cout << name << ": no test was lost, and none was counted twice\n  "
-            << in_words(audit.submitted, "task")
-            << " submitted; each has one result that counts\n  " << in_words(attempts, "attempt")
-            << "; " << in_words(repeated)
-            << " were repetitions after a failure or the loss of a worker\n";
+            << in_words(audit.submitted, "task") << " submitted; each has one accepted result\n  "
+            << in_words(attempts, "attempt") << "; " << in_words(repeated)
+            << " were retries after a failure or the loss of a worker\n";
   if (late > 0) {
     std::cout << "  " << in_words(late, "result") << " came too late and did not count\n";
   }
   if (!results.empty()) {
     std::cout << "  " << in_words(results.size(), "test")
-              << " in the report, each with the result that counts\n";
+              << " in the report, each with its accepted result\n";
   }
 }
 
@@ -82,7 +81,7 @@ std::vector<std::string> check_audit(const verbs::ProofPage& audit,
   for (const verbs::Proof& proof : audit.tasks) {
     const std::string task = "task " + std::to_string(proof.task.value());
     if (!proofs.emplace(proof.task.value(), &proof).second) {
-      violations.push_back(task + " has two results that count");
+      violations.push_back(task + " has two accepted results");
     }
     if (proof.verdict == verbs::Verdict::kNone || proof.counted.none()) {
       violations.push_back(task + " has no result");
@@ -90,7 +89,7 @@ std::vector<std::string> check_audit(const verbs::ProofPage& audit,
     // `token` is the cluster's sequence number from when the attempt was leased, and `counted` the
     // one from when its result was accepted. The result must therefore have the higher number.
     if (!proof.token.none() && proof.token >= proof.counted) {
-      violations.push_back(task + " has a result from before its attempt");
+      violations.push_back(task + " has a result that was accepted before its attempt began");
     }
   }
   for (uint64_t task = 1; task <= audit.submitted; ++task) {
@@ -101,7 +100,7 @@ std::vector<std::string> check_audit(const verbs::ProofPage& audit,
   if (audit.ended != audit.submitted || proofs.size() != audit.submitted) {
     violations.push_back(in_words(audit.submitted, "task") + " submitted, " +
                          in_words(audit.ended) + " ended, " + in_words(proofs.size()) +
-                         " with a proof");
+                         " with an audit record");
   }
   check_results(proofs, results, violations);
   return violations;

@@ -161,7 +161,7 @@ Status ask_about(const std::vector<std::string>& files) {
   }
   return Status(Code::kInvalidArgument,
                 "they do not get " + names + (count > kNamesMax ? " and others" : "") +
-                    ". Git ignores these files, or the set-up keeps their name. Say in "
+                    ". Git ignores these files, or the set-up's 'keep' list names them. Specify in "
                     R"(quorate-test.json which ones tests need: {"send": [GLOB], "omit": [GLOB]})");
 }
 

@@ -625,7 +625,7 @@ int run_recognised(Store& store, Words flags) {
   if (own.ok() && !own->words.empty()) {
     return fail(TestExit::kUsage, "specify the tool that takes the argument " + own->words.front());
   }
-  std::cerr << "quorate: this is 'quorate test";
+  std::cerr << "quorate: running 'quorate test";
   for (const std::string& word : *found) {
     std::cerr << " " << word;
   }

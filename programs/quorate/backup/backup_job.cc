@@ -163,7 +163,8 @@ Status BackupJob::copy_snapshot() {
   RETURN_IF_ERROR(piece);
   const auto bytes = static_cast<uint32_t>(piece->body.size());
   if (bytes == 0 || bytes > header_.snapshots[group_].bytes - copied_) {
-    return Status(Code::kInternal, "a snapshot has another size than its node has reported");
+    return Status(Code::kInternal,
+                  "a snapshot's size differs from the size that its node reported");
   }
   progress_.add(bytes);
   return file_.write({BlockKind::kSnapshot, group_, std::exchange(copied_, copied_ + bytes), bytes,

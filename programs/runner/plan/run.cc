@@ -87,9 +87,8 @@ void Run::add_planned(TestState entry) {
 
 Status Run::begin() {
   if (const auto stuck = schedule_.find_cycle()) {
-    return Status(
-        Code::kInvalidArgument,
-        "the tests depend on each other in a circle; one of them is " + tests_[*stuck].test.name);
+    return Status(Code::kInvalidArgument,
+                  "the tests have a dependency cycle; one of them is " + tests_[*stuck].test.name);
   }
   for (const TestState& entry : tests_) {
     for (const auto* others : {&entry.test.after, &entry.test.needs}) {
