@@ -79,7 +79,8 @@ void Caching::read_home(const state::Query& query, state::Done done) {
 
 void Caching::refuse(GroupId group, state::Done done) {
   done(Status(Code::kPreconditionFailed,
-              "caches without a log of their own need raft.lease_reads, which is off"),
+              "memory-only, write_back and Redis-backed caches need consensus.lease_reads, which "
+              "is off"),
        {}, state::Origin{group, {}, {}, settings_.self});
 }
 
