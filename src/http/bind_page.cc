@@ -123,7 +123,8 @@ void send(const File* file, std::string_view caching, const Request& request,
 }
 
 constexpr std::string_view kGroup = "Console";
-constexpr Parameter kView[] = {{"view", In::kPath, "string", "Read by the page's script."}};
+constexpr Parameter kView[] = {
+    {"view", In::kPath, "string", "Name of the view; only the browser interprets it."}};
 constexpr Parameter kName[] = {{"name", In::kPath, "string", "Name of the file."}};
 constexpr RouteText kPages[] = {{.method = Method::kGet,
                                  .pattern = "/",

@@ -395,7 +395,7 @@ def test_rows_that_are_in_no_result_are_counted(tmp_path, directory, keep):
         wait_until(lambda: status(cluster, "counts").get("steps"))
         shown = quorate(cluster, "status", "counts").stdout
         assert shown.startswith("counts: running on "), shown
-        assert "rows that were late or have no time: 1, lines that could not be read: 2" in shown
+        assert "were late or have no event time: 1, lines that could not be read: 2" in shown
         assert "STEP  NAME" in shown and "0     visits" in shown, shown
         workers = [line.split() for line in quorate(cluster, "workers").stdout.splitlines()]
         assert workers[0] == ["NAME", "POOL", "JOBS", "SLOTS"]

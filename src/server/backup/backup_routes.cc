@@ -201,7 +201,7 @@ constexpr http::Parameter kBeginParameters[] = {
     kOfRestore,
     kOfGroup,
     {"only_users", In::kQuery, "boolean",
-     "Keep the data; restore only the users and the token floor."}};
+     "Keep the data; only restore users and API tokens, and advance the fencing tokens."}};
 constexpr http::Parameter kLoadParameters[] = {
     kOfRestore,
     kOfGroup,

@@ -78,7 +78,7 @@ bool are_right(const std::vector<Script>& scripts, bool is_for_flink) {
 // A placeholder handler for commands that quorate-stream runs. They are in kCommands only so that
 // the help lists them.
 Exit see_engine(Session& session) {
-  return session.usage_error("this command belongs to quorate-stream");
+  return session.usage_error("this command is run by the program quorate-stream");
 }
 
 Exit submit(Session& session) {
@@ -113,7 +113,7 @@ Exit submit(Session& session) {
   }
   const auto answer = ask(session, verb, {"--pool", "--interval", "--from", "--runner"});
   return show(session, answer, [&name](const jobs::Submitted& said) {
-    return name + (said.created ? " submitted\n" : " is there already\n");
+    return name + (said.created ? " submitted\n" : " already exists\n");
   });
 }
 
@@ -152,17 +152,17 @@ Exit list(Session& session) {
 }
 
 constexpr Flag kSubmitFlags[] = {
-    {"--name", "NAME", "of the job (the name of the file)"},
-    {"--pool", "POOL", "the workers that run it (default)"},
+    {"--name", "NAME", "name of the job (the name of the file)"},
+    {"--pool", "POOL", "the worker pool of the job (default)"},
     {"--interval", "DURATION", "time between two checkpoints (200ms)"},
-    {"--failures-max", "N", "after this many failures in a row, the job has failed (10)"},
+    {"--failures-max", "N", "give up after this many consecutive failures (10)"},
     {"--from", "JOB", "start with the state of this job"},
-    {"--savepoint", "N", "of that job (its last checkpoint)"},
+    {"--savepoint", "N", "with --from: the savepoint to start from (the last checkpoint)"},
     {"--parallel", "N", "threads that read the sources (1)"},
-    {"--runner", "flink=URL", "run it in Apache Flink, by its SQL gateway, and follow it there"},
-    {"--no-check", "", "do not let the engine of this machine check the script first"}};
+    {"--runner", "flink=URL", "run and monitor the job in Apache Flink, through its SQL gateway"},
+    {"--no-check", "", "do not validate the script locally before submitting it"}};
 
-constexpr Flag kStatusFlags[] = {{"--pool", "POOL", "the workers that run it (default)"}};
+constexpr Flag kStatusFlags[] = {{"--pool", "POOL", "the worker pool of the job (default)"}};
 constexpr Flag kWorkersFlags[] = {{"--pool", "PREFIX", "only pools whose names begin with this"}};
 
 const Command kCommands[] = {
@@ -182,7 +182,7 @@ const Command kCommands[] = {
      0,
      0,
      see_engine},
-    {"validate", "SCRIPT...", "Check that the queries can run for ever.", "", {}, 0, 0, see_engine},
+    {"validate", "SCRIPT...", "Check that queries can run indefinitely.", "", {}, 0, 0, see_engine},
     {"bench", "[OPTIONS] SCRIPT...", "Measure how fast a script runs.", "", {}, 0, 0, see_engine},
     {"export",
      "[OPTIONS] JOB",
@@ -194,7 +194,8 @@ const Command kCommands[] = {
      see_engine},
     {"worker", "[OPTIONS]", "Run jobs of the cluster on this machine.", "", {}, 0, 0, see_engine},
     {"submit", "SCRIPT...", "Run SQL in the cluster.",
-     "It runs until its input ends or it is cancelled, on one worker after the other.\n"
+     "The job runs until its input ends or it is cancelled. If its worker fails, another\n"
+     "worker takes over.\n"
      "Examples:\n  quorate stream submit clicks.sql\n"
      "  quorate stream submit tables.sql q5.sql --name q5 --interval 1s",
      kSubmitFlags, 1, 100, submit},
@@ -210,11 +211,11 @@ const Command kCommands[] = {
      "The steps are those of 'quorate stream explain'; BUSY is the load of each thread.\n"
      "Example:\n  quorate stream status clicks",
      kStatusFlags, 1, 1, stream_status},
-    {"resume", "JOB", "Run a job that has ended again, from its last checkpoint.",
+    {"resume", "JOB", "Restart a job that has ended, from its last checkpoint.",
      "A job without a checkpoint, such as one that was restored from a backup, runs from the\n"
      "beginning.\nExample:\n  quorate stream resume clicks",
      kStatusFlags, 1, 1, resume},
-    {"workers", "", "List the workers that run jobs, and how many each could run.",
+    {"workers", "", "List the stream workers and their job slots.",
      "Example:\n  quorate stream workers", kWorkersFlags, 0, 0, stream_workers},
 };
 
@@ -289,7 +290,7 @@ std::string describe_progress(const ReceivedJob& job) {
                                  to_string(load.lag) + " wait in the sources\n"
                            : "\n");
   if (load.late + load.skipped > 0) {
-    text += "in no result: rows that were late or have no time: " + to_string(load.late) +
+    text += "dropped: rows that were late or have no event time: " + to_string(load.late) +
             ", lines that could not be read: " + to_string(load.skipped) + "\n";
   }
   if (runs && is_known(progress.event_time)) {

@@ -52,7 +52,7 @@ void report_job(const stream::JobPage::Summary& job, Stamp now, Metrics& metrics
       .add(progress.load.skipped);
   show("running", "1 while a worker runs the job.",
        job.course.state == stream::JobState::kRunning ? 1 : 0);
-  show("failures", "Attempts in a row that failed.", job.course.failures);
+  show("failures", "Consecutive failed attempts.", job.course.failures);
   show("lag_rows", "Rows that the sources hold and the job has not read.", progress.load.lag);
   show("watermark_delay_ms", "How far event time is behind the clock.",
        millis_since(progress.event_time, now));

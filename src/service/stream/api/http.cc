@@ -91,22 +91,23 @@ Status tell_metrics(RouteContext& context, const Request& request, const Respond
 
 constexpr Parameter kId = {"id", In::kPath, "string", "Name of the job."};
 constexpr Parameter kSubmit[] = {
-    {"name", In::kQuery, "string", "Name of the job (made from the script)."}, kTimeoutParameter};
+    {"name", In::kQuery, "string", "Name of the job. Default: derived from the script."},
+    kTimeoutParameter};
 constexpr Parameter kStatus[] = {kId, kTimeoutParameter};
 
 constexpr RouteRow<RouteContext> kRows[] = {
     {{Method::kPost, "/jobs/submit", "Streams",
-      "Run the SQL of the body, or of the file in a form, as a job of the default pool, as older "
-      "stream platforms have it. If the SQL is wrong, the job fails, and its status has the error.",
+      "Compatibility route: run the SQL in the body, or in an uploaded form file, as a job of the "
+      "default pool. If the SQL is invalid, the job fails, and its status has the error.",
       kSubmit, Body::kRaw, "CREATE TABLE ...",
       R"({"id":"clicks","job_id":"clicks","created":true})"},
      submit},
-    {{Method::kGet, "/jobs/{id}/status", "Streams", "How a job of the default pool goes.", kStatus,
-      Body::kNone, "", R"({"name":"clicks","state":"running"})"},
+    {{Method::kGet, "/jobs/{id}/status", "Streams", "Show the status of a job of the default pool.",
+      kStatus, Body::kNone, "", R"({"name":"clicks","state":"running"})"},
      tell_status},
     {{Method::kGet, "/jobs/{id}/metrics", "Streams",
-      "How fast a job of the default pool is, how far behind, and what its checkpoints cost. For "
-      "Prometheus, /metrics has the same of all jobs.",
+      "Show the throughput, lag and checkpoint cost of a job of the default pool. For Prometheus, "
+      "/metrics covers all jobs.",
       kStatus, Body::kNone, "", R"({"checkpoint":7,"rows":52000,"rows_per_second":1000,"lag":0})"},
      tell_metrics},
 };
