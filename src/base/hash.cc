@@ -113,7 +113,7 @@ KeyedHash::KeyedHash() {
   static const auto kSecret = [] {
     decltype(secret_) secret;
     const int result = getentropy(secret.data(), sizeof(secret));
-    ASSERT(result == 0, "the kernel provides random bytes");
+    ASSERT(result == 0, "getentropy() failed");
     return secret;
   }();
   secret_ = kSecret;

@@ -62,7 +62,7 @@ uint64_t Histogram::quantile(uint32_t parts_per_million) const {
     const uint64_t value = bucket_begin(bucket) + static_cast<uint64_t>(into / here);
     return std::clamp(value, min_, max_);
   }
-  ASSERT(false, "the buckets sum up to the count");
+  ASSERT(false, "the bucket counts must add up to the total count");
   return max_;
 }
 

@@ -39,7 +39,7 @@ void escape(std::string_view text, bool quote, std::string& out) {
 std::string render(const Labels& labels) {
   std::string text;
   for (const auto& [name, value] : labels) {
-    ASSERT(is_name(name), "a label's name is plain ASCII");
+    ASSERT(is_name(name), "invalid label name");
     if (!text.empty()) {
       text += ',';
     }
@@ -94,10 +94,11 @@ Metrics::Family& Metrics::family(std::string_view name, std::string_view help, K
                                  Unit unit) {
   auto at = families_.find(name);
   if (at == families_.end()) {
-    ASSERT(is_name(name), "a metric's name is plain ASCII");
+    ASSERT(is_name(name), "invalid metric name");
     at = families_.emplace(name, Family{kind, unit, std::string(help), {}}).first;
   }
-  ASSERT(at->second.kind == kind && at->second.unit == unit, "one name, one kind");
+  ASSERT(at->second.kind == kind && at->second.unit == unit,
+         "the metric is already registered with a different kind or unit");
   return at->second;
 }
 

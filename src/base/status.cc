@@ -78,7 +78,7 @@ std::span<const CodeRow> code_table() { return kCodes; }
 const CodeRow& row_of(Code code) {
   const auto number = static_cast<size_t>(code);
   ASSERT(number < kCodes.size());
-  ASSERT(kCodes[number].code == code, "the table is in the order of the numbers");
+  ASSERT(kCodes[number].code == code, "kCodes must be in the order of the enum Code");
   return kCodes[number];
 }
 
@@ -94,7 +94,7 @@ std::span<const ReasonRow> reason_table() { return kReasons; }
 const ReasonRow& row_of(Reason reason) {
   const auto number = static_cast<size_t>(reason);
   ASSERT(number < kReasons.size());
-  ASSERT(kReasons[number].reason == reason, "the table is in the order of the numbers");
+  ASSERT(kReasons[number].reason == reason, "kReasons must be in the order of the enum Reason");
   return kReasons[number];
 }
 

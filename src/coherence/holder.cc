@@ -86,7 +86,7 @@ Holder::Miss Holder::miss(const Asked& asked, ReaderId reader, Instant now) {
 
 Holder::Request Holder::extract_request(RequestId id) {
   const auto found = requests_.find(id);
-  ASSERT(found != requests_.end(), "a request ends once");
+  ASSERT(found != requests_.end(), "the request is unknown or has already completed");
   Request request = std::move(found->second);
   requests_.erase(found);
   const auto current = current_.find(request.line);

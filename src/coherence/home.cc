@@ -175,14 +175,14 @@ void Home::close(Group& group, const Write& write) {
 Home::Write& Home::find(Group& group, Ticket ticket) {
   const auto found = std::find_if(group.writes.begin(), group.writes.end(),
                                   [ticket](const Write& write) { return write.ticket == ticket; });
-  ASSERT(found != group.writes.end(), "a write has its ticket until it is applied or withdrawn");
+  ASSERT(found != group.writes.end(), "no pending write has this ticket");
   return *found;
 }
 
 // ---- waiting for holders ------------------------------------------------------------------------
 
-// Tells all nodes to drop their lines of the group. This happens when this node stops leading the
-// group, when the group is idle, and when too many of its lines are tracked.
+// Tells all nodes to drop their cached keys of the group. This happens when this node stops leading
+// the group, when the group is idle, and when too many of its keys are tracked.
 void Home::drop_all(GroupId id, Instant now) {
   (void)open(id, {.touched = {.everything = true}, .begun = now, .is_drop = true}, now);
 }

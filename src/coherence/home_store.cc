@@ -168,7 +168,7 @@ uint64_t HomeStore::unsaved(GroupId id) const {
 
 const HomeStore::Item* HomeStore::find(GroupId id, const HomeRequest& request) const {
   const auto group = groups_.find(id);
-  ASSERT(group != groups_.end(), "this node is the home of the group");
+  ASSERT(group != groups_.end(), "this node must be the home node (leader) of the group");
   const auto keys = group->second.regions.find(request.region);
   if (keys == group->second.regions.end()) {
     return nullptr;

@@ -55,7 +55,7 @@ const std::string& Request::parameter(std::string_view name) const {
       return value;
     }
   }
-  ASSERT(false, "the route's pattern names its parameters");
+  ASSERT(false, "the route's pattern has no parameter with this name");
   static const std::string kNone;
   return kNone;
 }

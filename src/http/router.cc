@@ -209,10 +209,10 @@ Status resolve_headers(const RouteText& route, Request& request) {
 
 void Router::add(const RouteText& text, Handler handler) {
   const std::optional<Target> target = parse_target(text.pattern);
-  ASSERT(target.has_value(), "a pattern begins with a slash");
+  ASSERT(target.has_value(), "a route's pattern must be a valid absolute path");
   for (const Route& route : routes_) {
     ASSERT(route.text.method != text.method || route.text.pattern != text.pattern,
-           "no two routes have the same method and pattern");
+           "a route with this method and pattern is already registered");
   }
   const Segments& segments = target->segments;
   const auto first = std::find_if(segments.begin(), segments.end(), is_parameter);

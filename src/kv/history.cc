@@ -62,7 +62,7 @@ void unpack_into(uint64_t size, std::string_view& value, std::deque<std::string>
   }
   std::string& bytes = unpacked.emplace_back();
   const bool is_whole = unpack(value, static_cast<size_t>(size), bytes);
-  ASSERT(is_whole, "the state machine compressed this value itself");
+  ASSERT(is_whole, "cannot decompress a value that the state machine compressed");
   value = bytes;
 }
 

@@ -302,7 +302,8 @@ std::string unescape(std::string_view text) {
       at = append_escaped(text, at, out);
     } else {
       const size_t letter = kLetters.find(text[at + 1]);
-      ASSERT(letter != std::string_view::npos, "the parser has validated this escape");
+      ASSERT(letter != std::string_view::npos,
+             "the JSON parser accepted an invalid escape sequence");
       out.push_back(kMeant[letter]);
       at += 2;
     }

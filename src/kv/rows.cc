@@ -223,19 +223,19 @@ void Rows::check_invariants() const {
     if (kind == RecordKind::kKey) {
       const redis::Head head = head_of(key_record_of(at.record()));
       const bool is_new = head.id == 0 || owned.insert(redis::rows_prefix(head.id)).second;
-      ASSERT(is_new, "two keys have the same rows");
+      ASSERT(is_new, "a key's collection id is used by another key or marked for deletion");
     } else if (kind == RecordKind::kRow && at.key()[1] != 0) {
       with_rows.emplace(at.key().substr(0, 2 + static_cast<uint8_t>(at.key()[1])));
     } else if (at.key().starts_with(kGarbage)) {
       const bool is_new = owned.emplace(at.key().substr(2)).second;
-      ASSERT(is_new, "the rows of a key are garbage");
+      ASSERT(is_new, "the elements of a live key are marked for deletion");
       ++garbage;
     } else if (kind == RecordKind::kChore && at.key() != kEvictionGoal) {
       ++unacked_pops;
     }
   }
   ASSERT(std::includes(owned.begin(), owned.end(), with_rows.begin(), with_rows.end()),
-         "rows belong to no key");
+         "found collection elements that belong to no key");
   ASSERT(garbage == garbage_ && unacked_pops == unacked_pops_.size());
   ASSERT(eviction_.goal().has_value() == table_.find(kEvictionGoal).has_value());
 }

@@ -239,7 +239,7 @@ std::unique_ptr<SnapshotSource> State::freeze() {
 }
 
 void State::restore_begin() {
-  ASSERT(undo_.is_idle(), "no command or speculative execution is in progress");
+  ASSERT(undo_.is_idle(), "cannot restore during a command or a speculative execution");
   table_.restore_begin(kImageHeaderBytes);
   log_.reset({});
   keys_.clear();

@@ -35,7 +35,7 @@ void Undo::undo(Yielder* yielder) {
     steps += 1 + (record.size() + old.record.value_or("").size()) / kUndoBytesPerStep;
     const bool is_derived = (!place.found() || keys_.derive(old.key, record, -1)) &&
                             (!old.record.has_value() || keys_.derive(old.key, *old.record, 1));
-    ASSERT(is_derived, "the state machine wrote both records itself");
+    ASSERT(is_derived, "the rollback found an invalid record");
     if (old.record.has_value()) {
       table_.put(place, {*old.record, {}});
     } else {

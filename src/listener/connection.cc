@@ -67,7 +67,7 @@ boost::asio::const_buffer Output::first() const {
 }
 
 std::vector<boost::asio::const_buffer> Output::begin_write() {
-  ASSERT(writing_ == 0, "one write at a time");
+  ASSERT(writing_ == 0, "a write is already in progress");
   std::vector<boost::asio::const_buffer> buffers;
   size_t left = kWriteBytesMax;
   size_t skip = offset_;

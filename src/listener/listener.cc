@@ -223,7 +223,7 @@ void EventLoop::cancel_alarm() {
 
 Result<std::unique_ptr<Listener>> EventLoop::listen(const ListenOptions& options,
                                                     Listener::Accepted accepted) {
-  ASSERT(context_ != nullptr, "only Asio has sockets");
+  ASSERT(context_ != nullptr, "listen() requires an event loop with an Asio context");
   return Listener::open(*context_, options, std::move(accepted));
 }
 

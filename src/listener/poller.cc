@@ -69,7 +69,7 @@ Poller::Token Poller::add(int descriptor, Watched& watched) {
 }
 
 void Poller::remove(Token token, int descriptor) {
-  ASSERT(find(token) != nullptr, "what is removed was added");
+  ASSERT(find(token) != nullptr, "the descriptor is not registered with the poller");
   (void)::epoll_ctl(reactor_->descriptor.native_handle(), EPOLL_CTL_DEL, descriptor, nullptr);
   const auto number = static_cast<uint32_t>(token);
   places_[number].watched = nullptr;
@@ -239,7 +239,7 @@ class PlainStream final : public Stream, private Poller::Watched {
 };
 
 void PlainStream::read_some(asio::mutable_buffer into, Done done) {
-  ASSERT(!reading_, "one read at a time");
+  ASSERT(!reading_, "a read is already in progress");
   if (descriptor_ < 0) {
     poller_->later(std::move(done), asio::error::bad_descriptor, 0);
     return;
@@ -285,7 +285,7 @@ void PlainStream::receive() {
 }
 
 void PlainStream::write(std::vector<asio::const_buffer> pieces, Done done) {
-  ASSERT(!writing_, "one write at a time");
+  ASSERT(!writing_, "a write is already in progress");
   if (descriptor_ < 0) {
     poller_->later(std::move(done), asio::error::bad_descriptor, 0);
     return;
@@ -297,7 +297,7 @@ void PlainStream::write(std::vector<asio::const_buffer> pieces, Done done) {
 }
 
 size_t PlainStream::write_now(asio::const_buffer bytes) {
-  ASSERT(!writing_, "one write at a time");
+  ASSERT(!writing_, "a write is already in progress");
   if (descriptor_ < 0) {
     return 0;
   }

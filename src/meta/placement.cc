@@ -280,7 +280,7 @@ class ReplicaSpread {
     const std::vector<size_t> path = shortest_path(
         nodes_, sources, [this](size_t a, size_t b) { return may_give(a, b); },
         [this](size_t node) { return excess(node) < 0; });
-    ASSERT(path.size() >= 2, "quotas that cannot be met");
+    ASSERT(path.size() >= 2, "no sequence of moves leads to a node that is below its quota");
     for (size_t step = path.size() - 1; step > 0; --step) {
       hand_over(path[step - 1], path[step]);
     }

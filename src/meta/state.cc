@@ -33,7 +33,7 @@ std::string key_of(char part, Kind kind, std::string_view name) {
 template <class T>
 T read(std::string_view record) {
   T value;
-  ASSERT(decode(record, value), "only what was encoded here is stored");
+  ASSERT(decode(record, value), "cannot decode a stored record of the meta group");
   return value;
 }
 

@@ -364,7 +364,7 @@ Answer Topology::apply(const Rebalance&, Stamp) {
   if (placed.replicas_moved == 0 && placed.leaders_moved == 0) {
     // Nothing has changed, so undo the increment of the generation that replan() always makes.
     map_.generation = before.generation;
-    ASSERT(map_ == before, "an even placement stays as it is");
+    ASSERT(map_ == before, "a rebalance without moves must not change the cluster map");
     return Success(Placed{0, 0, map_.generation});
   }
   return Success(placed);
@@ -755,7 +755,7 @@ void Topology::check_invariants() const {
     for (const NodeId replica : group.wanted) {
       const Node* node = map_.node(replica);
       ASSERT(node != nullptr && !contains(group.learners, replica));
-      ASSERT(node->state == NodeState::kActive, "wanted on a node that is not active");
+      ASSERT(node->state == NodeState::kActive, "a replica is assigned to an inactive node");
     }
     for (const NodeId learner : group.learners) {
       ASSERT(map_.node(learner) != nullptr);
@@ -763,7 +763,7 @@ void Topology::check_invariants() const {
     }
     if (!group.preferred.none()) {
       ASSERT(contains(group.wanted, group.preferred));
-      ASSERT(!map_.node(group.preferred)->dead, "a dead node cannot lead");
+      ASSERT(!map_.node(group.preferred)->dead, "the preferred leader must not be a dead node");
     }
     ASSERT(i < 2 || group.wanted.size() == map_.groups[1].wanted.size());
   }

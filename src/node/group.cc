@@ -368,7 +368,7 @@ std::optional<PausedCommand> Group::paused_command() const {
     return PausedCommand{state_.occupied_since(), speculation->command()};
   }
   const raft::Entry* const entry = log_.find(applied().next());
-  ASSERT(entry != nullptr, "apply() keeps the entry of a paused command");
+  ASSERT(entry != nullptr, "the entry of a paused command must stay in memory");
   return PausedCommand{state_.occupied_since(), command_at(*entry, state_.next_command())};
 }
 

@@ -9,7 +9,7 @@ namespace quorate::node {
 
 bool Slices::carry_out(state::LongWork& work) {
   if (is_paused()) {
-    ASSERT(&work == work_, "nothing else changes the machine meanwhile");
+    ASSERT(&work == work_, "no other work may start while a command is paused");
     if (!fiber_->resume()) {
       return false;
     }

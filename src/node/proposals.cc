@@ -119,7 +119,7 @@ void Proposals::proposed(Index index, Term term) {
   // log (Figure 8 of the Raft paper), so their outcome is unknown.
   std::vector<Pending> cut_off;
   while (!flights_.empty() && flights_.back().index >= index) {
-    ASSERT(flights_.back().term < term, "the indexes of one leader's entries increase");
+    ASSERT(flights_.back().term < term, "a leader must not reuse a log index within its term");
     std::vector<Pending>& commands = flights_.back().commands;
     std::move(commands.begin(), commands.end(), std::back_inserter(cut_off));
     flights_.pop_back();
@@ -156,7 +156,8 @@ void Proposals::give_back(Batch batch, TakeBack& take_back) {
   state::BatchCommand command;
   for (Pending& pending : batch.commands) {
     const bool is_there = reader.next(command);
-    ASSERT(is_there && pending.done, "a batch holds what was added to it");
+    ASSERT(is_there && pending.done,
+           "each pending command must be in the batch and have a callback");
     give_back(command, pending, take_back);
   }
 }
@@ -182,7 +183,8 @@ void Proposals::give_back(Flight& flight, TakeBack& take_back) {
   for (state::BatchCommand command; reader.next(command);) {
     commands.push_back(command);
   }
-  ASSERT(commands.size() == flight.commands.size(), "a batch holds what was added to it");
+  ASSERT(commands.size() == flight.commands.size(),
+         "the batch must contain exactly the pending commands");
   for (size_t i = commands.size(); i-- > 0;) {
     Pending& pending = flight.commands[i];
     if (pending.done && (pending.is_own || !flight.overtaken)) {
@@ -204,7 +206,8 @@ void Proposals::overtake() {
 }
 
 bool Proposals::begin_apply(Index index, Term term) {
-  ASSERT(displaced_.empty(), "what an entry displaced is given back before the next is applied");
+  ASSERT(displaced_.empty(),
+         "overwritten proposals must be handled before the next entry is applied");
   while (!flights_.empty() && flights_.front().index <= index) {
     Flight flight = std::move(flights_.front());
     flights_.erase(flights_.begin());

@@ -98,7 +98,7 @@ void Replicas::destroy(GroupId id) {
 
 Group& Replicas::add(GroupId id, ReplicaState state) {
   Slot& slot = slots_[id.value()];
-  ASSERT(slot.group == nullptr, "one replica of a group on a node");
+  ASSERT(slot.group == nullptr, "this node already has a replica of the group");
   slot.birth = ++births_;
   slot.group = parts_.host.make_group(id, slot.birth, raft_options(id), std::move(state));
   for (const NodeId peer : parts_.peers.all()) {

@@ -432,7 +432,7 @@ void SnapshotInstaller::step() {
 // The file's checksum was verified, so a snapshot that the machine cannot load comes from a newer
 // release. The replica halts, but still stores the log after the snapshot.
 void SnapshotInstaller::finish(const Status& restored) {
-  ASSERT(stamp_bytes_.size() == kStampBytes, "the snapshot ends before its stamp");
+  ASSERT(stamp_bytes_.size() == kStampBytes, "the snapshot ends before its timestamp");
   reader_.reset();
   state_.set_rebuilding(busy());
   storage_.snapshots().prune(log_.id());

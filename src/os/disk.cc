@@ -79,7 +79,7 @@ int flags_of(env::OpenMode mode) {
     case env::OpenMode::kWrite: return O_RDWR;
     case env::OpenMode::kCreate: return O_RDWR | O_CREAT;
   }
-  ASSERT(false, "an open mode that is not in the enumeration");
+  ASSERT(false, "unknown open mode");
 }
 
 // Opens the file if it is so large that freeing it at once would take long. Otherwise returns -1.

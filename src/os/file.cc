@@ -217,7 +217,7 @@ size_t Engine::count(const FileState& file) {
 }
 
 bool FileState::write_batch() {
-  ASSERT(running.empty() && !syncing, "one batch of a file is under way at a time");
+  ASSERT(running.empty() && !syncing, "the file's previous write batch is still in progress");
   running.swap(queued);
   past.forget();
   bool sync = false;
@@ -230,7 +230,7 @@ bool FileState::write_batch() {
 }
 
 bool FileState::lay_batch() {
-  ASSERT(running.empty() && !syncing, "one batch of a file is under way at a time");
+  ASSERT(running.empty() && !syncing, "the file's previous write batch is still in progress");
   if (unsynced || !broken.ok() || queued.size() != 1 || queued[0].sync != env::Sync::kData ||
       !past.lay(descriptor, queued[0].offset, queued[0].pieces)) {
     return false;

@@ -51,7 +51,7 @@ std::atomic_flag& spin_permit() {
 }
 
 int checked(int descriptor) {
-  ASSERT(descriptor >= 0, "the kernel refused a descriptor that the loop cannot do without");
+  ASSERT(descriptor >= 0, "cannot create a file descriptor for the event loop");
   return descriptor;
 }
 
@@ -277,7 +277,7 @@ void Loop::post(Callback callback) {
   if (wake) {
     const uint64_t one = 1;
     const ssize_t written = ::write(reactor_->wake.native_handle(), &one, sizeof(one));
-    ASSERT(written == sizeof(one), "an eventfd takes 2^64 - 2 wake-ups");
+    ASSERT(written == sizeof(one), "cannot write to the eventfd that wakes the loop");
   }
 }
 
@@ -296,7 +296,7 @@ void Loop::arm_alarm() {
   setting.it_value.tv_nsec = nanos % 1'000'000'000;
   const int rc =
       ::timerfd_settime(reactor_->alarm.native_handle(), TFD_TIMER_ABSTIME, &setting, nullptr);
-  ASSERT(rc == 0, "a time in the range of the clock");
+  ASSERT(rc == 0, "timerfd_settime() failed");
 }
 
 void Loop::listen_for_wake() {

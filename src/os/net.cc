@@ -236,7 +236,7 @@ Link::Setup Net::Core::setup(NodeId to) {
 }
 
 void Net::Core::set_peer(NodeId id, const std::string& address) {
-  ASSERT(!id.none() && id != options_.self, "a node has no link to itself");
+  ASSERT(!id.none() && id != options_.self, "a peer must have a node id other than this node's");
   if (peers_.size() >= limits::kPeersMax && !peers_.contains(id)) {
     return;
   }

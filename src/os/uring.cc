@@ -245,7 +245,7 @@ void UringEngine::collect() {
     while (place < in_flight_.size() && in_flight_[place].get() != target) {
       ++place;
     }
-    ASSERT(place < in_flight_.size(), "a completion of something that was not submitted");
+    ASSERT(place < in_flight_.size(), "io_uring completed a request that is not in flight");
     complete(*in_flight_[place], result);
     finished_.push_back(std::move(in_flight_[place]));
     in_flight_[place] = std::move(in_flight_.back());
@@ -296,7 +296,7 @@ void UringEngine::wait_for_writes() {
          std::any_of(in_flight_.begin(), in_flight_.end(), laid)) {
     io_uring_cqe* entry = nullptr;
     const int rc = ::io_uring_wait_cqe(&ring_, &entry);
-    ASSERT(rc == 0 || rc == -EINTR, "the ring tells the end of what it was given");
+    ASSERT(rc == 0 || rc == -EINTR, "io_uring_wait_cqe() failed");
     collect();
   }
 }

@@ -232,7 +232,7 @@ Result<Config> apply_change(const Config& config, const ConfigChange& change) {
   }
   if (joint) {
     make_joint(config, next);
-    ASSERT(well_formed(next), "a joint configuration of two good halves is good");
+    ASSERT(well_formed(next), "joining two valid configurations must give a valid one");
   }
   return next;
 }

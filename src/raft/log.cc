@@ -68,7 +68,7 @@ void Log::note_term(Index index, Term term) {
   while (runs_.size() > 1 && runs_.back().first >= index) {
     runs_.pop_back();
   }
-  ASSERT(term >= runs_.back().term, "terms never fall along the log");
+  ASSERT(term >= runs_.back().term, "terms must not decrease along the log");
   if (term != runs_.back().term) {
     runs_.push_back({index, term});
   }
@@ -131,7 +131,7 @@ Entries Log::copy(Index first, size_t bytes_max) const {
 }
 
 void Log::append(Entry entry) {
-  ASSERT(entry.index == last_.next(), "the log has no gaps");
+  ASSERT(entry.index == last_.next(), "log indexes must be contiguous");
   note_term(entry.index, entry.term);
   last_ = entry.index;
   cached_bytes_ += cost_of(entry);
@@ -236,7 +236,7 @@ void Log::hand_over(uint64_t number, Entries& entries) {
     return take_fills(number, entries);
   }
   if (taken_ < last_) {
-    ASSERT(taken_.next() >= cached_from(), "what is not durable is in memory");
+    ASSERT(taken_.next() >= cached_from(), "unpersisted entries must stay in memory");
     const size_t skipped = taken_.next() - cached_from();
     entries.assign(entries_.begin() + static_cast<std::ptrdiff_t>(head_ + skipped), entries_.end());
     note_taken(number);
@@ -396,17 +396,19 @@ void Log::check_invariants() const {
   for (size_t i = 1; i < runs_.size(); ++i) {
     ASSERT(runs_[i - 1].first < runs_[i].first && runs_[i - 1].term < runs_[i].term);
   }
-  ASSERT(taken_.next() >= cached_from() || taken_ == last_, "what is not durable is in memory");
+  ASSERT(taken_.next() >= cached_from() || taken_ == last_,
+         "unpersisted entries must stay in memory");
   size_t bytes = 0;
   for (size_t i = head_; i < entries_.size(); ++i) {
-    ASSERT(entries_[i].index == cached_from() + (i - head_), "the cache has no gaps");
+    ASSERT(entries_[i].index == cached_from() + (i - head_), "cached entries must be contiguous");
     ASSERT(entries_[i].term == term_at(entries_[i].index));
     bytes += cost_of(entries_[i]);
   }
   ASSERT(bytes == cached_bytes_);
   for (size_t i = 0; i < holes_.size(); ++i) {
     ASSERT(holes_[i].first <= holes_[i].last && holes_[i].last <= last_ && holes_[i].first > base_);
-    ASSERT(i == 0 || holes_[i - 1].last < holes_[i].first, "holes are sorted and apart");
+    ASSERT(i == 0 || holes_[i - 1].last < holes_[i].first,
+           "the ranges of lost entries must be sorted and must not overlap");
   }
 }
 

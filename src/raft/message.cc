@@ -73,7 +73,7 @@ void encode_entries(const Entries& entries, Fields& out, std::string& bytes) {
   uint64_t at = 0;
   Index index = entries.front().index;
   for (const Entry& entry : entries) {
-    ASSERT(entry.index == index, "a message carries contiguous entries");
+    ASSERT(entry.index == index, "the entries of a message must be contiguous");
     const bool same = entry.term == term;
     out.u8(static_cast<uint8_t>(entry.kind) | (same ? kSameTerm : 0));
     if (!same) {

@@ -252,7 +252,7 @@ void Node::Core::step_role(Message& message) {
 }
 
 void Node::Core::set_term(Term newer) {
-  ASSERT(newer > term, "terms never go back");
+  ASSERT(newer > term, "the term must increase");
   term = newer;
   vote = NodeId();
   state_dirty = true;
@@ -354,7 +354,7 @@ void Node::Core::append(Entry entry) {
 }
 
 void Node::Core::truncate(Index keep) {
-  ASSERT(keep >= commit || MUTANT(truncate_committed), "a committed entry is never dropped");
+  ASSERT(keep >= commit || MUTANT(truncate_committed), "committed entries must not be truncated");
   log.truncate(keep);
   if (!MUTANT(config_survives_truncation) && configs.truncate(keep)) {
     config_changed();
@@ -576,7 +576,7 @@ void Node::reinstate() {
 }
 
 void Node::on_trusted() {
-  ASSERT(!core_->suspect, "a suspect replica must stay marked as suspect on disk");
+  ASSERT(!core_->suspect, "a replica that may have lost data must stay marked as suspect on disk");
   ++core_->changes;
   core_->kept_suspect = false;
 }
@@ -1168,7 +1168,7 @@ void Node::Core::on_snapshot_written(const SnapshotMeta& meta, uint64_t offset_n
 
 void Node::Core::on_snapshot_installed(const SnapshotMeta& meta) {
   ASSERT(receiving != nullptr && receiving->last && receiving->snapshot == meta);
-  ASSERT(meta.index > applied, "the machine would have gone back");
+  ASSERT(meta.index > applied, "an installed snapshot must be ahead of the applied index");
   receiving.reset();
   if (log.term_at(meta.index) == meta.term) {
     log.compact(meta.index);  // the later entries are still valid
@@ -1209,7 +1209,7 @@ void Node::Core::give_up_snapshot() {
 }
 
 void Node::Core::on_compacted(const SnapshotMeta& meta) {
-  ASSERT(meta.index <= std::max(applied, commit_told), "only what is applied is compacted");
+  ASSERT(meta.index <= std::max(applied, commit_told), "only applied entries may be compacted");
   if (meta.index <= log.base()) {
     return;
   }
@@ -1269,7 +1269,7 @@ std::string Node::describe() const {
 namespace {
 
 void check_peer(const Progress& peer, const Log& log) {
-  ASSERT(peer.match < peer.next, "what is acknowledged is not sent again");
+  ASSERT(peer.match < peer.next, "a follower's next index must be above its match index");
   ASSERT(peer.next <= log.last().next() && peer.match <= log.last());
   ASSERT(peer.flow == Flow::kReplicate || peer.inflight.messages() == 0);
 }
@@ -1282,9 +1282,10 @@ void Node::Core::check() const {
   ASSERT(log.base() <= commit && commit <= log.last());
   ASSERT(applied <= commit && commit_told <= commit);
   ASSERT(configs.newest_index() <= log.last());
-  ASSERT(log.last_term() <= term || log.base() == log.last(), "entries are not from the future");
+  ASSERT(log.last_term() <= term || log.base() == log.last(),
+         "the last entry's term must not exceed the current term");
   if (const auto* leader = std::get_if<Leader>(&role)) {
-    ASSERT(log.holes().empty() && !suspect, "a replica that lost entries does not lead");
+    ASSERT(log.holes().empty() && !suspect, "a replica that may have lost entries must not lead");
     ASSERT(log.term_at(leader->first) == term || leader->first <= log.base());
     ASSERT(log.last_term() == term);
     ASSERT(!leader->quiet || commit == log.last());
@@ -1297,7 +1298,7 @@ void Node::Core::check() const {
     ASSERT(!follower->quiet || commit == log.last());
   }
   if (const auto* candidate = std::get_if<Candidate>(&role); candidate && candidate->real) {
-    ASSERT(vote == options.id, "a candidate votes for itself");
+    ASSERT(vote == options.id, "a candidate must have voted for itself");
   }
 }
 

@@ -366,7 +366,7 @@ Key Call::find(std::string_view key, Type type) {
 }
 
 Store& Call::store() const {
-  ASSERT(command.may_change(), "its flags must say that it changes the state");
+  ASSERT(command.may_change(), "a command that writes must be flagged as changing the state");
   if (session.store == nullptr) {
     end_like(Outcome::kWrites);
   }

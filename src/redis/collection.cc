@@ -98,7 +98,7 @@ Collection::Collection(Call& call, Address at, Type type, Open open)
     Call::require(key.type == type, kWrongType);
     Head head;
     found_ = parse_head(key.value, head);
-    ASSERT(found_, "the machine has checked it");
+    ASSERT(found_, "cannot decode the stored header of a collection");
     id_ = head.id;
     count = head.count;
     bytes_ = head.bytes;

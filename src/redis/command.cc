@@ -28,7 +28,7 @@ class Directory {
           message_commands(), server_commands(), versioned_commands()}) {
       for (const Command& command : family) {
         const size_t slot = slot_of(command.name);
-        ASSERT(slots_[slot] == nullptr, "two commands have one name");
+        ASSERT(slots_[slot] == nullptr, "duplicate command name");
         slots_[slot] = all_.emplace_back(&command);
       }
     }

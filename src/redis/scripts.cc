@@ -296,7 +296,7 @@ Texts words_of_library(std::string_view row) {
   Reader reader(row);
   Texts words;
   const bool is_whole = read_command(reader, words);
-  ASSERT(is_whole, "a stored library is a complete command");
+  ASSERT(is_whole, "cannot decode a stored function library");
   return words;
 }
 

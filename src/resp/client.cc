@@ -175,7 +175,8 @@ Session::Taken Client::dispatch(Table::Entry& entry, Arguments arguments) {
     case Routing::kStopScript: stop_scripts(begin(Order::kExclusive)); break;
     case Routing::kContainer:
     case Routing::kPrefix:
-    case Routing::kConcurrent: ASSERT(false, "Table::find() returns no container");
+    case Routing::kConcurrent:
+      ASSERT(false, "this kind of command must be resolved before routing");
   }
   return Taken::kYes;
 }

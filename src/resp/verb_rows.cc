@@ -64,7 +64,7 @@ const verb::AnyApi& api_of(Client& client, const VerbCommand& command) {
   const auto found = std::find_if(services.begin(), services.end(), [&](const auto& api) {
     return api.service() == command.service;
   });
-  ASSERT(found != services.end(), "the context has all services");
+  ASSERT(found != services.end(), "the command's service is not registered");
   return *found;
 }
 

@@ -37,7 +37,7 @@ Calls::Answer::~Answer() {
 }
 
 void Calls::Answer::send(const Status& status, std::string_view body) {
-  ASSERT(calls_ != nullptr, "a request is answered once");
+  ASSERT(calls_ != nullptr, "the response to this request was already sent");
   Calls* const calls = std::exchange(calls_, nullptr);
   if (!alive_.expired()) {
     calls->answered(peer_);

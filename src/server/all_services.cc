@@ -28,7 +28,7 @@ const verb::ServiceInfo& info_of(state::ServiceId id) {
   const auto found =
       std::find_if(services.begin(), services.end(),
                    [id](const verb::ServiceInfo& service) { return service.id == id; });
-  ASSERT(found != services.end(), "it is in the list of services");
+  ASSERT(found != services.end(), "the service is missing from all_services()");
   return *found;
 }
 

@@ -314,7 +314,7 @@ void GroupMachine::speculate(BatchCommand command, const ApplyContext& stamped,
   ApplyContext context = sessions_.foreseen(stamped);
   context.yielder = stamped.yielder;
   Hosted* const machine = own(command.service);
-  ASSERT(machine != nullptr, "only services with a tried command take part");
+  ASSERT(machine != nullptr, "a speculative command needs a state machine for its service");
   const bool gated = !command.session.none() || !command.key.none();
   // The sender may have made the command a stand-in already, to choose its fingerprint.
   const std::string_view body = without_stand_in(command.body);
@@ -685,7 +685,7 @@ uint64_t GroupMachine::digest() const {
 }
 
 void GroupMachine::check_invariants() const {
-  ASSERT(work_max_ <= kCommandWorkMax, "every command keeps to the budget");
+  ASSERT(work_max_ <= kCommandWorkMax, "a command exceeded the work limit");
   if (is_paused_ || in_speculation_ != 0) {
     return;
   }

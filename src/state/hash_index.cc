@@ -142,7 +142,7 @@ HashIndex::Slot HashIndex::slot_of_ref(uint64_t hash, Ref ref) {
     }
     bucket = bucket->overflow == 0 ? nullptr : &overflow_.at(bucket->overflow - 1);
   }
-  ASSERT(false, "an entry that is not in the hash index");
+  ASSERT(false, "the entry is not in the hash index");
   return {};
 }
 
@@ -247,7 +247,8 @@ void HashIndex::check_invariants() const {
     const Bucket* bucket = &buckets_.at(number);
     while (bucket != nullptr) {
       const size_t count = used(*bucket);
-      ASSERT(count == kSlots || bucket->overflow == 0, "only the last of a chain has room");
+      ASSERT(count == kSlots || bucket->overflow == 0,
+             "only a full bucket may have an overflow bucket");
       for (size_t at = 0; at < count; ++at) {
         const uint64_t full = hash(entries_.key(bucket->refs[at]));
         ASSERT(address(full) == number && tag_of(full) == bucket->tags[at]);

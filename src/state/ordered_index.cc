@@ -313,7 +313,8 @@ Ref OrderedIndex::erase(std::string_view key) {
 Ref OrderedIndex::erase_from(Node& node, std::string_view key, const Fences& fences) {
   if (node.is_leaf) {
     const size_t at = lower_bound(node, key);
-    ASSERT(at < node.count && entries_.key(node.refs[at]) == key, "erased what is not there");
+    ASSERT(at < node.count && entries_.key(node.refs[at]) == key,
+           "the key to erase is not in the index");
     const Ref ref = node.refs[at];
     close_slot(node, at);
     return ref;
@@ -390,7 +391,7 @@ bool OrderedIndex::replace(Ref from, Ref to) {
       node->refs[at] = to;
       return node->is_leaf;
     }
-    ASSERT(!node->is_leaf, "replaced what is not there");
+    ASSERT(!node->is_leaf, "the entry to replace is not in the index");
     node = inner(node)->children[has_key_at(*node, at, key) ? at + 1 : at];
   }
 }
@@ -567,7 +568,7 @@ void OrderedIndex::check_invariants() const {
   for (Cursor cursor = first(); cursor.valid(); cursor.next()) {
     ++walked;
   }
-  ASSERT(walked == size_, "the leaves are chained in order");
+  ASSERT(walked == size_, "the linked list of leaves must reach every entry");
 }
 
 }  // namespace quorate::state

@@ -75,7 +75,7 @@ std::string_view without_words(std::string_view answer, std::string& room) {
   }
   Reader reader(answer);
   const Status status = decode_status(reader);
-  ASSERT(status.code() == code_of(answer), "a machine's answer begins with its status");
+  ASSERT(status.code() == code_of(answer), "an encoded result must begin with its status");
   room.clear();
   encode_status(status.saying({}), room);
   room.append(reader.rest());
@@ -133,8 +133,8 @@ std::vector<uint64_t> decode_ready_answer(std::string_view answer, size_t subjec
 
 void Registry::add(ServiceId id, Factory factory) {
   const auto number = static_cast<size_t>(id);
-  ASSERT(number > 0 && number < kServicesMax, "kNode is the group's own");
-  ASSERT(factory != nullptr && !has(id), "added once");
+  ASSERT(number > 0 && number < kServicesMax, "the service id is reserved or out of range");
+  ASSERT(factory != nullptr && !has(id), "a service must be registered once, with a factory");
   (*kinds_)[number] = {factory, factory()};
 }
 

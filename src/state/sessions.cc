@@ -259,7 +259,7 @@ void Sessions::keep_by_key(const BatchCommand& command, const ApplyContext& cont
   head.u8(fits ? kKept : kTooLong);
   const RecordKey key = keyed_key(command.key);
   const Table::Place place = table_.locate(key);
-  ASSERT(!place.found(), "admit() gave its answer instead");
+  ASSERT(!place.found(), "a result is already stored for this idempotency key");
   table_.put(place, {head.view(), fits ? answer : std::string_view()});
   keyed_.add(due, key);
 }

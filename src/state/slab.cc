@@ -128,7 +128,7 @@ uint32_t Slab::chunk_with_room(uint16_t size_class) {
     number = free_numbers_.back();
     free_numbers_.pop_back();
   } else {
-    ASSERT(number < kChunksMax, "the owner limits the size of its table");
+    ASSERT(number < kChunksMax, "the slab allocator has run out of chunk numbers");
     chunks_.emplace_back();
   }
   const size_t block_bytes = bytes_of(size_class);
@@ -286,7 +286,8 @@ void Slab::check_invariants() const {
       ASSERT(block < chunk.fresh);
       std::memcpy(&block, chunk.at(block), sizeof(block));
     }
-    ASSERT(chunk.live + freed == chunk.fresh, "each used block is live or in the chain");
+    ASSERT(chunk.live + freed == chunk.fresh,
+           "each allocated block must be live or on the free list");
   }
   ASSERT(chunk_bytes == chunk_bytes_ && live_bytes == live_bytes_);
 }

@@ -76,7 +76,7 @@ void Spill::put(const Spilled& item, std::string_view bytes, When when) {
   const uint64_t number = number_of(item);
   Block& block = blocks_[number];
   ASSERT(block.where == Where::kMemory || when == When::kRestoring,
-         "the newest block stays in memory");
+         "only a restore may add to a block that is not in memory");
   // Items of a snapshot arrive in any order, so the item's block may already be in a file.
   const bool is_in_file = block.where == Where::kFile && area_->write_now(item.address, bytes);
   if (is_in_file) {
@@ -237,7 +237,7 @@ void Spill::discard_unused(uint64_t number, const Block& block) {
 }
 
 void Spill::clear() {
-  ASSERT(!is_held_, "cleared under a snapshot");
+  ASSERT(!is_held_, "cannot clear spilled data while a snapshot is in progress");
   for (const auto& [number, block] : blocks_) {
     if (block.where == Where::kWriting) {
       budget_->writing -= block.bytes.size();

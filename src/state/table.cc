@@ -94,7 +94,7 @@ class Table::Source final : public SnapshotSource {
     const Freeze& freeze = *table_.freeze_;
     if (!MUTANT(snapshot_misses_changed_entry)) {
       ASSERT(written_ == freeze.count && digest_ == freeze.digest,
-             "the image is the table as it was at freeze()");
+             "the snapshot must match the table as it was at freeze()");
     }
     Writer writer(out);
     writer.varint(0);
@@ -162,7 +162,7 @@ Table::Cursor Table::any_between(std::string_view begin, std::string_view end,
 }
 
 void Table::put(const Place& place, const RecordParts& record) {
-  ASSERT(record.size() <= kRecordBytesMax, "the machine limits what it keeps");
+  ASSERT(record.size() <= kRecordBytesMax, "the record exceeds the table's size limit");
   if (freeze_ != nullptr) {
     keep_old(place);
   }
@@ -246,7 +246,7 @@ void Table::keep_old(const Place& place) {
 }
 
 void Table::clear() {
-  ASSERT(freeze_ == nullptr, "cleared under a snapshot source");
+  ASSERT(freeze_ == nullptr, "cannot clear the table while a snapshot is in progress");
   order_.clear();
   hash_.clear();
   entries_.clear();
@@ -274,7 +274,7 @@ size_t Table::used_bytes() const {
 }
 
 std::unique_ptr<SnapshotSource> Table::freeze(std::string header) {
-  ASSERT(freeze_ == nullptr, "one freeze at a time");
+  ASSERT(freeze_ == nullptr, "a snapshot of this table is already in progress");
   freeze_ = std::make_unique<Freeze>();
   freeze_->aside = std::make_unique<Table>();
   freeze_->count = size();

@@ -145,7 +145,7 @@ Status refusal_of(std::string_view field, uint64_t value, const Rule& rule, Meas
 Status explain_violation(ConstValue verb) {
   Validator validator;
   validator.visit("", verb, kAnyValue);
-  ASSERT(!validator.status().ok(), "both passes apply the same rules");
+  ASSERT(!validator.status().ok(), "the fast check rejected a request that the validator accepts");
   return validator.status();
 }
 

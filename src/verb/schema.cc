@@ -83,7 +83,7 @@ HttpRoute http_route_of(const ServiceName& service, const VerbInfo& verb) {
   const std::string_view http = verb.verb.http;
   if (!http.empty()) {
     const size_t space = http.find(' ');
-    ASSERT(space != std::string_view::npos, "a method, a space and a pattern");
+    ASSERT(space != std::string_view::npos, "an HTTP route must have the form 'METHOD /pattern'");
     return {http.substr(0, space), std::string(http.substr(space + 1))};
   }
   const std::vector<FieldInfo> fields = fields_of(verb);

@@ -74,7 +74,7 @@ uint64_t Waiters::add_any(std::vector<Wait> waits) {
 
 void Waiters::change(uint64_t id, std::vector<Wait> waits) {
   const std::shared_ptr<Waiting> waiting = waits_.at(id);
-  ASSERT(waiting->is_asked, "an attempt is settled once");
+  ASSERT(waiting->is_asked, "the waiter has no attempt in progress");
   const uint64_t client = waiting->choice == nullptr ? id : waiting->choice->client;
   const Instant until = waiting->wait.until;
   const bool is_over = until != Instant() && !ends_.contains({until, id});
@@ -203,7 +203,7 @@ bool Waiters::goes_on(const Waiting& waiting, Outcome outcome) {
 
 Waiters::Next Waiters::end_attempt(uint64_t id, Outcome outcome, Index index) {
   const auto found = waits_.find(id);
-  ASSERT(found != waits_.end() && found->second->is_asked, "an attempt is settled once");
+  ASSERT(found != waits_.end() && found->second->is_asked, "the waiter has no attempt in progress");
   const std::shared_ptr<Waiting> waiting = found->second;
   const GroupId group = waiting->wait.group;
   const std::shared_ptr<Choice> choice = waiting->choice;

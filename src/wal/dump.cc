@@ -39,7 +39,7 @@ class PlainFile final : public env::File {
   Status truncate(uint64_t) override { return read_only(); }
 
  private:
-  static Status read_only() { return {Code::kPermissionDenied, "opened for reading"}; }
+  static Status read_only() { return {Code::kPermissionDenied, "the file is open read-only"}; }
   std::ifstream in_;
 };
 

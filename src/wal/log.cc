@@ -324,8 +324,9 @@ void Log::append(GroupId id, const State* state, std::span<const Record> records
     }
     return;
   }
-  ASSERT(records.front().index > group.log.compacted(), "an entry that a snapshot covers");
-  ASSERT(records.front().index <= group.log.last().next(), "a gap in a group's log");
+  ASSERT(records.front().index > group.log.compacted(), "cannot append at a compacted index");
+  ASSERT(records.front().index <= group.log.last().next(),
+         "the append would leave a gap in the group's log");
   const size_t filled = append_into_holes(group, records);
   if (filled < records.size()) {
     append_records(group, ItemKind::kAppend, records.subspan(filled));
@@ -392,7 +393,7 @@ void Log::append_records(PinnedGroup& group, ItemKind kind, std::span<const Reco
     item.before_term = group.log.term_at(
         std::max(group.log.compacted(), std::min(item.first.previous(), group.log.last())));
     for (const Record& record : records.first(count)) {
-      ASSERT(record.index == item.first + item.records.size(), "records are contiguous");
+      ASSERT(record.index == item.first + item.records.size(), "entry indexes must be contiguous");
       const uint32_t offset = open_->batch.add_payload(record.payload);
       item.records.push_back({record.term, record.kind, record.at,
                               static_cast<uint32_t>(record.payload.size()),
@@ -1109,7 +1110,7 @@ void Batch::reset(uint64_t log, uint64_t number) {
 uint32_t Batch::add_payload(const Buffer& payload) {
   const auto offset = static_cast<uint32_t>(payload_bytes_);
   const auto bytes = static_cast<uint32_t>(payload.size());
-  ASSERT(payload_bytes_ + bytes <= UINT32_MAX, "a batch is cut long before");
+  ASSERT(payload_bytes_ + bytes <= UINT32_MAX, "a batch's payload must be below 4 GiB");
   payload_bytes_ += bytes;
   if (bytes > kSmallPayloadBytes) {
     pieces_.push_back({offset, bytes, 0, payload});
@@ -1170,7 +1171,7 @@ Buffer Batch::read_payload(uint32_t offset, uint32_t bytes) const {
   ASSERT(piece != pieces_.begin());
   --piece;
   const size_t skip = offset - piece->offset;
-  ASSERT(skip + bytes <= piece->bytes, "a payload lies within one piece");
+  ASSERT(skip + bytes <= piece->bytes, "a payload must not span two buffers of the batch");
   if (!piece->buffer.empty()) {
     return piece->buffer.slice(skip, bytes);
   }

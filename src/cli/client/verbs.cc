@@ -51,7 +51,9 @@ class GivenSink final : public verb::FieldSink {
   void duration(const Field& field, Duration value) override {
     add(field, Kind::kMillis).number = static_cast<uint64_t>(value.millis());
   }
-  void stamp(const Field&, Stamp) override { ASSERT(false, "a request has no stamps"); }
+  void stamp(const Field&, Stamp) override {
+    ASSERT(false, "timestamp fields are not supported in requests");
+  }
   void flag(const Field& field, bool value) override { add(field, Kind::kFlag).number = value; }
   void begin_list(const Field& field, size_t) override {
     open_.push_back(&add(field, Kind::kList));

@@ -62,7 +62,7 @@ class EnteredSandbox {
   // Returns the sandbox that was entered on the stack of `frame`. Stacks grow downwards, so that is
   // the nearest one above it. REQUIRES: `frame` was called by Lua.
   static Sandbox& of(const void* frame) {
-    ASSERT(!all_.empty(), "Lua runs only inside Sandbox::enter()");
+    ASSERT(!all_.empty(), "Lua must run inside Sandbox::enter()");
     const auto distance = [frame](const EnteredSandbox* entered) {
       return reinterpret_cast<uintptr_t>(entered->frame_) - reinterpret_cast<uintptr_t>(frame);
     };
@@ -121,7 +121,7 @@ bool Sandbox::attempt(lua_CFunction body, int& status) {
     state_ = lua_newstate(allocate, this);
     lua_sethook(state_, hook, kHookMask, 1);
     status = lua_cpcall(state_, open_globals, nullptr);
-    ASSERT(status == 0, "the allocator never fails");
+    ASSERT(status == 0, "cannot initialize the Lua globals");
   }
   status = lua_cpcall(state_, body, nullptr);
   return true;

@@ -80,7 +80,7 @@ class List::Blocks {
   }
   // The views are valid until the next change, or until another block is decoded.
   [[nodiscard]] Elements elements() const {
-    ASSERT(valid(), "the count of a list is that of its blocks");
+    ASSERT(valid(), "the list's length must equal the number of elements in its blocks");
     list_.call().maybe_yield(1 + count() / 2);
     if (end_.has_value()) {
       return list_.decode_block(list_.block_at(*end_).bytes, count());

@@ -95,7 +95,8 @@ void Connection::offer(Arguments arguments) {
   }
   const Ticket first = next_;
   held_ = session_->take_command(arguments) == Session::Taken::kLater;
-  ASSERT(!held_ || in_flight() > 0, "who waits, waits for something");
+  ASSERT(!held_ || in_flight() > 0,
+         "a command may be deferred only while an earlier one is in flight");
   if (held_) {
     return;
   }
@@ -133,7 +134,7 @@ void Connection::end() {
 // ---- replies ------------------------------------------------------------------------------------
 
 Reply Connection::reply() {
-  ASSERT(in_flight() == 0, "an answer would overtake another");
+  ASSERT(in_flight() == 0, "an immediate reply must not overtake a pending one");
   if (muted_ || skip_ == Skip::kThis) {
     dropped_.clear();
     return {dropped_, protocol_, limits::kRedisReplyBytesMax};

@@ -329,7 +329,7 @@ size_t Parser::held_bytes() const {
 }
 
 void Parser::shrink() {
-  ASSERT(done_, "a command in the making needs what it has");
+  ASSERT(done_, "the parser must not shrink in the middle of a command");
   if (pieces_.capacity() > kPiecesKept) {
     pieces_ = {};
     arguments_ = {};

@@ -80,12 +80,12 @@ Server::~Server() { shared_->stop(); }
 void Server::set_sessions(SessionMaker maker) { shared_->make_session = std::move(maker); }
 
 Result<uint16_t> Server::listen(const listener::ListenOptions& options) {
-  ASSERT(shared_->make_session, "sessions come first");
+  ASSERT(shared_->make_session, "set_sessions() must be called first");
   return shared_->listen(options);
 }
 
 void Server::adopt(std::unique_ptr<listener::Stream> stream, uint16_t port) {
-  ASSERT(shared_->make_session, "sessions come first");
+  ASSERT(shared_->make_session, "set_sessions() must be called first");
   shared_->accept(std::move(stream), port);
 }
 

@@ -269,7 +269,7 @@ void Subscribers::add_to_topic(Subscriber& subscriber, const std::string& topic)
   Topic& entry = audiences_[subscriber.keyspace()].topics[topic];
   if (entry.members.empty() && kind_of(topic) == Kind::kPattern) {
     entry.pattern = Glob::compile(name_in(topic));
-    ASSERT(entry.pattern.has_value(), "limit_error() has checked its size");
+    ASSERT(entry.pattern.has_value(), "cannot compile a pattern that passed the size check");
     pattern_weight_ += weight_of(name_in(topic));
   }
   entry.members.emplace(subscriber.connection().id(), &subscriber);

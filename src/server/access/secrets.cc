@@ -71,7 +71,7 @@ std::string hex(std::string_view bytes) {
 std::string random_bytes(size_t size) {
   std::string out(size, '\0');
   const int done = RAND_bytes(reinterpret_cast<unsigned char*>(out.data()), static_cast<int>(size));
-  ASSERT(done == 1, "the system has no randomness");
+  ASSERT(done == 1, "RAND_bytes() failed");
   return out;
 }
 

@@ -1348,8 +1348,8 @@ void State::check_owner(const Owner& owner) const {
     ASSERT(item.lock->queue.at(owner.wait.key()).owner == &owner);
     all_served = all_served && is_served(owner, item);
   }
-  ASSERT(!all_served, "somebody waits who could be served");
-  ASSERT(graph_.find_deadlock(owner).empty(), "somebody waits for itself");
+  ASSERT(!all_served, "an owner still waits although all its locks could be granted");
+  ASSERT(graph_.find_deadlock(owner).empty(), "the wait-for graph has an unresolved deadlock");
 }
 
 void State::check_lock(const Lock& lock) const {

@@ -157,7 +157,7 @@ const Lock& WaitGraph::lock_between(const Owner& owner, const Owner& blocker) {
       return *item.lock;
     }
   }
-  ASSERT(false, "the one does not wait for the other");
+  ASSERT(false, "the wait-for graph has no edge between these owners");
   return *owner.wait.items.front().lock;
 }
 
@@ -253,7 +253,7 @@ std::vector<const Owner*> WaitGraph::shortest_cycle(const Owner& owner) {
       }
     }
   }
-  ASSERT(false, "a deadlock without a cycle through the one who closed it");
+  ASSERT(false, "the wait-for graph has no cycle through the deadlocked owner");
   return {};
 }
 

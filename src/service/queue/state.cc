@@ -1229,7 +1229,7 @@ class WithBodies final : public SnapshotSource {
     const size_t end = out.size() + bytes_target;
     while (!left_.empty() && out.size() < end && !spill_.is_damaged()) {
       const ImageEntry entry = first_entry(left_);
-      ASSERT(entry.bytes != 0, "a table gives whole entries");
+      ASSERT(entry.bytes != 0, "a chunk of the table's snapshot ends inside an entry");
       out.append(left_.substr(0, entry.bytes));
       left_.remove_prefix(entry.bytes);
       if (!entry.body.none()) {
@@ -1460,7 +1460,8 @@ void State::check_queue(const Queue& queue) const {
     if (is_first && course.state == MessageState::kWaiting) {
       turns.insert(turn_of(message, parts.id));
     }
-    ASSERT(is_first || course.state != MessageState::kInFlight, "one of a key at a time");
+    ASSERT(is_first || course.state != MessageState::kInFlight,
+           "only the oldest message with a given key may be in flight");
     ASSERT(course.delivery <= queue.record.last_delivery);
   }
   ASSERT(turns == queue.turns && living == queue.living());

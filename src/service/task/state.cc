@@ -161,7 +161,8 @@ void State::check_invariants() const {
     ASSERT(is_sane);
   }
   fresh.runs_.schedule_all();
-  ASSERT(fresh.book_.describe() == book_.describe(), "the book does not follow from the table");
+  ASSERT(fresh.book_.describe() == book_.describe(),
+         "the in-memory task state differs from the state rebuilt from the table");
   ASSERT(fresh.due_.size() == due_.size() && fresh.due_.next() == due_.next());
   ASSERT(fresh.suites_.size() == suites_.size() && fresh.suites_.hand() == suites_.hand());
 }
