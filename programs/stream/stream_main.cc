@@ -84,6 +84,17 @@ void warn_of_silence(const Job& job) {
   }
 }
 
+void warn_of_cross_products(const Job& job) {
+  for (const auto& statement : job.statements()) {
+    if (std::ranges::any_of(statement.plan.nodes,
+                            &quorate::stream::kernel::Node::compares_all_pairs)) {
+      std::cerr << statement.place
+                << ": warning: a join of two streams has no equality, so it compares all pairs of "
+                   "rows. Add a condition such as a.id = b.id, or a time interval\n";
+    }
+  }
+}
+
 int run(Job& job) {
   const quorate::Status status = job.run();
   for (const std::string& note : job.notes()) {
@@ -263,6 +274,7 @@ int start(const Command& command, const Options& options) {
   if (!job.ok()) {
     return fail(job.status());
   }
+  warn_of_cross_products(**job);
   // Warn about queries that will never emit a row. On a terminal they show preliminary results, so
   // no warning is needed there.
   if (command.name == "run" && !terminal) {
@@ -302,7 +314,11 @@ int check_scripts(const std::vector<std::string>& words, bool is_for_flink) {
   }
   (*engine)->only_check();
   const auto job = Job::make(scripts, Job::Output::kRefused, nullptr, std::move(*engine));
-  return job.ok() ? 0 : fail(job.status());
+  if (!job.ok()) {
+    return fail(job.status());
+  }
+  warn_of_cross_products(**job);
+  return 0;
 }
 
 }  // namespace

@@ -2,6 +2,7 @@
 """Materialized views that other queries read, the order of joins, and the functions of DuckDB."""
 import collections
 import json
+import re
 import subprocess
 
 import pytest
@@ -95,6 +96,24 @@ def test_inner_joins_are_ordered_to_avoid_a_cross_product(tmp_path):
         joins = [line for line in plan.splitlines() if "join" in line]
         assert len(joins) == 2 and all(" = " in line for line in joins), plan
         assert rows(run(tmp_path, tables + query)) == [(n,) * 4 for n in range(2, 50, 2)]
+
+
+@pytest.mark.parametrize("command", ["run", "validate", "check-scripts"])
+def test_a_join_of_streams_without_an_equality_gets_a_warning(tmp_path, command):
+    queries = ["FROM e a, e b", "FROM e a JOIN e b ON a.n < b.n",
+               "FROM e a JOIN e b USING (n)", "FROM e, range(3)",
+               "FROM e a JOIN e b ON b.t BETWEEN a.t AND a.t + INTERVAL 1 SECOND",
+               "FROM e WHERE n > (SELECT avg(n) FROM e)", "FROM e a LEFT JOIN e b ON a.n < b.n"]
+    script = ("CREATE TABLE e (n BIGINT, t TIMESTAMP) WITH (connector = 'generator', rows = 1, "
+              "rows_per_second = 99, watermark = 't', values = 'n, make_timestamp(n)');")
+    for number, query in enumerate(queries):
+        script += (f"\nCREATE MATERIALIZED VIEW v{number} "
+                   f"WITH (connector = 'file', path = 'v{number}') AS {query};")
+    (tmp_path / "job.sql").write_text(script)
+    size = [str(len(script))] * (command == "check-scripts")  # `submit` calls this command
+    done = subprocess.run([ENGINE, command, "job.sql", *size], input=script, cwd=tmp_path,
+                          capture_output=True, text=True, check=True)
+    assert re.findall(r"job.sql:(\d+):1: warning: a join", done.stderr) == ["2", "3", "8"]
 
 
 @pytest.mark.parametrize("call, said", [("current_query()", "cannot call current_query()"),

@@ -84,6 +84,8 @@ struct Node {
   // If set, the query needs only those result rows of this aggregation in which this column has its
   // maximum within the window. The other rows may be dropped.
   std::optional<size_t> greatest;
+  // True for a join of two streams that has neither an equality nor a time bound.
+  bool compares_all_pairs = false;
   // For a join: a left row is joined only once the watermark is `delay` past its event time.
   bool left_waits = false;
   bool is_interval = false;  // an interval join, which drops late rows

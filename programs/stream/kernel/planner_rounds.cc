@@ -50,6 +50,25 @@ std::optional<size_t> key_column(const duckdb::JoinCondition& condition, duckdb:
   return std::nullopt;
 }
 
+// Returns true if the clause has a bounded number of rows, as a scalar subquery does.
+bool has_few_rows(const duckdb::LogicalOperator& clause) {
+  using enum duckdb::LogicalOperatorType;
+  switch (clause.type) {
+    case LOGICAL_PROJECTION:
+    case LOGICAL_FILTER: return has_few_rows(*clause.children[0]);
+    case LOGICAL_AGGREGATE_AND_GROUP_BY:
+      return clause.Cast<duckdb::LogicalAggregate>().groups.empty();
+    default: return clause.type == LOGICAL_LIMIT;
+  }
+}
+
+bool compares_all_pairs(const duckdb::LogicalOperator& join) {
+  const bool has_equality =
+      join.type == duckdb::LogicalOperatorType::LOGICAL_COMPARISON_JOIN &&
+      std::ranges::any_of(join.Cast<duckdb::LogicalComparisonJoin>().conditions, is_equality);
+  return !has_equality && !has_few_rows(*join.children[0]) && !has_few_rows(*join.children[1]);
+}
+
 std::string partition_of(const std::set<size_t>& keys) {
   std::string text;
   for (const size_t column : keys) {
@@ -154,6 +173,7 @@ std::optional<Planner::Flow> Planner::join(duckdb::LogicalOperator& clause) {
   }
   Node node = join_node(draft_of(clause), names_of(clause), text_of_join(clause));
   node.windows = {event_time_in(*inputs[0]), event_time_in(*inputs[1])};
+  node.compares_all_pairs = compares_all_pairs(clause);
   Flow flow{nodes_.size(), clause.GetColumnBindings(), clause.types};
   nodes_.push_back(std::move(node));
   forget_times(flow);
@@ -1164,6 +1184,8 @@ Planner::Flow Planner::updating_join(duckdb::LogicalOperator& clause) {
   const auto keys = keys_of_join(clause);
   Node node;
   node.kind = Node::Kind::kUpdatingJoin;
+  node.compares_all_pairs = compares_all_pairs(clause) && !is_fixed(*clause.children[0]) &&
+                            !is_fixed(*clause.children[1]);
   node.text = text_of_join(clause);
   node.is_updating = true;
   for (const size_t side : {0, 1}) {
