@@ -62,6 +62,24 @@ TEST(Partitions, snapshots_of_random_edits_give_the_same_records_in_the_same_ord
   }
 }
 
+TEST(Partitions, a_lazy_removal_is_checked_and_is_in_each_snapshot) {
+  Partitions partitions;
+  partitions.append(1, as_records({"a", "b", "a"}), 0);
+  const std::string first = *partitions.snapshot(kernel::Scope::kAll)();
+  EXPECT_TRUE(partitions.remove_lazily(1, as_records({"a"}), 0));
+  partitions.append(1, as_records({"c"}), 0);
+  EXPECT_TRUE(partitions.remove_lazily(1, as_records({"c"}), 0));
+  for (const auto scope : {kernel::Scope::kChanges, kernel::Scope::kAll}) {
+    const std::string piece = *partitions.snapshot(scope)();
+    Partitions copy;
+    ASSERT_TRUE(copy.import({first, piece}).ok());
+    expect_records(copy, {{1, {"b", "a"}}});
+  }
+  EXPECT_TRUE(partitions.remove(1, "", 0));
+  expect_records(partitions, {{1, {"b", "a"}}});
+  EXPECT_FALSE(partitions.remove_lazily(1, as_records({"a", "a"}), 0));
+}
+
 TEST(Partitions, a_damaged_snapshot_is_refused) {
   Partitions partitions;
   partitions.append(1, as_records({"one", "two"}), 0);

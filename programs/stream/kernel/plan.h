@@ -127,6 +127,8 @@ struct Node {
   // kPartitions: store only the result and not the input. That is enough if a row that has dropped
   // out of the result can never return, as in a top-n over append-only input.
   bool keeps_result_only = false;
+  // kPartitions: the result columns of the aggregates, if adjust_sums() can update all of them.
+  std::vector<size_t> sums;
   // kUpdatingJoin: for each side, whether its changed rows can be joined on their own, without the
   // other rows of their key (see Planner::is_linear()).
   std::array<bool, 2> is_linear = {};

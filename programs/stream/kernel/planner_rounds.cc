@@ -686,6 +686,34 @@ ExpressionList common_groups(const duckdb::LogicalAggregate& clause) {
   return keys;
 }
 
+// Returns the columns of the aggregates if all of them are counts or exact sums. Keys must not have
+// equal values that look different, such as 0.0 and -0.0, because an adjusted group keeps its key.
+std::vector<size_t> adjustable_sums(const duckdb::LogicalAggregate& clause) {
+  const auto is_plain = [](const auto& key) {
+    const duckdb::PhysicalType type = key->GetReturnType().InternalType();
+    return duckdb::TypeIsIntegral(type) || type == duckdb::PhysicalType::BOOL ||
+           type == duckdb::PhysicalType::VARCHAR;
+  };
+  if (clause.grouping_sets.size() > 1 || !clause.grouping_functions.empty() ||
+      is_volatile(clause) || !std::ranges::all_of(clause.groups, is_plain)) {
+    return {};
+  }
+  std::vector<size_t> columns;
+  for (const auto& expression : clause.expressions) {
+    const auto& call = expression->Cast<duckdb::BoundAggregateExpression>();
+    const auto& name = call.Function().GetName();
+    const duckdb::LogicalType& type = call.GetReturnType();
+    const bool is_count =
+        (name == "count" || name == "count_star") && type == duckdb::LogicalType::BIGINT;
+    const bool is_sum = name == "sum" && type.InternalType() == duckdb::PhysicalType::INT128;
+    if (call.IsDistinct() || type.HasAlias() || !(is_count || is_sum)) {
+      return {};
+    }
+    columns.push_back(clause.groups.size() + columns.size());
+  }
+  return columns;
+}
+
 // Returns the upper bound that the condition imposes on the column, if any.
 std::optional<int64_t> bound_in(const duckdb::Expression& condition,
                                 const duckdb::ColumnBinding& column) {
@@ -999,6 +1027,9 @@ Planner::Flow Planner::partitions(duckdb::LogicalOperator& clause, const Express
   node.is_updating =
       !(only_grows && is_distinct) || clause.Cast<duckdb::LogicalDistinct>().order_by;
   node.is_one_group = keys.empty();
+  if (!only_grows && clause.type == ClauseType::LOGICAL_AGGREGATE_AND_GROUP_BY) {
+    node.sums = adjustable_sums(clause.Cast<duckdb::LogicalAggregate>());
+  }
   for (duckdb::LogicalOperator* const input : inputs) {
     add_keyed_input(*input, input == inputs[0] ? copy_of(keys) : keys_of_set(clause, *input), node);
   }

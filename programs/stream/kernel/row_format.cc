@@ -195,6 +195,74 @@ Status RowFormat::decode(const std::vector<std::string_view>& rows, const Visit&
   return Status::success();
 }
 
+namespace {
+
+// A NULL argument is a sum over no values.
+std::optional<duckdb::Value> adjusted_sum(const duckdb::Value& before, const duckdb::Value& added,
+                                          const duckdb::Value& removed) {
+  using duckdb::Hugeint;
+  if (added.IsNull() && removed.IsNull()) {
+    return before;
+  }
+  const duckdb::LogicalType& type = before.type();
+  if (type == duckdb::LogicalType::BIGINT) {
+    const auto count = [](const duckdb::Value& one) {
+      return one.IsNull() ? 0 : one.GetValue<int64_t>();
+    };
+    return duckdb::Value::BIGINT(count(before) + count(added) - count(removed));
+  }
+  const auto unscaled = [](const duckdb::Value& one) {
+    return one.IsNull() ? duckdb::hugeint_t(0) : one.GetValueUnsafe<duckdb::hugeint_t>();
+  };
+  constexpr uint8_t kDigitsMax = 38;
+  const duckdb::hugeint_t limit = Hugeint::POWERS_OF_TEN[kDigitsMax];
+  duckdb::hugeint_t sum = unscaled(before);
+  if (!Hugeint::TrySubtractInPlace(sum, unscaled(removed)) ||
+      !Hugeint::TryAddInPlace(sum, unscaled(added)) || sum >= limit || sum <= -limit ||
+      (sum == 0 && added.IsNull())) {
+    return std::nullopt;
+  }
+  return type == duckdb::LogicalType::HUGEINT
+             ? duckdb::Value::HUGEINT(sum)
+             : duckdb::Value::DECIMAL(sum, kDigitsMax, duckdb::DecimalType::GetScale(type));
+}
+
+}  // namespace
+
+Result<std::string> adjust_sums(const RowFormat& format, const std::vector<size_t>& sums,
+                                const SumChange& change) {
+  std::string result;
+  if (change.before.size() != 1 || change.added.size() > 1 || change.removed.size() > 1) {
+    return result;
+  }
+  // The previous result stands in for a missing row, whose sums are not read.
+  const auto row_of = [&](const auto& rows) { return rows.empty() ? change.before[0] : rows[0]; };
+  const auto adjust = [&](Batch& batch) {
+    duckdb::DataChunk row;
+    row.Initialize(duckdb::Allocator::DefaultAllocator(), batch.chunk().GetTypes(), 1);
+    for (size_t column = 0; column < batch.columns(); ++column) {
+      const auto at = [&](size_t index) { return batch.chunk().GetValue(column, index); };
+      std::optional<duckdb::Value> value;
+      if (std::ranges::count(sums, column) > 0) {
+        value = adjusted_sum(at(0), change.added.empty() ? duckdb::Value() : at(1),
+                             change.removed.empty() ? duckdb::Value() : at(2));
+      } else if (duckdb::Value::NotDistinctFrom(at(0), at(1)) &&
+                 duckdb::Value::NotDistinctFrom(at(0), at(2))) {
+        value = at(0);
+      }
+      if (!value) {
+        return Status::success();
+      }
+      row.data[column].Reference(*value, duckdb::count_t(1));
+    }
+    row.SetCardinalityUnsafe(1);
+    return format.encode(Batch(row), [&](size_t, std::string_view bytes) { result = bytes; });
+  };
+  RETURN_IF_ERROR(
+      format.decode({change.before[0], row_of(change.added), row_of(change.removed)}, adjust));
+  return result;
+}
+
 Status encode_keys(const Batch& batch, const std::vector<size_t>& columns, const EachRow& visit) {
   return guarded([&] {
     duckdb::DataChunk values;

@@ -32,6 +32,18 @@ class RowFormat {
   std::shared_ptr<const Body> body_;
 };
 
+// The results of an aggregate for one group: over its previous, its added and its removed rows.
+struct SumChange {
+  std::vector<std::string_view> before;
+  std::vector<std::string_view> added;
+  std::vector<std::string_view> removed;
+};
+// Returns the group's new result. The columns `sums` are counts or exact sums, and all others are
+// keys. Returns "" if the keys differ, or if a sum overflows or may have become NULL.
+[[nodiscard]] Result<std::string> adjust_sums(const RowFormat& format,
+                                              const std::vector<size_t>& sums,
+                                              const SumChange& change);
+
 // Encodes these columns of each row such that the bytes are equal if GROUP BY considers the values
 // equal.
 [[nodiscard]] Status encode_keys(const Batch& batch, const std::vector<size_t>& columns,

@@ -60,12 +60,17 @@ void Partitions::set(uint64_t hash, std::string_view records, kernel::Time time)
 
 bool Partitions::remove(uint64_t hash, std::string_view records, kernel::Time time) {
   const std::string_view all = find(hash);
-  if (records.empty() || all.empty()) {
+  const auto garbage = garbage_.extract(hash);
+  if ((records.empty() && !garbage) || all.empty()) {
     return records.empty();
   }
   note(Edit::kRemove, hash, records, time);
   std::unordered_map<std::string_view, size_t> counts;
-  each_record(records, [&counts](std::string_view record) { ++counts[record]; });
+  const auto count_record = [&counts](std::string_view record) { ++counts[record]; };
+  each_record(records, count_record);
+  if (garbage) {
+    each_record(garbage.mapped().records, count_record);
+  }
   std::string rest;
   rest.reserve(all.size());
   Reader reader(all);
@@ -79,6 +84,36 @@ bool Partitions::remove(uint64_t hash, std::string_view records, kernel::Time ti
   }
   set(hash, rest.append(reader.rest()), time);
   return counts.empty();
+}
+
+bool Partitions::remove_lazily(uint64_t hash, std::string_view records, kernel::Time time) {
+  if (records.empty()) {
+    return true;
+  }
+  note(Edit::kRemove, hash, records, time);
+  Garbage& garbage = garbage_[hash];
+  garbage.records += records;
+  HashIndex& counts = garbage.counts;
+  const std::hash<std::string_view> hash_of;
+  const std::string_view all = find(hash);
+  each_record(all.substr(garbage.counted_bytes), [&](std::string_view record) {
+    const uint64_t key = hash_of(record);
+    counts.move(key, counts.insert(key, 0) + 1);
+  });
+  garbage.counted_bytes = all.size();
+  bool has_all = true;
+  each_record(records, [&](std::string_view record) {
+    const uint64_t key = hash_of(record);
+    const size_t count = counts.insert(key, 0);
+    has_all &= count > 0;
+    counts.move(key, count > 0 ? count - 1 : 0);
+  });
+  return has_all;
+}
+
+size_t Partitions::garbage_bytes(uint64_t hash) const {
+  const auto garbage = garbage_.find(hash);
+  return garbage == garbage_.end() ? 0 : garbage->second.records.size();
 }
 
 Partitions::List Partitions::drain() { return std::exchange(*this, {}).list_; }
@@ -116,8 +151,12 @@ void Partitions::prefetch(const std::vector<uint64_t>& hashes) const {
 }
 
 size_t Partitions::bytes() const {
-  return record_bytes_ + list_.size() * (sizeof(List::value_type) + kBytesPerAllocation) +
-         index_.bytes() + edits_.size();
+  size_t bytes = record_bytes_;
+  for (const auto& [hash, garbage] : garbage_) {
+    bytes += garbage.records.size() + garbage.counts.bytes();
+  }
+  return bytes + list_.size() * (sizeof(List::value_type) + kBytesPerAllocation) + index_.bytes() +
+         edits_.size();
 }
 
 void Partitions::write(Edit edit, uint64_t hash, std::string_view records, kernel::Time time,
@@ -143,6 +182,9 @@ kernel::Snapshot Partitions::snapshot(kernel::Scope scope) {
     bytes->reserve(record_bytes_ + list_.size() * kBytesPerEdit);
     for (const auto& [hash, partition] : list_) {
       write(Edit::kAppend, hash, partition.records, partition.time, *bytes);
+    }
+    for (const auto& [hash, garbage] : garbage_) {
+      write(Edit::kRemove, hash, garbage.records, list_[index_.find(hash)].second.time, *bytes);
     }
   }
   return [is_whole, bytes]() -> Result<std::string> {

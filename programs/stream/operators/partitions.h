@@ -12,6 +12,7 @@
 #include <cstdint>
 #include <string>
 #include <string_view>
+#include <unordered_map>
 #include <utility>
 #include <vector>
 
@@ -109,9 +110,13 @@ class Partitions {
 
   void append(uint64_t hash, std::string_view records, kernel::Time time);
   // Replaces the records of a partition. If `records` is empty, the partition is removed.
+  // REQUIRES: garbage_bytes(hash) is 0.
   void replace(uint64_t hash, std::string_view records, kernel::Time time);
   // Removes the first equal record for each of `records`. Returns false if any is missing.
   [[nodiscard]] bool remove(uint64_t hash, std::string_view records, kernel::Time time);
+  // Like remove(), but it does not scan the partition each time. Snapshots omit the records at
+  // once, but find() and all() still have them until the next remove() for this hash.
+  [[nodiscard]] bool remove_lazily(uint64_t hash, std::string_view records, kernel::Time time);
   // Removes and returns all partitions.
   [[nodiscard]] List drain();
   // Returns the hashes of the partitions that were last changed before the watermark `time`. A
@@ -125,6 +130,8 @@ class Partitions {
   // Returns the records of a partition, or "" if there is none. The view is valid until the next
   // edit.
   [[nodiscard]] std::string_view find(uint64_t hash) const;
+  // Returns how many bytes of find() belong to records that remove_lazily() has removed.
+  [[nodiscard]] size_t garbage_bytes(uint64_t hash) const;
   // Prefetches these partitions, so that their cache misses overlap.
   void prefetch(const std::vector<uint64_t>& hashes) const;
   [[nodiscard]] const List& all() const { return list_; }
@@ -133,6 +140,13 @@ class Partitions {
 
  private:
   enum class Edit : uint8_t { kAppend, kReplace, kRemove };
+  // The state of remove_lazily() for one partition.
+  struct Garbage {
+    std::string records;
+    HashIndex counts;          // by the hash of a record, how many copies of it are not removed
+    size_t counted_bytes = 0;  // the records after this offset are not yet in `counts`
+  };
+
   static void write(Edit edit, uint64_t hash, std::string_view records, kernel::Time time,
                     std::string& out);
   void note(Edit edit, uint64_t hash, std::string_view records, kernel::Time time);
@@ -141,6 +155,7 @@ class Partitions {
 
   List list_;
   HashIndex index_;
+  std::unordered_map<uint64_t, Garbage> garbage_;
   size_t record_bytes_ = 0;
   bool is_new_ = true;  // the next snapshot is a full one, so edits are not logged
   std::string edits_;   // the log of changes since the last snapshot

@@ -66,9 +66,11 @@ RoundOperator::Changes RoundOperator::changes_in(std::string_view records) {
   return changes;
 }
 
-Status RoundOperator::apply(const Changes& changes, uint64_t hash, Partitions& kept) {
+Status RoundOperator::apply(const Changes& changes, uint64_t hash, Partitions& kept, bool is_lazy) {
   kept.append(hash, changes.added, now());
-  return kept.remove(hash, changes.removed, now())
+  const bool has_all = is_lazy ? kept.remove_lazily(hash, changes.removed, now())
+                               : kept.remove(hash, changes.removed, now());
+  return has_all
              ? Status::success()
              : Status(Code::kInvalidArgument,
                       "cannot find the row to update: a function or a fixed table of this query "

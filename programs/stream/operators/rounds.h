@@ -85,7 +85,8 @@ class RoundOperator : public Operator {
   void wait(size_t input, uint64_t hash, std::string_view head, std::string_view row);
   // Splits buffered rows into insertions and retractions by their first byte ("+" or "-").
   [[nodiscard]] static Changes changes_in(std::string_view records);
-  [[nodiscard]] Status apply(const Changes& changes, uint64_t hash, Partitions& kept);
+  [[nodiscard]] Status apply(const Changes& changes, uint64_t hash, Partitions& kept,
+                             bool is_lazy = false);
   // Returns the key hashes in kept_[kept] that have not changed for `ttl` of event time. Finding
   // them takes a full scan, so that is done only a few times per TTL; other calls return nothing.
   [[nodiscard]] std::vector<uint64_t> expired(size_t kept, Time ttl);

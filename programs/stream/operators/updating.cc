@@ -24,6 +24,8 @@ constexpr SavedState::Key kFreshGroups = {2, 0};
 // A round is forced once this many groups have new rows, so that their hash table does not grow
 // much larger than the CPU caches.
 constexpr size_t kFreshGroupsMax = 262'144;
+// A smaller group is recomputed, which is faster than the two queries that adjust its sums.
+constexpr size_t kAdjustedBytesMin = 65'536;
 
 void add_marked(char mark, std::string_view bytes, std::string& records) {
   Writer(records).varint(1 + bytes.size());
@@ -247,21 +249,29 @@ Status PartitionsOperator::round() {
   // input. Its only partition (hash 0) is therefore always computed in the first round.
   std::vector<uint64_t> hashes(is_first_ && node_.is_one_group && node_.is_updating ? 1 : 0, 0);
   std::vector<Partitions::List> waiting;
+  std::map<uint64_t, Changes> large;
   Rows further;
   for (size_t input = 0; input < waiting_.size(); ++input) {
     for (const auto& [hash, rows] : waiting.emplace_back(waiting_[input].drain())) {
-      hashes.push_back(hash);
       if (node_.keeps_result_only) {
+        hashes.push_back(hash);
         list_marked('+', rows.records, further);
         continue;
       }
-      RETURN_IF_ERROR(apply(changes_in(rows.records), hash, kept_[input]));
+      Changes changes = changes_in(rows.records);
+      if (should_adjust(hash, changes)) {
+        large[hash] = std::move(changes);
+        continue;
+      }
+      hashes.push_back(hash);
+      RETURN_IF_ERROR(apply(changes, hash, kept_[input]));
       for (size_t other = 0; other < waiting_.size(); ++other) {
         // Refresh the key's time in every input, so that its rows expire together.
         kept_[other].append(hash, {}, now());
       }
     }
   }
+  RETURN_IF_ERROR(adjust(large, hashes));
   RETURN_IF_ERROR(compute(hashes, further));
   hashes.clear();
   Difference gone;
@@ -296,19 +306,72 @@ Status PartitionsOperator::compute(const std::vector<uint64_t>& hashes, const Ro
     each_record(kept_.back().find(hash), [&](std::string_view row) { difference.add(row, -1); });
   }
   inputs[0].insert(inputs[0].end(), further.begin(), further.end());
-  RETURN_IF_ERROR(run(inputs, [&](Batch& rows) {
-    const std::vector<uint64_t> keys = node_.result_key
-                                           ? kernel::numbers_in(rows, *node_.result_key)
-                                           : std::vector<uint64_t>(rows.rows());
-    return node_.result.encode(rows, [&](size_t row, std::string_view bytes) {
-      Writer(results[keys[row]]).bytes(bytes);
-      difference.add(bytes, 1);
-    });
+  RETURN_IF_ERROR(each_result(inputs, [&](uint64_t hash, std::string_view row) {
+    Writer(results[hash]).bytes(row);
+    difference.add(row, 1);
   }));
   for (const auto& [hash, records] : results) {
     kept_.back().replace(hash, records, now());
   }
   return give(difference);
+}
+
+Status PartitionsOperator::each_result(const std::vector<Rows>& inputs, const EachResult& visit) {
+  return run(inputs, [&](Batch& rows) {
+    const std::vector<uint64_t> keys = node_.result_key
+                                           ? kernel::numbers_in(rows, *node_.result_key)
+                                           : std::vector<uint64_t>(rows.rows());
+    return node_.result.encode(
+        rows, [&](size_t row, std::string_view bytes) { visit(keys[row], bytes); });
+  });
+}
+
+// A group is recomputed once a third of its stored rows are garbage. That frees them, and it means
+// that an adjusted group is never empty. The first round may recompute a group in any case.
+bool PartitionsOperator::should_adjust(uint64_t hash, const Changes& changes) const {
+  if (node_.sums.empty() || is_first_) {
+    return false;
+  }
+  const size_t bytes = kept_[0].find(hash).size();
+  return bytes >= kAdjustedBytesMin &&
+         kept_[0].garbage_bytes(hash) + changes.removed.size() < bytes / 3;
+}
+
+Status PartitionsOperator::adjust(const std::map<uint64_t, Changes>& groups,
+                                  std::vector<uint64_t>& stale) {
+  Difference input;
+  for (const auto& [hash, changes] : groups) {
+    each_record(changes.added, [&](std::string_view row) { input.add(row, 1); });
+    each_record(changes.removed, [&](std::string_view row) { input.add(row, -1); });
+  }
+  std::unordered_map<uint64_t, Changes> results;
+  for (const bool are_removed : {false, true}) {
+    if (const Rows rows = input.rows(are_removed); !rows.empty()) {
+      RETURN_IF_ERROR(each_result({rows}, [&](uint64_t hash, std::string_view row) {
+        Writer(are_removed ? results[hash].removed : results[hash].added).bytes(row);
+      }));
+    }
+  }
+  Difference output;
+  for (const auto& [hash, changes] : groups) {
+    kernel::SumChange change;
+    list_records(kept_.back().find(hash), change.before);
+    list_records(results[hash].added, change.added);
+    list_records(results[hash].removed, change.removed);
+    const auto row = kernel::adjust_sums(node_.result, node_.sums, change);
+    RETURN_IF_ERROR(row);
+    RETURN_IF_ERROR(apply(changes, hash, kept_[0], !row->empty()));
+    if (row->empty()) {
+      stale.push_back(hash);
+      continue;
+    }
+    output.add(change.before.front(), -1);
+    output.add(*row, 1);
+    std::string record;
+    Writer(record).bytes(*row);
+    kept_.back().replace(hash, record, now());
+  }
+  return groups.empty() ? Status::success() : give(output);
 }
 
 Status PartitionsOperator::show(size_t input, const ShowRows& visit) {

@@ -3,6 +3,7 @@
 // operators need no TTL of their own, and the result is always consistent with some input.
 #pragma once
 
+#include <map>
 #include <vector>
 
 #include "programs/stream/operators/rounds.h"
@@ -60,6 +61,14 @@ class PartitionsOperator final : public RoundOperator {
   [[nodiscard]] Status round() override;
   // Recomputes these partitions from their stored rows plus `further`, and emits the changes.
   [[nodiscard]] Status compute(const std::vector<uint64_t>& hashes, const Rows& further);
+  [[nodiscard]] bool should_adjust(uint64_t hash, const Changes& changes) const;
+  // Applies the changes of large groups, and updates their sums without reading their other rows.
+  // If that is impossible for a group, its hash is appended to `stale`.
+  [[nodiscard]] Status adjust(const std::map<uint64_t, Changes>& groups,
+                              std::vector<uint64_t>& stale);
+  // Runs the query, and calls `visit` with each encoded row of its result and the hash of its key.
+  using EachResult = std::function<void(uint64_t hash, std::string_view row)>;
+  [[nodiscard]] Status each_result(const std::vector<Rows>& inputs, const EachResult& visit);
 };
 
 // UpdatingJoinOperator joins the rows of each changed key before and after the changes, and emits
