@@ -66,6 +66,10 @@ TEST_F(JobErrors, people_who_know_another_dialect_get_a_hint) {
        "FROM tumble("},
       {"SELECT count(*) FROM tumble(TABLE t, DESCRIPTOR(a), INTERVAL '1' HOUR)", "FROM tumble("},
       {"SELECT count(*) FROM t GROUP BY a EMIT CHANGES", "Leave EMIT out"},
+      {"WITH c AS CHANGELOG FROM t SELECT * FROM c", "a sink without a key"},
+      {"SELECT * FROM a UNION ALL CORRESPONDING SELECT * FROM b", "the common columns"},
+      {"SELECT min(a) OVER (ORDER BY a SESSION WITH GAP '1 hour') FROM t", "FROM session("},
+      {"CREATE TABLE t (a TIMESTAMP AS proctime())", "AS (_arrival)"},
       {"create stream t (a BIGINT) with (kafka_topic = 't')", "CREATE TABLE"},
       {"CREATE SOURCE t FROM KAFKA CONNECTION k (TOPIC 't')", "CREATE TABLE"}};
   for (const auto& [statement, hint] : rows) {

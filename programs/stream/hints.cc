@@ -22,6 +22,13 @@ constexpr Hint kHints[] = {
     {"TABLE", "(TABLE ", kWindow},
     {"NOT", "ENFORCED", "Leave NOT ENFORCED out"},
     {"EMIT", "", "Leave EMIT out: a window gives its rows when it closes"},
+    {"CHANGELOG", "",
+     "AS CHANGELOG is not supported. Write the result to a sink without a key, which receives its "
+     "changes, and read them in another job"},
+    {"CORRESPONDING", "",
+     "CORRESPONDING is not supported. Select the common columns on both sides"},
+    {"SESSION", "GAP", "A session cannot be a frame. Write FROM session(table, time, gap, key)"},
+    {"PROCTIME", "", "For the time at which a row arrives, declare a column AS (_arrival)"},
     {"STREAM", "CREATE", kSource},
     {"SOURCE", "CREATE", kSource},
     {"SINK", "CREATE", kSource}};
