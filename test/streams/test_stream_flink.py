@@ -22,6 +22,7 @@ import redis
 import kafka_broker
 from cluster import STEADY, Cluster
 from random_queries import Events, RandomQuery
+from test_stream import rows as rows_of, run
 from test_stream_cluster import ENGINE, Workers, pytestmark, quorate, status, wait_until
 from test_stream_jobs import submit
 
@@ -95,7 +96,8 @@ class Site:
 
     def send(self, topic, rows):
         for number, row in enumerate(rows):
-            self.producer.send(topic, json.dumps(row).encode(), partition=number % 2)
+            text = row if isinstance(row, str) else json.dumps(row)
+            self.producer.send(topic, text.encode(), partition=number % 2)
         self.producer.flush()
 
     def rows(self, topic):
@@ -327,6 +329,63 @@ def test_change_events_replace_rows_by_their_key(site):
     site.wait("changes", lambda: site.rows("current") == expected, within=60)
     site.cancel("changes")
     assert site.rows("current") == expected
+
+
+@pytest.mark.soak
+def test_an_idle_partition_does_not_keep_windows_open(site):
+    script = ""
+    for name, idle in [("brief", 1), ("patient", 3600)]:
+        site.broker.create(name, 2)
+        site.broker.create(f"{name}_out")
+        for second in (11, 12, 25):
+            site.send(name, [{"t": second}])  # the second partition stays empty
+        script += f"""
+          CREATE TABLE {name} (t TIMESTAMP)
+            WITH ({site.topic}, timestamps = 's', watermark = 't', idle = {idle});
+          CREATE MATERIALIZED VIEW {name}_out WITH ({site.topic}) AS SELECT count(*) AS n
+            FROM tumble({name}, t, INTERVAL 10 SECOND) GROUP BY window_end;"""
+    job = site.submit("idle", script)
+    site.wait("idle", lambda: site.rows("brief_out"), within=60)
+    site.checkpoints("idle", job, 3)
+    site.cancel("idle")
+    assert (site.rows("brief_out"), site.rows("patient_out")) == ({(2,): 1}, {})
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("seconds, total", [(1, 2), (3600, 3)])
+def test_a_total_starts_again_after_its_ttl(site, seconds, total):
+    name = f"ttl{seconds}"
+    site.broker.create(name)
+    site.broker.create(f"{name}_out")
+    site.submit(name, f"""
+      CREATE TABLE {name} ({COLUMNS})
+        WITH ({site.topic}, timestamps = 's', watermark = 't', state_ttl = '{seconds} seconds');
+      CREATE MATERIALIZED VIEW {name}_out WITH ({site.topic}, key = 'k')
+        AS SELECT k, sum(n) AS total FROM {name} GROUP BY k;""")
+    site.send(name, [{"k": "a", "n": 1, "t": 1}])
+    first = site.wait(name, lambda: site.rows(f"{name}_out"))
+    time.sleep(2)
+    site.send(name, [{"k": "a", "n": 2, "t": 3}])
+    site.wait(name, lambda: site.rows(f"{name}_out") != first)
+    site.cancel(name)
+    assert [first, site.rows(f"{name}_out")] == [{"a": ("a", 1)}, {"a": ("a", total)}]
+
+
+@pytest.mark.soak
+def test_json_in_a_column_of_text_is_printed_as_by_the_engine(site):
+    chance = random.Random(1)
+    floats = [10 ** chance.uniform(-3, 7) for _ in range(2000)] + [2.0 ** n for n in range(-9, 23)]
+    values = ['{"a": 1.50, "b": 1e3, "c": 0.1234567890123456789012, "d": [-0, -0.0, 1e-400]}',
+              '[{"a": null, "A": {"a": {}}}, {"a": 123456789012345678901234567890}]',
+              r'{"a:\"": "\u00e9\u001f\u007f\/\ud83d\ude00\u003a\\"}', json.dumps(floats),
+              json.dumps('{"a": 1, "a": 2}' * 5000)]
+    path = site.directory / "texts.json"
+    path.write_text("".join(f'{{"k": {value}}}\n' for value in values))
+    source = f"CREATE TABLE e (k VARCHAR) WITH (connector = 'file', path = '{path}');"
+    site.broker.create("texts")
+    site.submit("texts", source + f"CREATE MATERIALIZED VIEW texts WITH ({site.topic}) AS FROM e;")
+    assert site.wait("texts", lambda: status(site.cluster, "texts")["state"] == "finished")
+    assert site.rows("texts") == dict.fromkeys(rows_of(run(site.directory, source + "FROM e")), 1)
 
 
 def error_of(site, options, row, value, failures_max=0):
