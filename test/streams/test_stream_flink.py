@@ -438,6 +438,14 @@ def test_a_value_that_flink_would_get_wrong_fails_the_job(site, row, value, said
     assert said in error_of(site, "timestamps = 's', watermark = 't'", {"t": 1, **row}, value)
 
 
+@pytest.mark.soak
+@pytest.mark.parametrize("line, said", [('{"k": "a", "k": "b", "n": 1}', "has a duplicate key"),
+                                        ('{"k": {"a": 1, "a": 2}, "n": 1}', "has a duplicate key"),
+                                        ('{"k": [1e400], "n": 1}', "may have been reformatted")])
+def test_json_that_flink_would_misread_fails_the_job(site, line, said):
+    assert said in error_of(site, "format = 'json'", line, "k, n")
+
+
 def main(first, jobs):
     refusals = []
     with tempfile.TemporaryDirectory() as directory, contextlib.ExitStack() as stack:

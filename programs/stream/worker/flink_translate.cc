@@ -201,10 +201,11 @@ std::string parsed_field(const kernel::Table& table, const kernel::Column& colum
             kernel::flink_error("the value does not fit " + type, field, type) + " ELSE " + value +
             " END";
   } else if (type == "STRING") {
-    // Flink prints a JSON object or array again, and writes its number 0.0001 as 1.0E-4.
+    // Flink prints a JSON object or array again, and writes its number 0.0001 as 1.0E-4,
+    // and 1e400 as "Infinity".
     value =
         "CASE WHEN REGEXP(" + field +
-        R"(, '(?s)^(?=[\[{]).*[\[:,]-?[0-9][.][0-9]+E-?[0-9]+[\]},]') THEN )" +
+        R"(, '(?s)^(?=[\[{]).*[\[:,](-?[0-9][.][0-9]+E-?[0-9]+|"-?Infinity")[\]},]') THEN )" +
         kernel::flink_error("a number in this JSON text may have been reformatted", field, type) +
         " ELSE " + field + " END";
   }
@@ -344,9 +345,40 @@ Result<std::vector<kernel::Column>> needed_columns(const kernel::Table& table,
   return columns;
 }
 
+// Returns the options that select the messages of a source.
+Result<Properties> reader_of(const kernel::Table& table, const std::string& job) {
+  auto options = connector_of(table, job);
+  if (options.ok() && is_in_kafka(table)) {
+    options->insert(
+        {{"scan.startup.mode",
+          option(table, "start") == "latest" ? "latest-offset" : "earliest-offset"},
+         {"scan.bounded.mode", option(table, "stop") == "latest" ? "latest-offset" : "unbounded"},
+         {"properties.auto.offset.reset", "none"},
+         {"properties.isolation.level", "read_committed"}});
+  }
+  return options;
+}
+
+// If an object repeats a key, Flink's JSON format drops one value, and may read another field as
+// NULL. Only the raw message shows that, so this adds a second source to `statements`. It returns
+// an INSERT that fails if parsing a message reduces the number of colons outside of strings.
+std::string add_duplicate_check(const std::string& table, Properties options,
+                                std::vector<std::string>& statements) {
+  options["format"] = "raw";
+  statements.push_back(create_table(table + "$raw", ", line STRING", options));
+  statements.push_back(create_table(table + "$checked", ", n INT", {{"connector", "blackhole"}}));
+  const auto count_keys = [](const std::string& json) {
+    return "CHAR_LENGTH(REGEXP_REPLACE(" + json + R"(, '"(?:[^"\\]++|\\.)*+"|[^":]++', '')))";
+  };
+  return "INSERT INTO " + flink_name(table + "$checked") + " SELECT " +
+         kernel::flink_error("a JSON object has a duplicate key", "SUBSTR(line, 1, 200)", "INT") +
+         " FROM " + flink_name(table + "$raw") + " WHERE " + count_keys("line") + " > " +
+         count_keys("JSON_QUERY(line, 'lax $')") + ";\n";
+}
+
 Result<std::vector<std::string>> source_of(const kernel::Table& table, const std::string& job,
                                            const std::string& queries, bool has_session) {
-  auto options = connector_of(table, job);
+  auto options = reader_of(table, job);
   RETURN_IF_ERROR(options);
   // Flink cannot tell a missing field from one whose name differs in case, which is not NULL.
   options->insert({{"format", "json"}, {"json.fail-on-missing-field", "true"}});
@@ -356,18 +388,10 @@ Result<std::vector<std::string>> source_of(const kernel::Table& table, const std
   const auto watermark =
       has_time ? watermark_of(table, has_session) : Result<std::string>(std::string());
   RETURN_IF_ERROR(watermark);
-  if (is_in_kafka(table)) {
+  if (is_in_kafka(table) && has_time) {
     const std::string idle = option(table, "idle");
-    options->insert(
-        {{"scan.startup.mode",
-          option(table, "start") == "latest" ? "latest-offset" : "earliest-offset"},
-         {"scan.bounded.mode", option(table, "stop") == "latest" ? "latest-offset" : "unbounded"},
-         {"properties.auto.offset.reset", "none"},
-         {"properties.isolation.level", "read_committed"}});
-    if (has_time) {
-      (*options)["scan.watermark.idle-timeout"] =
-          idle == "0" ? "1 ms" : (idle.empty() ? "5" : idle) + " s";
-    }
+    (*options)["scan.watermark.idle-timeout"] =
+        idle == "0" ? "1 ms" : (idle.empty() ? "5" : idle) + " s";
   }
   if (table.is_changing) {
     return changing_source(table, *columns, *options);
@@ -487,6 +511,9 @@ class Translation {
       const auto source = source_of(*tables_.at(name), job_, inserts_, all_.has_session);
       RETURN_IF_ERROR(source);
       statements_.insert(statements_.end(), source->begin(), source->end());
+      const auto options = reader_of(*tables_.at(name), job_);
+      RETURN_IF_ERROR(options);
+      inserts_ += add_duplicate_check(name, *options, statements_);
     }
     RETURN_IF_ERROR(add_state_ttl());
     statements_.push_back(setting("table.exec.sink.require-on-conflict", "false"));
