@@ -108,6 +108,9 @@ const itemsOf = (list: string): string[] => list.match(/(?:[^,(]|\((?:[^()]|\([^
 
 /** "group by page, window_end, count_star()" -> group by page | by window, count(*) */
 function wordsOf(operator: string): [name: string, text: string] {
+  // A step in Python has the form "map price (shop.py:12)". Its place needs a line of its own.
+  const python = /^(\w+(?: \S+)?) \(([^()]+\.py:\d+)\)$/.exec(operator)
+  if (python) return [python[1]!, python[2]!]
   const [, verb = operator, rest = ''] = /^(where|group by|join)\b(?: (?:INNER|SEMI|ANTI)\b)?\s*(.*)$/s.exec(operator) ?? []
   const bareRest = rest.replace(/^\(([^()]*)\)$/, '$1')
   if (verb !== 'group by') return [verb, bareRest]

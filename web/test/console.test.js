@@ -622,6 +622,17 @@ test('streams: a job that failed says why, and one that runs shows its bottlenec
   await fact('Unread rows').getByText('–').waitFor()
 })
 
+test('streams: a step in Python shows its function, file and line', async () => {
+  const worker = '/v1/stream-workers/host-2'
+  await node.ask('/v1/jobs/shop/submit', { json: { script: 'SELECT 1;' } })
+  const { jobs } = await node.ask(`${worker}/take`, { json: { lease: '5m' } })
+  const steps = ['orders', 'map add_discount (shop_orders.py:12)', 'totals'].map((name, i) => ({ name, rows_per_second: 5, busy: [1], inputs: i ? [i - 1] : [] }))
+  await node.ask(`${worker}/complete`, { json: { job: 'shop', token: jobs[0].token, number: 1, state: 'x', steps } })
+  await open('/ui/streams/shop')
+  assert.equal(await page.locator('.flow .query .name').textContent(), 'map add_discount')
+  assert.equal(await page.locator('.flow .query .what').textContent(), 'shop_orders.py:12')
+})
+
 test('streams: of a long script, whole statements are shown', async () => {
   const table = (name) => `CREATE TABLE ${name} (\n  page VARCHAR,\n  title VARCHAR\n)\n  WITH (connector = 'kafka', brokers = 'x');\n`
   await node.ask('/v1/jobs/long/submit', { json: { script: `${['a', 'b', 'c'].map(table).join('')}\nINSERT INTO c\nSELECT * FROM a;` } })
