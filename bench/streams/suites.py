@@ -5,7 +5,9 @@
 Each case is converted by the rules below, which change only connectors and dialect, and is compared
 with the rows that its own project expects. A function that has another name or other
 arguments counts as refused unless a rule or a macro maps it. The rules were written for the cases
-of the seeds 1, 2, 7 and 23 and of one more sample. Another seed shows how unknown queries fare.
+of the seeds 1, 2, 7, 23, 41 to 43 and of one more sample. Another seed shows how unknown queries
+fare. A case with other rows runs again as a batch query over ordinary tables of DuckDB. It counts
+as "different" if that gives our rows, and otherwise as "wrong".
 Both projects have their own licences: clone them elsewhere.
 """
 import argparse
@@ -39,7 +41,17 @@ Case = collections.namedtuple("Case", "name make is_right")
 # The reasons why cases have other rows, by the start of their names.
 EMPTY_GROUP = "ksqlDB keeps a group without rows, with the count 0"
 ONE_WINDOW = "the test expects only one of three windows, and the end of our input closes all"
+OPEN_WINDOW = "the end of our input closes all windows"
 DIFFERENCES = {
+    "cast.json: array<bigint> to array<int>": "in ksqlDB, a cast to a smaller integer wraps around",
+    "group-by.json: fields (table->table)": EMPTY_GROUP,
+    "suppress.json: should suppress after a filter": ONE_WINDOW,
+    "suppress.json: should emit at window end": OPEN_WINDOW,
+    "suppress.json: should emit final result immediately": OPEN_WINDOW,
+    "initcap.json: do initcap - PROTOBUF": "Protobuf writes NULL as an empty string",
+    "joins.json: matching session-windowed": "ksqlDB also joins by the window of a message's key",
+    "string.json: LCASE, UCASE, TRIM": "in ksqlDB, TRIM also removes tabs",
+    "group-by.json: field with field used in function in projection (table": EMPTY_GROUP,
     "eowc/eowc_over_window.slt": "RisingWave still waits for following rows, but our input ends",
     "transform-array.json: apply transform": "in ksqlDB, NULL + 5 makes the whole list NULL",
     "multi-col-keys.json: select * from stream - with key": "the key is only in a schema registry",
@@ -53,8 +65,7 @@ DIFFERENCES = {
     "topk-group-by.json: topk double struct protobuf": "Protobuf writes NULL as an empty string",
     "suppress.json: should include out of order": ONE_WINDOW,
     "suppress.json: should support final results for tumbling windows": ONE_WINDOW,
-    "suppress.json: should support final results for session windows":
-        "the end of our input closes all windows",
+    "suppress.json: should support final results for session windows": OPEN_WINDOW,
     "count.json: count table": EMPTY_GROUP,
     "collect-set.json: collect_set maps": "in DuckDB, maps with another order of keys differ",
     "count.json: should count back to zero": EMPTY_GROUP,
@@ -73,11 +84,33 @@ def run(directory, script):
                           capture_output=True, text=True, timeout=120, check=False)
     assert done.returncode in (0, 1), f"the engine has crashed: {script}"
     if done.returncode:
-        raise Refused(done.stderr.strip().split("\n")[0])
+        lines = [line for line in done.stderr.strip().split("\n") if ": warning: " not in line]
+        has_hint = "syntax error" in lines[0] and not lines[-1].endswith("^")
+        raise Refused(lines[0] + f". {lines[-1]}" * has_hint)
     rows = []
     for row in map(json.loads, done.stdout.splitlines()):
         (rows.remove if row.pop("_deleted", False) else rows.append)(row)
     return rows
+
+
+def run_as_batch(directory, script):
+    """Replaces each source by an ordinary table with its final rows, and runs the script."""
+    def load(table):
+        name, columns, options = table.groups()
+        names = [re.match(r'"[^"]*"|\S+', one)[0].strip('"') for one in split(columns)
+                 if not one.upper().startswith("PRIMARY KEY")]
+        key = re.search(r"PRIMARY KEY \((.*?)\)|(\w+) \w+ PRIMARY KEY", columns.upper())
+        key = split((key[1] or key[2]).replace('"', "")) if "upsert" in options else []
+        rows, path = {}, directory / re.search("path = '(.*?)'", options)[1]
+        for number, line in enumerate(path.read_text().splitlines()):
+            row = {field.upper(): value for field, value in json.loads(line).items()}
+            rows[str([row.get(one) for one in key] or number)] = row
+        write_lines(directory / f"{name}.json", [{one: row.get(one.upper()) for one in names}
+                                                 for row in rows.values()
+                                                 if not row.get("_DELETED")])
+        return f"CREATE TABLE {name} ({columns}); COPY {name} FROM '{name}.json';"
+    source = rf"CREATE TABLE {NAME} \(({NESTED})\) WITH \((connector.*)\);"
+    return run(directory, re.sub(source, load, script))
 
 
 def rewritten(text, rules):
@@ -362,7 +395,10 @@ KSQL_MACROS = {
     "url_decode_param": "(s) AS url_decode(replace(s, '+', ' '))",
     **{f"url_extract_{part}": f"(s) AS nullif(regexp_extract(s, '{KSQL_URL}', {group}), '')"
        for group, part in enumerate(["protocol", "host", "port", "path", "query", "fragment"], 1)},
-    "to_json_string": "(x) AS coalesce(to_json(x)::VARCHAR, 'null')"}
+    "to_json_string": "(x TIMESTAMP) AS "
+                      "coalesce(to_json(strftime(x, '%Y-%m-%dT%H:%M:%S.%g'))::VARCHAR, 'null'), "
+                      "(x DATE) AS coalesce(to_json(x)::VARCHAR, 'null'), "
+                      "(x) AS coalesce(to_json(x)::VARCHAR, 'null')"}
 
 
 def ksql_millis(found):
@@ -479,9 +515,12 @@ def ksql_source(directory, test, declaration):
         moment = EPOCH + datetime.timedelta(milliseconds=millis, microseconds=number)
         rows.append({**row, "_number": number, "_time": str(moment), "_deleted": value is None})
     write_lines(directory / name, rows)
-    columns = [re.sub(r"\b(PRIMARY )?KEY$", "", one, flags=FLAGS) for one in values + keys]
+    # The star of a join lists the key of each side first.
+    columns = keys + values if " JOIN " in str(test["statements"]).upper() else values + keys
+    columns = [re.sub(r"\b(PRIMARY )?KEY$", "", one, flags=FLAGS) for one in columns]
     columns += ["_number BIGINT", "_time TIMESTAMP", *(f"window_{one} TIMESTAMP" for one in bounds)]
-    columns += [f"PRIMARY KEY ({', '.join(one.split()[0] for one in keys)})"] * is_table
+    if is_table and keys:
+        columns.append(f"PRIMARY KEY ({', '.join(one.split()[0] for one in keys)})")
     return (
         f"CREATE TABLE {name} ({', '.join(columns)}) WITH (connector = 'file', path = '{name}', "
         f"watermark = '_time - INTERVAL {grace[1] if grace else '1 DAY'}'" +
@@ -501,8 +540,11 @@ def ksql_join_columns(items, rest):
     if " RIGHT " in rest.upper():  # the key of a padded row is not NULL
         first = next((one for one in items if one in map(str.strip, operands)), None)
         items = [f'{key} AS "{one}"' if one == first else one for one in items]
+        if items == ["*"] and (left := re.fullmatch(rf"{sides[0]}\.(\w+)", operands[0].strip())):
+            items = [f'{key} AS "{left[0]}"', f"{sides[0]}.* EXCLUDE ({left[1]})",
+                     *(f"{side}.*" for side in sides[1:])]
     return [rewritten(item, [(r"^\*$", ", ".join(f"{side}.*" for side in sides)),
-                             (r"(\w+)\.\*", r'COLUMNS(\1.*) AS "\1.\\0"'),
+                             (r"(\w+)\.\*( EXCLUDE \(\w+\))?", r'COLUMNS(\g<0>) AS "\1.\\0"'),
                              (r"^\w+\.\w+$", r'\g<0> AS "\g<0>"'), (r"^ROWKEY(_\d)?\b", key)])
             for item in items]
 
@@ -513,14 +555,17 @@ def ksql_clauses(text):
         r"SELECT (.*?)(?<!DISTINCT)( FROM .*?)(?: PARTITION BY (.*))?", text, FLAGS).groups()
     items = [re.sub(r"^(\(?[\w.]+ ?(?:[<>!=]+|(?:NOT )?BETWEEN \S+ AND) ?[^\s,]+)( AS \w+)?$",
                     r"coalesce(\1, false)\2", item, flags=FLAGS) for item in split(items)]
-    items += [one for one in split(key or "") if "*" in items and not re.fullmatch(r'[\w"]+', one)
-              and " JOIN " not in rest.upper()]
+    items += [one for one in split(key or "") if "*" in items
+              and not re.fullmatch(r'\w+|"[^"]*"', one) and " JOIN " not in rest.upper()]
     items = ksql_join_columns(items, rest) if " JOIN " in rest.upper() else items
     items += ["window_start"] * ("window_start, window_end," in rest)
     if group := re.fullmatch(r"(.*?)(?: WHERE (.*))?( GROUP BY (.*?)(?: HAVING .*)?)", rest, FLAGS):
+        keys = split(group[4])  # the fields of a message's key are in this order
+        ordered = iter(sorted((one for one in items if one in keys), key=keys.index))
+        items = [next(ordered) if one in keys else one for one in items]
         start = " AND window_start >= '1970-01-01'" * (" hop(" in rest)
         rest = f"{group[1]} WHERE ({group[2] or 'true'}){start}" + "".join(
-            f" AND ({one}) IS NOT NULL" for one in split(group[4])) + group[3]
+            f" AND ({one}) IS NOT NULL" for one in keys) + group[3]
     return f"SELECT {', '.join(items)}{rest}"
 
 
@@ -677,15 +722,19 @@ def verdict_of(case, keep):
     with tempfile.TemporaryDirectory() as made:
         directory = pathlib.Path(made)
         try:
-            found = run(directory, case.make(directory))
+            script = case.make(directory)
+            found = run(directory, script)
         except Refused as refusal:
             return "refused", str(refusal)
-        script = (directory / "job.sql").read_text() * keep
         if case.is_right(found):
             return "right", ""
         reason = next((why for name, why in DIFFERENCES.items() if case.name.startswith(name)),
                       f"not explained: {found}")
-        return "different", f"{reason}\n{script}".strip()
+        try:
+            is_same = sorted(map(str, run_as_batch(directory, script))) == sorted(map(str, found))
+        except Refused as refusal:
+            return "unchecked", f"{reason}; the batch query has failed: {refusal}"
+        return "different" if is_same else "wrong", f"{reason}\n{script * keep}".strip()
 
 
 def main():
