@@ -84,6 +84,8 @@ struct Node {
   // If set, the query needs only those result rows of this aggregation in which this column has its
   // maximum within the window. The other rows may be dropped.
   std::optional<size_t> greatest;
+  // True for a join of two streams that has neither an equality nor a time bound.
+  bool compares_all_pairs = false;
   // For a join: a left row is joined only once the watermark is `delay` past its event time.
   bool left_waits = false;
   bool is_interval = false;  // an interval join, which drops late rows
@@ -125,6 +127,8 @@ struct Node {
   // kPartitions: store only the result and not the input. That is enough if a row that has dropped
   // out of the result can never return, as in a top-n over append-only input.
   bool keeps_result_only = false;
+  // kPartitions: the result columns of the aggregates, if adjust_sums() can update all of them.
+  std::vector<size_t> sums;
   // kUpdatingJoin: for each side, whether its changed rows can be joined on their own, without the
   // other rows of their key (see Planner::is_linear()).
   std::array<bool, 2> is_linear = {};

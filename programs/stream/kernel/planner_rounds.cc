@@ -50,6 +50,25 @@ std::optional<size_t> key_column(const duckdb::JoinCondition& condition, duckdb:
   return std::nullopt;
 }
 
+// Returns true if the clause has a bounded number of rows, as a scalar subquery does.
+bool has_few_rows(const duckdb::LogicalOperator& clause) {
+  using enum duckdb::LogicalOperatorType;
+  switch (clause.type) {
+    case LOGICAL_PROJECTION:
+    case LOGICAL_FILTER: return has_few_rows(*clause.children[0]);
+    case LOGICAL_AGGREGATE_AND_GROUP_BY:
+      return clause.Cast<duckdb::LogicalAggregate>().groups.empty();
+    default: return clause.type == LOGICAL_LIMIT;
+  }
+}
+
+bool compares_all_pairs(const duckdb::LogicalOperator& join) {
+  const bool has_equality =
+      join.type == duckdb::LogicalOperatorType::LOGICAL_COMPARISON_JOIN &&
+      std::ranges::any_of(join.Cast<duckdb::LogicalComparisonJoin>().conditions, is_equality);
+  return !has_equality && !has_few_rows(*join.children[0]) && !has_few_rows(*join.children[1]);
+}
+
 std::string partition_of(const std::set<size_t>& keys) {
   std::string text;
   for (const size_t column : keys) {
@@ -154,6 +173,7 @@ std::optional<Planner::Flow> Planner::join(duckdb::LogicalOperator& clause) {
   }
   Node node = join_node(draft_of(clause), names_of(clause), text_of_join(clause));
   node.windows = {event_time_in(*inputs[0]), event_time_in(*inputs[1])};
+  node.compares_all_pairs = compares_all_pairs(clause);
   Flow flow{nodes_.size(), clause.GetColumnBindings(), clause.types};
   nodes_.push_back(std::move(node));
   forget_times(flow);
@@ -666,6 +686,34 @@ ExpressionList common_groups(const duckdb::LogicalAggregate& clause) {
   return keys;
 }
 
+// Returns the columns of the aggregates if all of them are counts or exact sums. Keys must not have
+// equal values that look different, such as 0.0 and -0.0, because an adjusted group keeps its key.
+std::vector<size_t> adjustable_sums(const duckdb::LogicalAggregate& clause) {
+  const auto is_plain = [](const auto& key) {
+    const duckdb::PhysicalType type = key->GetReturnType().InternalType();
+    return duckdb::TypeIsIntegral(type) || type == duckdb::PhysicalType::BOOL ||
+           type == duckdb::PhysicalType::VARCHAR;
+  };
+  if (clause.grouping_sets.size() > 1 || !clause.grouping_functions.empty() ||
+      is_volatile(clause) || !std::ranges::all_of(clause.groups, is_plain)) {
+    return {};
+  }
+  std::vector<size_t> columns;
+  for (const auto& expression : clause.expressions) {
+    const auto& call = expression->Cast<duckdb::BoundAggregateExpression>();
+    const auto& name = call.Function().GetName();
+    const duckdb::LogicalType& type = call.GetReturnType();
+    const bool is_count =
+        (name == "count" || name == "count_star") && type == duckdb::LogicalType::BIGINT;
+    const bool is_sum = name == "sum" && type.InternalType() == duckdb::PhysicalType::INT128;
+    if (call.IsDistinct() || type.HasAlias() || !(is_count || is_sum)) {
+      return {};
+    }
+    columns.push_back(clause.groups.size() + columns.size());
+  }
+  return columns;
+}
+
 // Returns the upper bound that the condition imposes on the column, if any.
 std::optional<int64_t> bound_in(const duckdb::Expression& condition,
                                 const duckdb::ColumnBinding& column) {
@@ -979,6 +1027,9 @@ Planner::Flow Planner::partitions(duckdb::LogicalOperator& clause, const Express
   node.is_updating =
       !(only_grows && is_distinct) || clause.Cast<duckdb::LogicalDistinct>().order_by;
   node.is_one_group = keys.empty();
+  if (!only_grows && clause.type == ClauseType::LOGICAL_AGGREGATE_AND_GROUP_BY) {
+    node.sums = adjustable_sums(clause.Cast<duckdb::LogicalAggregate>());
+  }
   for (duckdb::LogicalOperator* const input : inputs) {
     add_keyed_input(*input, input == inputs[0] ? copy_of(keys) : keys_of_set(clause, *input), node);
   }
@@ -1164,6 +1215,8 @@ Planner::Flow Planner::updating_join(duckdb::LogicalOperator& clause) {
   const auto keys = keys_of_join(clause);
   Node node;
   node.kind = Node::Kind::kUpdatingJoin;
+  node.compares_all_pairs = compares_all_pairs(clause) && !is_fixed(*clause.children[0]) &&
+                            !is_fixed(*clause.children[1]);
   node.text = text_of_join(clause);
   node.is_updating = true;
   for (const size_t side : {0, 1}) {
