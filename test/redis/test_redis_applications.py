@@ -394,6 +394,13 @@ def test_a_full_queue_of_logins_does_not_reveal_a_cached_password(tmp_path):
         assert Link(node).ask("auth shop shop-password") == "OK"
 
 
+@pytest.mark.parametrize("node", [1, 2, 3])
+def test_a_new_user_can_log_in_at_once(log_in, node):
+    link = log_in("root", f"acl setuser new{node} on >password-1 ~* +@all", node=node)
+    assert link.ask(f"auth new{node} password-1") == "OK"
+    log_in("root", f"acl deluser new{node}")
+
+
 def test_acl_commands_manage_users_or_refuse(shared, log_in):
     root = log_in("root", "kv.use jobs")
     assert root.ask("acl setuser ada on >password-1 ~app:* &app:* +@all -@dangerous") == "OK"

@@ -227,8 +227,18 @@ void NodeGate::admit_user(const listener::Credentials& credentials, std::string_
 }
 
 void NodeGate::start_check() {
+  const auto on_checked = [this](bool matches) {
+    // A user that was just created through another node may have arrived here during the check.
+    Check& check = checks_.front();
+    const Known* const known = find(Kind::kUser, check.credentials.user);
+    if (!matches && known != nullptr && known->hash != check.hash) {
+      check.hash = known->hash;
+      return start_check();
+    }
+    end_check(result_of_check(matches));
+  };
   if (parts_.passwords.check(checks_.front().credentials.secret, checks_.front().hash,
-                             [this](bool matches) { end_check(result_of_check(matches)); })) {
+                             on_checked)) {
     return;
   }
   // The worker's queue is full of new passwords to hash.

@@ -39,10 +39,20 @@ Status NodeAccess::check_user(std::string_view name, std::string_view password) 
   return check_name(name);
 }
 
+// Logins are checked against this node's replica. A follower read waits until that replica has the
+// change, so the client can use the new credentials at once.
 void NodeAccess::propose(const meta::Command& command, UniqueFunction<void(Status)> done) {
-  parts_.placement.propose(command, [done = std::move(done)](const meta::Answer& answer) mutable {
-    done(answer.ok() ? Status::success() : answer.status());
-  });
+  parts_.placement.propose(command,
+                           [this, done = std::move(done)](const meta::Answer& answer) mutable {
+                             if (!answer.ok()) {
+                               return done(answer.status());
+                             }
+                             // The change is committed even if the read fails.
+                             list(Kind::kUser, "", {state::Consistency::kFollower, {}},
+                                  [reply = std::move(done)](const Result<AccessPage>&) mutable {
+                                    reply(Status::success());
+                                  });
+                           });
 }
 
 void NodeAccess::list(Kind kind, const std::string& after, state::ReadMode mode,
