@@ -322,9 +322,7 @@ Result<Ran> RedisPart::perform(const Run& run, redis::Session& session) {
   ran.replies = replies_;
   ran.has_unacked_pop = has_unacked_pop_;
   // The answer of a write is stored for retries, and at format level 0 it has no counts.
-  if (session.store == nullptr || run.level >= redis::kLevel1.number()) {
-    ran.lookups = session.lookups;
-  }
+  ran.lookups = session.store == nullptr || run.level > 0 ? session.lookups : redis::Lookups();
   return ran;
 }
 

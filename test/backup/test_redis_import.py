@@ -149,6 +149,16 @@ def random_writes(number):
             ("PEXPIREAT", f"n{key // 2}", FAR), ("SADD", f"s{key}", number)]
 
 
+def test_a_following_import_sees_a_swap_behind_a_reset_of_the_statistics(ours, tmp_path):
+    with real_redis(tmp_path) as old:
+        send(old, "CONFIG RESETSTAT", "SET a 1", "SELECT 1", "SET a 2")
+        with following(ours, old) as finish:
+            send(old, "MULTI", "SWAPDB 0 1", "CONFIG RESETSTAT", "EXEC")
+            code, said = finish()
+        assert code == 0, said
+        assert_same(everything(ours.nodes[1].resp), everything(old))
+
+
 @pytest.mark.parametrize("event", ["PING", "FLUSHDB", "SWAPDB 0 3"])
 def test_a_following_import_ends_with_all_changes(ours, tmp_path, event):
     with real_redis(tmp_path) as old, contextlib.ExitStack() as writers:

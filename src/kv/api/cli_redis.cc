@@ -8,6 +8,7 @@
 #include <csignal>
 #include <cstdlib>
 #include <iterator>
+#include <map>
 #include <random>
 #include <set>
 #include <sstream>
@@ -80,7 +81,7 @@ class RedisImport {
     RETURN_IF_ERROR(choose_databases(url ? url->db : std::nullopt));
     RETURN_IF_ERROR(is_from_quorate_ ? check_distinct(databases_.front()) : Status::success());
     RETURN_IF_ERROR(follows_ ? changes_.start(*url, authority) : Status::success());
-    swaps_ = count_swaps();
+    calls_ = count_calls();
     for (Database& database : databases_) {
       RETURN_IF_ERROR(mirrors_ ? Status::success() : check_absent(database));
     }
@@ -432,12 +433,32 @@ class RedisImport {
 
   Status poll_changes() { return follows_ ? changes_.poll() : Status::success(); }
 
-  // Redis reports no keys for a SWAPDB, so its calls are counted. The count is unknown if the user
-  // may not read the statistics.
-  std::string count_swaps() {
+  // Returns the number of calls of each command, or nothing if the server does not report them.
+  std::map<std::string, int64_t> count_calls() {
+    constexpr std::string_view kCalls = ":calls=";
     const Result<ReplyTree> info = source_.ask({"INFO", "commandstats"});
-    const size_t at = info.ok() ? info->text.find("cmdstat_swapdb:") : std::string::npos;
-    return at == std::string::npos ? "" : info->text.substr(at, info->text.find(',', at) - at);
+    std::istringstream lines(info.ok() ? info->text : "");
+    std::map<std::string, int64_t> calls;
+    for (std::string line; std::getline(lines, line);) {
+      if (const size_t at = line.find(kCalls); at != std::string::npos) {
+        calls[line.substr(0, at)] = std::atoll(&line[at + kCalls.size()]);
+      }
+    }
+    return calls;
+  }
+
+  // Redis reports no keys for a SWAPDB, so its calls are counted. A CONFIG RESETSTAT may hide one,
+  // but then other counts fall, or our previous INFO is not counted. Without statistics, the last
+  // round must assume a swap.
+  bool may_have_swapped(Round round) {
+    auto before = std::exchange(calls_, count_calls());
+    if (calls_.empty()) {
+      return round == Round::kLast;
+    }
+    return before.empty() || calls_["cmdstat_swapdb"] != before["cmdstat_swapdb"] ||
+           calls_["cmdstat_info"] <= before["cmdstat_info"] ||
+           std::ranges::any_of(before,
+                               [this](const auto& old) { return calls_[old.first] < old.second; });
   }
 
   Status follow() {
@@ -485,8 +506,7 @@ class RedisImport {
 
   Status run_round(Round round) {
     RETURN_IF_ERROR(changes_.poll());
-    const std::string swaps = count_swaps();
-    const bool has_swapped = std::exchange(swaps_, swaps) != swaps;
+    const bool has_swapped = may_have_swapped(round);
     if (std::exchange(changes_.has_flushed, false) || has_swapped) {
       changes_.keys.clear();
       return copy_everything();
@@ -559,7 +579,7 @@ class RedisImport {
   std::bitset<kSlots> slots_;  // those whose keys the source has
   std::vector<Database> databases_;
   Failures library_failures_;
-  std::string swaps_;
+  std::map<std::string, int64_t> calls_;  // the last result of count_calls()
 };
 
 // ---- export ------------------------------------------------------------------------------------
