@@ -36,7 +36,7 @@ constexpr MutantRow kTable[] = {
     {"single_appends_without_agreeing", "lone_commands", 100,
      "the fast path does not check the term of the previous entry"},
     {"truncate_committed", "partitions", 20, "a follower drops committed entries"},
-    {"snapshot_index_off", "snapshots", 60, "the match index after a snapshot is one too high"},
+    {"snapshot_index_off", "lost_disks", 60, "the match index after a snapshot is one too high"},
     {"hole_votes", "lost_disks", 60, "a replica that lost its disk votes at once"},
     {"founds_without_asking", "lost_disks", 60,
      "a node with an empty directory bootstraps the cluster without asking its peers"},
