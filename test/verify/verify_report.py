@@ -186,6 +186,8 @@ class Report:
             times.legend(loc="upper center", bbox_to_anchor=(0.45, -0.15), frameon=False)
         times.set(xscale="log", title="Recovery of Quorate",
                   xlabel="seconds until all replicas have caught up")
+        times.xaxis.get_major_locator().set_params(subs=(1, 2, 5))
         for axis in (losses.xaxis, losses.yaxis, times.xaxis):
             axis.set_major_formatter("{x:,g}")
+            axis.set_minor_formatter("")  # on a short logarithmic axis, these labels overlap
         figure.savefig(path, metadata={"Date": None})
