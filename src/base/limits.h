@@ -125,8 +125,8 @@ inline constexpr uint64_t kKvWorkBytesMax = 64 * 1024 * 1024;
 // The work of all commands in one log entry. It is limited too, because the group's reads wait
 // until the whole entry is applied.
 inline constexpr uint64_t kKvEntryWorkBytesMax = 2 * kKvWorkBytesMax;
-// The size of a member of a set or sorted set, of a hash field's name, or of a channel name. Each
-// is stored as part of a key in the state machine's table.
+// The size of a member of a set or sorted set, or of a hash field's name. Each is stored as part
+// of a key in the state machine's table.
 inline constexpr size_t kRedisMemberBytesMax = 1024 * 1024;
 // The values in the response to a command, transaction or script, which must fit into a frame.
 inline constexpr size_t kRedisReplyBytesMax = 15 * 1024 * 1024;

@@ -133,7 +133,7 @@ struct Ran {
   bool has_unacked_pop = false;
   uint64_t timeout_millis = 0;  // for kBlocked; 0 means no timeout
   std::string_view again = {};  // for kBlocked: the command to retry; empty if unchanged
-  redis::Lookups lookups = {};  // key hits and misses; only counted in a query
+  redis::Lookups lookups = {};  // hits and misses of reads; at level 0, only in a query
   // The names of commands such as FLUSHALL that scripts have called, for the audit log.
   std::vector<std::string_view> destructive = {};
   // The changes of a write have the revisions from this one up to `revision`. It is 0 in a query,

@@ -102,7 +102,7 @@ class View {
   // False if the group has no subscriptions at all.
   [[nodiscard]] virtual bool has_listeners() const = 0;
   // This replica's logarithmic count of the uses of a key. It differs between replicas, so it must
-  // not influence a write. REQUIRES: the keyspace has an LFU policy.
+  // not influence a write. It is UINT8_MAX for a missing key. REQUIRES: an LFU policy.
   [[nodiscard]] virtual uint8_t frequency_of(Address) const { return 0; }
 };
 
