@@ -23,19 +23,29 @@ option(QUORATE_COVERAGE "instrument for gcov" OFF)
 option(QUORATE_MUTANTS "build the deliberate bugs of the mutation table (never ship this)" OFF)
 
 add_compile_options(-Wall -Wextra -Wshadow -Wnon-virtual-dtor -Woverloaded-virtual
-                    -Wold-style-cast -Wcast-qual -Wcast-align=strict -Winvalid-pch
-                    -fno-omit-frame-pointer)
-# GCC 12 reports these on correct std::string and std::optional code; we rely on the sanitizers.
-add_compile_options(-Wno-restrict -Wno-maybe-uninitialized -Wno-stringop-overflow
-                    -Wno-stringop-overread -Wno-array-bounds)
+                    -Wold-style-cast -Wcast-qual -Winvalid-pch -fno-omit-frame-pointer)
+if(CMAKE_CXX_COMPILER_ID STREQUAL "GNU")
+  add_compile_options(-Wcast-align=strict)
+  # GCC 12 reports these on correct std::string and std::optional code; we rely on the sanitizers.
+  add_compile_options(-Wno-restrict -Wno-maybe-uninitialized -Wno-stringop-overflow
+                      -Wno-stringop-overread -Wno-array-bounds)
+  # GCC collects its garbage from 128 MiB on, which costs time and hardly lowers its peak memory.
+  add_compile_options(--param=ggc-min-heapsize=786432)
+  # Since GCC 13, -O2 implies this option. Code at a lower level needs it too, or the compiler
+  # rejects the precompiled headers.
+  if(CMAKE_CXX_COMPILER_VERSION VERSION_GREATER_EQUAL 13 AND CMAKE_SYSTEM_PROCESSOR STREQUAL x86_64)
+    add_compile_options(-munroll-only-small-loops)
+  endif()
+else()
+  # ccache cannot reuse a precompiled header that contains a timestamp.
+  add_compile_options("SHELL:-Xclang -fno-pch-timestamp")
+endif()
 if(QUORATE_SANITIZE STREQUAL "address")
   add_compile_options(-fsanitize=address,undefined -fno-sanitize-recover=undefined)
   # Without -no-pie, each start would relocate 90 MB of the sanitizers' data.
   add_link_options(-fsanitize=address,undefined -no-pie)
 elseif(QUORATE_SANITIZE STREQUAL "fuzzer")
-  # Only the fuzzers are built with Clang, so its warnings are turned off.
-  add_compile_options(-w -Xclang -fno-pch-timestamp
-                      -fsanitize=fuzzer-no-link,address,undefined -fno-sanitize-recover=undefined
+  add_compile_options(-fsanitize=fuzzer-no-link,address,undefined -fno-sanitize-recover=undefined
                       -fprofile-instr-generate -fcoverage-mapping)
   add_link_options(-fsanitize=address,undefined -fprofile-instr-generate)
 elseif(QUORATE_SANITIZE STREQUAL "thread")
@@ -66,10 +76,6 @@ endif()
 add_link_options(${QUORATE_HOT})
 if(QUORATE_PROFILE)
   set(QUORATE_WARM ${QUORATE_HOT})
-endif()
-if(CMAKE_CXX_COMPILER_ID STREQUAL "GNU")
-  # GCC collects its garbage from 128 MiB on, which costs time and hardly lowers its peak memory.
-  add_compile_options(--param=ggc-min-heapsize=786432)
 endif()
 # Calls into shared libraries, such as memcpy and malloc, then need one jump less.
 add_compile_options(-fno-plt)

@@ -153,7 +153,7 @@ class ToBytes {
         put(item);
       }
     } else if constexpr (kIsVariant<T>) {
-      std::visit([this](const auto& chosen) { put_chosen<T>(chosen); }, value);
+      std::visit([this](const auto& chosen) { this->put_chosen<T>(chosen); }, value);
     } else {
       T::fields(value, *this);
     }
