@@ -39,6 +39,9 @@ void encode(const HomeRequest& request, std::string& out) {
   writer.raw(request.once.key.view());
   writer.varint(request.once.fingerprint);
   writer.varint(request.once.item);
+  if (request.once.age != Duration()) {
+    writer.varint(static_cast<uint64_t>(request.once.age.micros()));
+  }
 }
 
 Result<HomeRequest> decode_home_request(std::string_view bytes) {
@@ -67,6 +70,8 @@ Result<HomeRequest> decode_home_request(std::string_view bytes) {
     }
     request.once.fingerprint = reader.varint();
     request.once.item = reader.varint();
+    const uint64_t age = reader.left() > 0 ? reader.varint() : 0;
+    request.once.age = Duration::micros(static_cast<int64_t>(std::min(age, kTtlMicrosMax)));
     request.condition = static_cast<HomeRequest::Condition>(condition);
     request.room.eviction = static_cast<Eviction>(eviction);
     request.ttl = Duration::micros(static_cast<int64_t>(ttl % (kTtlMicrosMax + 1)));
@@ -125,9 +130,9 @@ LineId line_of_key(uint32_t region, std::string_view key) { return LineId(hash64
 
 // ---- groups -------------------------------------------------------------------------------------
 
-void HomeStore::begin(GroupId group, uint64_t first) {
+void HomeStore::begin(GroupId group, uint64_t first, Stamp now) {
   end(group);
-  groups_.emplace(group, Group{.next_number = first});
+  groups_.emplace(group, Group{.next_number = first, .remembers_after = now});
 }
 
 void HomeStore::end(GroupId id) {
@@ -289,6 +294,11 @@ Status HomeStore::refusal(GroupId group, const HomeRequest& request, Place place
   if (reuses_key(group, request.once, now)) {
     return Status(Code::kInvalidArgument, "this idempotency key was used for another request");
   }
+  if (may_be_duplicate(group, request, now)) {
+    return Status(Code::kUnknownOutcome,
+                  "the leader cannot tell whether an earlier attempt of this write was applied",
+                  Reason::kForgotten);
+  }
   if (request.is_dirty() && check(group, request, now) == Readiness::kUnsavable) {
     return Status(Code::kPreconditionFailed,
                   "the region accepts no new values while it cannot save its unsaved ones: " +
@@ -354,7 +364,7 @@ const HomeStore::Finished* HomeStore::finished(GroupId id, const HomeRequest& re
   const auto& finished = groups_.at(id).finished;
   const auto found = request.once.key.none() ? finished.end() : finished.find(request.once);
   const bool is_known = found != finished.end() && now < found->second.at + kFinishedFor;
-  return is_known ? &found->second : nullptr;
+  return is_known && !found->second.is_in_doubt ? &found->second : nullptr;
 }
 
 bool HomeStore::reuses_key(GroupId id, const WriteId& write, Stamp now) const {
@@ -367,21 +377,42 @@ bool HomeStore::reuses_key(GroupId id, const WriteId& write, Stamp now) const {
          first->first.fingerprint != write.fingerprint && now < first->second.at + kFinishedFor;
 }
 
-// Remembers the result of a write with an idempotency key. Claims are not remembered, because they
-// are only the first step of a write.
+// Returns true for a retry whose first attempt may have been applied although its result is not
+// known here, for example by the previous leader. Applying it could bring back an overwritten
+// value.
+bool HomeStore::may_be_duplicate(GroupId id, const HomeRequest& request, Stamp now) const {
+  const WriteId& write = request.once;
+  if (write.age == Duration() || !serves(id) || finished(id, request, now) != nullptr) {
+    return false;
+  }
+  // Numbers never repeat, so the key has not been written if it still has the expected one. And a
+  // request that must wait is judged afterwards, because its first attempt may be about to end.
+  if ((request.condition == HomeRequest::Condition::kNumber &&
+       holds(request, find(id, request), now)) ||
+      check(id, request, now) == Readiness::kBusy) {
+    return false;
+  }
+  const Group& group = groups_.at(id);
+  return group.finished.contains(write) || now - write.age <= group.remembers_after;
+}
+
+// Remembers the result of a write with an idempotency key. A claim is only the first step of a
+// write, but after kSeize the backing store may change without this node being notified.
 void HomeStore::remember(GroupId id, const HomeRequest& request, const HomeAnswer& answer,
                          Stamp now) {
-  if (request.once.key.none() || request.claims()) {
+  const bool is_in_doubt = request.verb == Step::kSeize;
+  if (request.once.key.none() || (request.claims() && !is_in_doubt)) {
     return;
   }
   Group& group = groups_.at(id);
   while (!group.finish_order.empty() &&
          (group.finish_order.size() >= limits::kKeyedAnswersMax ||
           group.finished.at(group.finish_order.front()).at + kFinishedFor <= now)) {
-    group.finished.erase(group.finish_order.front());
+    const auto oldest = group.finished.extract(group.finish_order.front());
+    group.remembers_after = std::max(group.remembers_after, oldest.mapped().at);
     group.finish_order.pop_front();
   }
-  const Finished write{answer.number, answer.count, now};
+  const Finished write{answer.number, answer.count, now, is_in_doubt};
   if (group.finished.insert_or_assign(request.once, write).second) {
     group.finish_order.push_back(request.once);
   }

@@ -20,6 +20,7 @@
 #include <memory>
 #include <string>
 #include <string_view>
+#include <tuple>
 #include <utility>
 #include <vector>
 
@@ -52,7 +53,14 @@ struct WriteId {
   state::CommandKey key = {};  // the call's idempotency key; if unset, retries are not detected
   uint64_t fingerprint = 0;    // hash of the call; detects a key reused for another request
   uint64_t item = 0;           // the position of the write in a batch
-  auto operator<=>(const WriteId&) const = default;
+  // In a retry, an upper bound on the time since the first attempt; otherwise zero.
+  Duration age = {};
+
+  bool operator==(const WriteId&) const = default;
+  // Ignores the age, so that a map finds the first attempt of a retry.
+  bool operator<(const WriteId& other) const {
+    return std::tie(key, fingerprint, item) < std::tie(other.key, other.fingerprint, other.item);
+  }
 };
 
 struct HomeRequest {
@@ -143,7 +151,7 @@ class HomeStore {
 
   // Called when this node becomes the group's leader. `first` is the first number to assign to
   // writes and claims; it must exceed all numbers of earlier leaders.
-  void begin(GroupId group, uint64_t first);
+  void begin(GroupId group, uint64_t first, Stamp now);
   // Called when this node stops leading the group. Drops its values; the unsaved writes among them
   // remain available from take_orphans().
   void end(GroupId group);
@@ -165,8 +173,8 @@ class HomeStore {
   // Applies the request if check() returns kReady. Otherwise returns the key's current state.
   [[nodiscard]] HomeAnswer apply(GroupId group, const HomeRequest& request, Stamp now);
   // Returns an error if the request used other region settings than the group's current ones
-  // (`place`), if it reuses the idempotency key of a different call, or if check() returns
-  // kUnsavable.
+  // (`place`), if it reuses the idempotency key of a different call, if it is a retry whose
+  // first attempt has an unknown outcome, or if check() returns kUnsavable.
   [[nodiscard]] Status refusal(GroupId group, const HomeRequest& request, Place place,
                                Stamp now) const;
   // Records, for the statistics, that another node may cache the value from now on.
@@ -226,9 +234,11 @@ class HomeStore {
     uint64_t number = 0;
     uint64_t count = 0;
     Stamp at = {};
+    bool is_in_doubt = false;  // a write to the backing store has begun, but not reported its end
   };
   struct Group {
     uint64_t next_number = 0;
+    Stamp remembers_after = {};  // `finished` has every write that was applied after this time
     uint64_t unsaved = 0;
     bool is_handed_over = false;
     std::map<uint32_t, Keys> regions = {};
@@ -257,6 +267,7 @@ class HomeStore {
   [[nodiscard]] const Finished* finished(GroupId group, const HomeRequest& request,
                                          Stamp now) const;
   [[nodiscard]] bool reuses_key(GroupId group, const WriteId& write, Stamp now) const;
+  [[nodiscard]] bool may_be_duplicate(GroupId group, const HomeRequest& request, Stamp now) const;
   void remember(GroupId group, const HomeRequest& request, const HomeAnswer& answer, Stamp now);
   HomeAnswer sweep(GroupId group, const HomeRequest& request, Stamp now);
   void change(Item& item, const HomeRequest& request, uint64_t number, Stamp now);

@@ -18,7 +18,7 @@ using Condition = Request::Condition;
 
 class HomeStoreTest : public ::testing::Test {
  protected:
-  HomeStoreTest() { store.begin(kHomeGroup, 100); }
+  HomeStoreTest() { store.begin(kHomeGroup, 100, Stamp()); }
 
   std::string say(Request request) {
     request.region = 7;
@@ -179,10 +179,26 @@ TEST_F(HomeStoreTest, a_group_that_is_handed_over_is_saved_at_once_and_takes_no_
   EXPECT_TRUE(store.take_unsaved(7, past, 10).empty());
 }
 
+TEST_F(HomeStoreTest, a_retry_is_refused_if_the_backing_store_may_have_its_first_attempt) {
+  Request write{.verb = Verb::kSeize,
+                .region = 7,
+                .key = "k",
+                .ttl = Duration::seconds(5),
+                .waits = true,
+                .once = {.key = state::CommandKey::of("first")}};
+  EXPECT_EQ(say(write), "done");
+  write.once.age = Duration::seconds(7);
+  const Place place{0, Place::Stage::kOpen};
+  EXPECT_TRUE(store.refusal(kHomeGroup, write, place, now).ok());
+  EXPECT_EQ(say(write), "busy");
+  now = now + Duration::seconds(6);  // the writer's node has died, and its claim expires
+  EXPECT_EQ(store.refusal(kHomeGroup, write, place, now).reason(), Reason::kForgotten);
+}
+
 TEST_F(HomeStoreTest, another_home_knows_nothing) {
   EXPECT_EQ(say({.verb = Verb::kPut, .value = "1"}), "done");
   const uint64_t before = number;
-  store.begin(kHomeGroup, 1'000);
+  store.begin(kHomeGroup, 1'000, Stamp());
   EXPECT_EQ(get(), "unknown");
   EXPECT_EQ(stats().entries, 0u);
   EXPECT_TRUE(store.take_orphans().empty());

@@ -94,7 +94,7 @@ class Owned : private Leadership {
  public:
   Owned() {
     home_.begin(kWalked, Instant());
-    store_.begin(kWalked, 1);
+    store_.begin(kWalked, 1, Stamp());
   }
   void write(const std::string& value) {
     const Home::Ticket ticket = home_.begin_write(kWalked, {.lines = {kKey.line}}, now_);

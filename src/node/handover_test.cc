@@ -16,7 +16,7 @@ using Step = Handover::Step;
 class HandoverTest : public ::testing::Test {
  protected:
   HandoverTest() {
-    store.begin(kMoved, 1);
+    store.begin(kMoved, 1, Stamp());
     write();
   }
   void write() {

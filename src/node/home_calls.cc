@@ -118,7 +118,7 @@ bool HomeCalls::may_serve(GroupId id, Group& group, Instant now) {
     return false;
   }
   if (!std::exchange(group.is_serving, true)) {
-    store_.begin(id, coherence::first_number_of(group.term));
+    store_.begin(id, coherence::first_number_of(group.term), ports_.wall());
   }
   return true;
 }

@@ -67,14 +67,6 @@ RecordKey keyed_key(const CommandKey& key) {
   return RecordKey(kKeyedTag).raw(key.name()).raw(kNoAge);
 }
 
-// Returns the time since the first attempt that a retry states in its key (see repeated()), or zero
-// if it states none.
-Duration age_of(const CommandKey& key) {
-  int64_t age = 0;
-  std::memcpy(&age, key.age().data(), CommandKey::kAgeBytes);
-  return Duration::millis(age * kAgeUnitMillis);
-}
-
 // Returns true if the answer is a temporary refusal, such as a full queue: the command had no
 // effect, and the same request may succeed later.
 bool is_for_now(std::string_view answer) {
@@ -116,6 +108,12 @@ CommandKey scoped_key(std::initializer_list<std::string_view> scope, std::string
   }
   writer.raw(name);
   return CommandKey::of(bytes);
+}
+
+Duration age_of(const CommandKey& key) {
+  int64_t age = 0;
+  std::memcpy(&age, key.age().data(), CommandKey::kAgeBytes);
+  return Duration::millis(age * kAgeUnitMillis);
 }
 
 CommandKey repeated(const CommandKey& key, Duration since) {

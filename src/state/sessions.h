@@ -65,6 +65,8 @@ namespace quorate::state {
 // attempt until the retry is applied. The age is stored in the key's last three bytes, which are
 // zero in CommandKey::of(). If the key already has a larger age, that is kept.
 [[nodiscard]] CommandKey repeated(const CommandKey& key, Duration since);
+// Returns the age that repeated() has stored in the key, or zero if there is none.
+[[nodiscard]] Duration age_of(const CommandKey& key);
 
 // A cache of the last answer in each session slot (slots.h), from which a node's retry is answered.
 // Every replica fills it while it applies commands, but it is not replicated state: it is in no

@@ -108,6 +108,22 @@ def test_a_repeated_write_is_done_once(shared):
         assert nodes[0].get(path).body == b"2"
 
 
+def test_a_retry_at_a_new_leader_does_not_bring_back_an_overwritten_value(tmp_path):
+    with Cluster(tmp_path / "cluster", count=1) as cluster:
+        cluster.start().wait_settled()
+        region(cluster, "plain", backing="none")
+        node, path, begun = cluster.nodes[1], "/v1/caches/plain/k", time.monotonic()
+        assert node.client().put(path, "1", {"Idempotency-Key": "first"}).ok
+        node.kill()
+        node.start()
+        cluster.wait_settled()
+        assert node.client().put(path, "2").ok
+        age = str(int((time.monotonic() - begun) * 1000))
+        retry = node.client().put(path, "1", {"Idempotency-Key": "first", "Idempotency-Age": age})
+        assert node.client().get(path).body == b"2"
+        assert retry.json()["error"]["reason"] == "forgotten"
+
+
 def test_a_lost_leader_takes_its_values_with_it_but_brings_back_no_old_ones(tmp_path):
     with Cluster(tmp_path / "cluster") as cluster:
         cluster.start().wait_settled()

@@ -159,9 +159,10 @@ class Retry:
         pause = min(self._pause * random.uniform(0.5, 1), spare)
         self._pause = min(self._pause * 2, _PAUSE_MAX)
         # The age lets the cluster reject a retry whose key it has forgotten, instead of applying it
-        # twice.
-        age = int((self._call.age + time.monotonic() + pause - self._begun) * 1000)
-        self._call.headers["Idempotency-Age"] = str(age)
+        # twice. That is not needed if no attempt has had an effect.
+        if self._maybe_done or self._call.age:
+            age = int((self._call.age + time.monotonic() + pause - self._begun) * 1000)
+            self._call.headers["Idempotency-Age"] = str(age)
         return pause
 
     def _after_loss(self, node: Node, lost: Lost) -> Error:

@@ -12,6 +12,7 @@
 #include "kv/commands.h"
 #include "service/cache/reader.h"
 #include "service/cache/redis_address.h"
+#include "state/sessions.h"
 
 namespace quorate::service::cache {
 namespace {
@@ -57,6 +58,21 @@ CommandKey key_of_item(const CommandKey& key, size_t at) {
   std::string bytes(CommandKey::of(text).name());
   bytes.append(key.age());
   return CommandKey::from_bytes(bytes);
+}
+
+// Combines the failures of two parts of a batch. A definite failure must not hide an unknown
+// outcome.
+Status worse_of(const Status& earlier, const Status& next) {
+  return next.ok() || earlier.code() == Code::kUnknownOutcome ? earlier : next;
+}
+
+// Returns the error for a batch in which some parts were written. An unknown outcome keeps its
+// reason, which tells the client whether a retry can help.
+Status partly_done(const Status& failure) {
+  return failure.reason() == Reason::kForgotten
+             ? failure
+             : recoded(failure, Code::kUnknownOutcome,
+                       "some keys were written, and others were not: ");
 }
 
 // Adapts `done` so that it can receive a key-value response, of which it gets the `count`.
@@ -179,15 +195,14 @@ uint64_t Caches::run(const CasMany& verb, const Region& region, const CallOption
             if (swapped.ok()) {
               all->answer.results[at] = *swapped;
             } else {
-              all->failure = swapped.status();
+              all->failure = worse_of(all->failure, swapped.status());
             }
             all->is_partly_done = all->is_partly_done || (swapped.ok() && swapped->swapped);
             if (--all->left != 0) {
               return;
             }
             if (!all->failure.ok() && all->is_partly_done) {
-              all->failure = recoded(all->failure, Code::kUnknownOutcome,
-                                     "some keys were written, and others were not: ");
+              all->failure = partly_done(all->failure);
             }
             all->done(all->failure.ok() ? Result<SwappedMany>(std::move(all->answer))
                                         : Result<SwappedMany>(all->failure),
@@ -506,7 +521,9 @@ coherence::WriteId write_id_of(const V& verb, const CallOptions& options) {
   std::string bytes;
   write_verb<Command>(verb, bytes);
   // name() is the key without its age, which differs between retries.
-  return {.key = CommandKey::of(options.key.name()), .fingerprint = hash64(bytes, 0)};
+  return {.key = CommandKey::of(options.key.name()),
+          .fingerprint = hash64(bytes, 0),
+          .age = state::age_of(options.key)};
 }
 
 // Collects the results of writes to several keys. If only some succeed, the outcome is reported as
@@ -518,13 +535,12 @@ struct Joined {
 
   void arrive(const Status& status, const Origin& origin) {
     is_partly_done = is_partly_done || status.ok();
-    failure = status.ok() ? failure : status;
+    failure = worse_of(failure, status);
     if (--left != 0) {
       return;
     }
     if (!failure.ok() && is_partly_done) {
-      failure =
-          recoded(failure, Code::kUnknownOutcome, "some keys were written, and others were not: ");
+      failure = partly_done(failure);
     }
     done(failure.ok() ? Result<Answer>(answer) : Result<Answer>(failure), origin);
   }

@@ -70,7 +70,7 @@ class HomeFront final : public coherence::Front {
   void elect() {
     ++term_;
     for (uint32_t group = 1; group <= kv::kGroups; ++group) {
-      store_.begin(GroupId(group), coherence::first_number_of(Term(term_)));
+      store_.begin(GroupId(group), coherence::first_number_of(Term(term_)), cluster_.now);
     }
     tell_unsaved();
   }

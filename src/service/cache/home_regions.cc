@@ -51,6 +51,9 @@ void HomeRegions::ask(const PlaceRef& place, HomeRequest request, Done done) {
   request.epoch = place->region.epoch();
   request.key = place->key;
   request.room = {settings.entries_max, settings.bytes_max, settings.eviction};
+  if (keys_.proposer().active_level() == 0) {
+    request.once.age = {};  // the leader may run a release that cannot decode it
+  }
   std::string body;
   coherence::encode(request, body);
   state::Query query;
@@ -186,7 +189,8 @@ void HomeRegions::write(const PlaceRef& place, const Write& write, Done done) {
     // Read first, because only the backing store may know whether the key has a value.
     get(place, [this, place, write = write, done = std::move(done)](
                    const Status& status, const HomeAnswer& found, const Origin& origin) mutable {
-      if (!status.ok() || found.state != Known::kValue) {
+      // A retry must reach the leader, because its first attempt may have removed the value.
+      if (!status.ok() || (found.state != Known::kValue && write.once.age == Duration())) {
         done(status, {.is_done = status.ok()}, origin);
       } else {
         write_home(place, write, std::move(done));

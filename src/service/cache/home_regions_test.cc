@@ -210,6 +210,7 @@ TEST_F(AtHome, a_write_with_an_idempotency_key_is_done_once) {
     new_key();
     const Delete removal{region, {"k"}};
     EXPECT_EQ(ask(removal, count, first), "1");
+    EXPECT_EQ(ask(removal, count, again), "1");
     EXPECT_EQ(put(region, "5"), "stored");
     EXPECT_EQ(ask(removal, count, again), "1");
     EXPECT_EQ(ask(many, count, many_again), "3");
@@ -239,6 +240,23 @@ TEST_F(AtHome, idempotency_keys_are_remembered_for_ten_minutes) {
   pass(Duration::seconds(2));
   EXPECT_EQ(ask(write, stored, options), "stored");
   EXPECT_EQ(get("plain"), "1");
+}
+
+TEST_F(AtHome, a_new_leader_refuses_a_retry_that_its_predecessor_may_have_applied) {
+  const auto stored = [](const Written&) { return std::string("stored"); };
+  for (const char* const region : {"plain", "redis", "later"}) {
+    SCOPED_TRACE(region);
+    const CommandKey key = CommandKey::of(region);
+    const Put write{region, "k", "1"};
+    EXPECT_EQ(ask(write, stored, {.key = key}), "stored");
+    front.elect();
+    EXPECT_EQ(put(region, "2"), "stored");
+    pass(Duration::seconds(5));
+    EXPECT_EQ(ask(write, stored, {.key = repeated(key, Duration::seconds(5))}), "unknown_outcome");
+    EXPECT_EQ(get(region), "2");
+    EXPECT_EQ(ask(write, stored, {.key = repeated(key, Duration::seconds(2))}), "stored")
+        << "such a first attempt would have reached this leader";
+  }
 }
 
 TEST_F(AtHome, a_new_leader_has_nothing_without_a_store) {
