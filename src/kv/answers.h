@@ -139,6 +139,7 @@ struct Ran {
   // The changes of a write have the revisions from this one up to `revision`. It is 0 in a query,
   // and below format level 1.
   Revision first_revision = {};
+  std::vector<redis::ScriptCalls> script_calls = {};
   static void fields(auto& self, auto& io) {
     io("end", self.end);
     io("held", self.held);
@@ -151,6 +152,7 @@ struct Ran {
     io("misses", self.lookups.misses);
     io("destructive", self.destructive);
     io("first_revision", self.first_revision, kSinceLevel1);
+    io("script_calls", self.script_calls, kSinceLevel1);
     if (self.end == End::kBlocked) {
       io("timeout_millis", self.timeout_millis);
       io("again", self.again);

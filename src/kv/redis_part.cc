@@ -215,6 +215,7 @@ Answer RedisPart::run(const Run& command, const ApplyContext& context) {
     if (refusal.ok()) {
       // Enough here, as every script takes this path.
       ran->destructive = std::move(session.destructive);
+      ran->script_calls = std::move(session.script_calls);
       return std::move(*ran);
     }
   }
@@ -286,7 +287,7 @@ Result<Ran> RedisPart::perform(const Run& run, redis::Session& session) {
       break;
     }
     if (!is_atomic && session.store != nullptr) {
-      if (session.steps > budget_.steps / kPipelineStepsDivisor ||
+      if (session.steps + session.lua_steps > budget_.steps / kPipelineStepsDivisor ||
           keys_.table().bytes() > bytes_max) {
         break;
       }

@@ -33,6 +33,10 @@ constexpr char kTooManySteps[] =
 constexpr char kTooMuchMemory[] =
     "TOOLARGE the request needs too much memory; nothing was changed. Split it into smaller ones";
 
+constexpr std::string_view kNoRight =
+    "NOPERM this user has no permissions to access one of the keys used as arguments";
+constexpr std::string_view kCommandDenied =
+    "ERR The user executing the script can't run this command or subcommand";
 constexpr std::string_view kEmptyKey = "ERR a key must not be empty";
 constexpr std::string_view kSeveralPartitions =
     "ERR this keyspace has several partitions, and a script only sees one of them";
@@ -141,10 +145,8 @@ Outcome execute(Session& session, const Command& command, Arguments arguments, R
 
 // Returns the error text if the client may not run the command here, otherwise an empty string.
 std::string_view access_error(const Access& access, const Command& command, Arguments arguments) {
-  static constexpr char kNoRight[] =
-      "NOPERM this user has no permissions to access one of the keys used as arguments";
   if (access.denies(command)) {
-    return "ERR The user executing the script can't run this command or subcommand";
+    return kCommandDenied;
   }
   if ((command.flags & kAllKeys) != 0) {
     if (!access.may(command.may_change() ? rights::kWrite : rights::kRead, {})) {
@@ -176,6 +178,16 @@ std::string_view access_error(const Access& access, const Command& command, Argu
   return {};
 }
 
+ScriptCalls& script_calls_of(Session& session, const Command& command, Arguments words) {
+  const bool is_subcommand = !is_word(words[0], command.name);
+  const ScriptCalls wanted{is_subcommand ? find_command(words[0])->name : command.name,
+                           is_subcommand ? command.name : std::string_view()};
+  const auto found = std::ranges::find_if(session.script_calls, [&](const ScriptCalls& calls) {
+    return calls.name == wanted.name && calls.subcommand == wanted.subcommand;
+  });
+  return found != session.script_calls.end() ? *found : session.script_calls.emplace_back(wanted);
+}
+
 }  // namespace
 
 Outcome execute(Session& session, Arguments arguments, Reply& reply) {
@@ -197,7 +209,12 @@ Outcome Call::run(Arguments words, Reply& out) noexcept {
   if (inner != nullptr && error.empty()) {
     error = level_error(*inner, words, session.level);
   }
+  const bool is_counted =
+      inner != nullptr && (inner->flags & kInternal) == 0 && session.level >= kLevel1.number();
   if (!error.empty()) {
+    if (is_counted && (error == kNoRight || error == kCommandDenied)) {
+      ++script_calls_of(session, *inner, words).denied;
+    }
     if (session.limit.ok()) {
       session.limit = limit_in(error);
     }
@@ -209,8 +226,14 @@ Outcome Call::run(Arguments words, Reply& out) noexcept {
   }
   // Nested commands never block.
   const bool may_block = std::exchange(session.may_block, false);
+  const size_t begin = out.out().size();
   const Outcome outcome = execute(session, *inner, words, out);
   session.may_block = may_block;
+  if (is_counted) {
+    ScriptCalls& calls = script_calls_of(session, *inner, words);
+    ++calls.executed;
+    calls.failed += out.out()[begin] == '-' ? 1 : 0;
+  }
   return outcome;
 }
 
@@ -345,7 +368,8 @@ void Call::charge_changes() {
 // An invalid key name cannot exist. Reads treat it as missing, and only writes reject it.
 Key Call::find(Address at, bool with_value) {
   const Key key = key_error(at.key).empty() ? session.view.find(at, with_value) : Key();
-  if ((command.flags & kWrite) == 0) {
+  if (lookups_to_count_ > 0) {
+    --lookups_to_count_;
     ++(key.found ? session.lookups.hits : session.lookups.misses);
   }
   // A lookup does not copy the value, so the size of the value is normally not charged. A read is

@@ -133,6 +133,8 @@ struct Session {
   // the next script or transaction.
   Status limit = {};
   uint64_t steps = 0;
+  uint64_t lua_steps =
+      0;  // the interpreter's own work, which is limited by time, not by the budget
   uint64_t changed_bytes = 0;    // the store's Cost::memory_bytes at the last charge
   uint64_t temporary_bytes = 0;  // allocated by the running commands
   Db effects_db = 0;             // the database that is selected at the end of `effects`
@@ -140,6 +142,7 @@ struct Session {
   // The names of the commands such as FLUSHALL that scripts have called, without duplicates. The
   // audit log records them.
   std::vector<std::string_view> destructive = {};
+  std::vector<ScriptCalls> script_calls = {};  // empty at format level 0
 };
 
 enum class Outcome : uint8_t {
@@ -253,6 +256,10 @@ class Call {
   [[nodiscard]] Key find(Address at, bool with_value = false);
   [[nodiscard]] Key find(std::string_view key, Type type);
   [[nodiscard]] Key find_string(std::string_view key) { return find(key, Type::kString); }
+  // Makes only the next `count` lookups add to keyspace_hits or keyspace_misses. By default, all
+  // lookups of a read count, and none of a write. As in Redis, a write should count the keys that
+  // it reads from, and a key that is looked up twice should count once.
+  void count_lookups(size_t count = SIZE_MAX) { lookups_to_count_ = count; }
   // Replaces a key of any type by a string, which must not be longer than limits::kValueBytesMax.
   // An expiry time in the past removes the key.
   void put_string(std::string_view key, std::string_view value, Stamp expires) {
@@ -291,6 +298,7 @@ class Call {
   static constexpr uint64_t kStepsPerYield = 256;
   void pause();
 
+  size_t lookups_to_count_ = (command.flags & kWrite) != 0 ? 0 : SIZE_MAX;
   uint64_t random_count_ = 0;
   uint64_t prepaid_steps_ = 0;  // since the last pause
 };

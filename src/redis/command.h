@@ -88,6 +88,24 @@ struct Lookups {
   bool operator==(const Lookups&) const = default;
 };
 
+// How often scripts have called one command, for INFO commandstats and the audit log.
+struct ScriptCalls {
+  std::string_view name = {};
+  std::string_view subcommand = {};  // empty if the command has none
+  uint64_t executed = 0;
+  uint64_t failed = 0;  // of those that were executed
+  uint64_t denied = 0;  // not executed, because the user lacks a right
+
+  static void fields(auto& self, auto& io) {
+    io("name", self.name);
+    io("subcommand", self.subcommand);
+    io("executed", self.executed);
+    io("failed", self.failed);
+    io("denied", self.denied);
+  }
+  bool operator==(const ScriptCalls&) const = default;
+};
+
 // Estimates how many bytes a command copies, within the state or into its reply, if one of its keys
 // holds a string of `size` bytes. A node throttles commands that copy much.
 using Copied = uint64_t (*)(Arguments arguments, uint64_t size);

@@ -83,6 +83,8 @@ struct Backend {
   std::function<void(Connection&, Duration, std::string_view commands, size_t count)> on_slow = {};
   // Called before the reply of a connection's write is sent, for NOLOOP. May be empty.
   std::function<void(uint64_t connection, const Write& write)> on_written = {};
+  // Called with the commands that the scripts of a request have called. May be empty.
+  std::function<void(const redis::ScriptCalls& calls)> on_script_calls = {};
   uint64_t random_state = 0;
   redis::Lookups lookups = {};  // keyspace_hits and keyspace_misses of INFO
   Alive lifetime = {};

@@ -73,6 +73,7 @@ Session::Taken Client::take_command(Arguments arguments) {
     }
     error = admission_error(*entry, arguments);
     if (!error.empty()) {
+      ++entry->rejected;
       return refuse(error);
     }
   }
@@ -98,13 +99,8 @@ Session::Taken Client::take_command(Arguments arguments) {
   if (!context_.monitors.empty()) {
     context_.monitors.feed(*this, *entry, arguments);
   }
-  ++context_.commands;
-  context_.rate.add(connection_.used_at());
+  context_.count_calls(*entry, connection_.used_at());
   ++commands_;
-  ++entry->calls;
-  if (entry->calls_total != nullptr) {
-    entry->calls_total->add();
-  }
   return Taken::kYes;
 }
 

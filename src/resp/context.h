@@ -53,9 +53,9 @@ using PutUser =
 // Counts the events of the last complete second.
 class PerSecond {
  public:
-  void add(Instant now) {
+  void add(Instant now, uint64_t count) {
     advance(now);
-    ++count_;
+    count_ += count;
   }
   [[nodiscard]] uint64_t last(Instant now) {
     advance(now);
@@ -101,6 +101,18 @@ struct Context : Backend {
     };
   }
 
+  // Adds calls of a command to the statistics of INFO and to the metrics.
+  void count_calls(Table::Entry& entry, Instant now, uint64_t count = 1) {
+    commands += count;
+    rate.add(now, count);
+    entry.calls += count;
+    if (!entry.is_measured) {
+      table.measure(entry);
+    }
+    if (entry.calls_total != nullptr) {
+      entry.calls_total->add(count);
+    }
+  }
   // A keyspace with one partition behaves like a single Redis, any other like a Redis Cluster.
   [[nodiscard]] bool is_cluster(kv::KeyspaceId keyspace) const {
     return is_always_cluster || kv.groups_of(keyspace, {}).size() > 1;

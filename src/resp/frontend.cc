@@ -29,6 +29,14 @@ Frontend::Frontend(const Parts& parts, Options options)
                             size_t count) {
     context_.slow_log.add_batch(client_of(connection), time, commands, count);
   };
+  context_.on_script_calls = [this](const redis::ScriptCalls& calls) {
+    const std::array words = {calls.name, calls.subcommand};
+    if (Table::Entry* const entry = context_.table.named_by(words)) {
+      context_.count_calls(*entry, context_.clock.now(), calls.executed);
+      entry->stats.failed += calls.failed;
+      entry->rejected += calls.denied;
+    }
+  };
   context_.begun = parts.clock.now();
   const auto wall = static_cast<uint64_t>(parts.clock.wall().micros());
   context_.random_state = wall;

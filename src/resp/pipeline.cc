@@ -68,6 +68,9 @@ bool Pipeline::has_room(const redis::Command& command, Arguments arguments, uint
 
 void Pipeline::add(const redis::Command& command, Arguments arguments, uint16_t slot,
                    Ticket ticket) {
+  if (next_.tickets.empty()) {
+    next_.permitted_at = scope_.checked_at();
+  }
   next_.add(command, arguments);
   next_.slot = slot;
   next_.tickets.push_back(ticket);
@@ -81,6 +84,7 @@ bool Pipeline::flush() {
   sent_.commands.swap(next_.commands);
   sent_.tickets.swap(next_.tickets);
   sent_.slot = next_.slot;
+  sent_.permitted_at = next_.permitted_at;
   sent_.mode = state::kUnspecifiedRead;  // commands with a READ prefix never get here
   sent_.is_put = next_.is_put;
   sent_.writes = std::exchange(next_.writes, false);
@@ -106,6 +110,35 @@ void Pipeline::begin_batch() {
   send();
 }
 
+// A command can wait for an hour behind slow scripts, and its user may lose rights meanwhile.
+// Returns true if the batch may be sent now. Otherwise it is sent later, or the connection is
+// closed, as Redis does when a user is deleted.
+bool Pipeline::confirm_rights() {
+  scope_.recheck(backend_.clock.now());
+  if (scope_.is_checking()) {
+    state_ = State::kPaused;
+    scope_.when_current([this] { send_later({}); });
+    return false;
+  }
+  if (std::exchange(sent_.permitted_at, scope_.checked_at()) == scope_.checked_at()) {
+    return true;
+  }
+  std::vector<std::string_view> words;
+  std::string error;
+  for (Reader reader(sent_.commands); redis::read_command(reader, words);) {
+    const redis::Command& command = *redis::find_command(words, error);
+    const Status status = kv::Api::permit(scope_.caller(), scope_.keyspace(), command, words);
+    if (!status.ok()) {
+      scope_.audit(command.name, "403");
+      next_ = {};  // these commands must not run without their predecessors
+      connection_.close();
+      on_failure(status);
+      return false;
+    }
+  }
+  return true;
+}
+
 // The Api may call the callback before it returns, and the callback may send the next batch. So the
 // call of the Api must be the last thing that this function does.
 void Pipeline::send() {
@@ -116,6 +149,9 @@ void Pipeline::send() {
     return connection_.notify_on_progress([this] { send_later({}); });
   }
   state_ = State::kSent;
+  if (backend_.gate != nullptr && !sent_.tickets.empty() && !confirm_rights()) {
+    return;
+  }
   if (deadline_ == Instant::never()) {
     deadline_ = backend_.clock.now() + kLeaderTimeout;
     retries_ = 0;
@@ -208,11 +244,26 @@ void Pipeline::note_write(Revision first, Revision last) {
   }
 }
 
+void Pipeline::note_script_calls(const kv::Ran& ran) {
+  const auto audit = [this](std::string_view name, std::string_view outcome) {
+    scope_.audit(std::string(name) + " " + scope_.keyspace_name() + " in a script", outcome);
+  };
+  for (const std::string_view name : ran.destructive) {
+    audit(name, "asked");
+  }
+  for (const redis::ScriptCalls& calls : ran.script_calls) {
+    if (calls.denied > 0) {
+      audit(calls.name, "403");  // the script may have hidden the error with pcall
+    }
+    if (backend_.on_script_calls) {
+      backend_.on_script_calls(calls);
+    }
+  }
+}
+
 void Pipeline::on_answer(const kv::Ran& ran) {
   note_write(ran.first_revision, ran.revision);
-  for (const std::string_view name : ran.destructive) {
-    scope_.audit(std::string(name) + " " + scope_.keyspace_name() + " in a script", "asked");
-  }
+  note_script_calls(ran);
   const bool needs_log = ran.end == kv::Ran::End::kWrites || ran.end == kv::Ran::End::kTooLong;
   if (needs_log && ran.sizes.empty()) {
     // The query could not run even the first command, so send the batch again as a write. If it was

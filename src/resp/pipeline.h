@@ -48,6 +48,7 @@ struct Batch {
   bool is_put = false;  // its last command is a SET without options
   // If the batch was collected by Pipeline::add(), this has the reply slot of each command.
   std::vector<Ticket> tickets = {};
+  Instant permitted_at = {};  // Scope::checked_at() when the first of these commands was accepted
   // If the batch was passed to Pipeline::start(), this callback receives the result instead. It
   // must own the data that `run` and `options` point to.
   Done done = {};
@@ -59,7 +60,7 @@ struct Batch {
 class Pipeline {
  public:
   // The connection must own the Pipeline and the Scope.
-  Pipeline(Backend& backend, Connection& connection, const Scope& scope, GroupId group)
+  Pipeline(Backend& backend, Connection& connection, Scope& scope, GroupId group)
       : backend_(backend), connection_(connection), scope_(scope), group_(group) {}
 
   // Adds a command to the batch that flush() sends next. REQUIRES: has_room().
@@ -84,10 +85,12 @@ class Pipeline {
   enum class State : uint8_t { kIdle, kSent, kPaused };
 
   void begin_batch();
+  [[nodiscard]] bool confirm_rights();
   void send();
   [[nodiscard]] bool send_as_put(SessionId session);
   void send_later(Duration pause);
   void note_write(Revision first, Revision last);
+  void note_script_calls(const kv::Ran& ran);
   void on_answer(const kv::Ran& ran);
   void report_if_slow(size_t count);
   void on_failure(const Status& status);
@@ -96,7 +99,7 @@ class Pipeline {
 
   Backend& backend_;
   Connection& connection_;
-  const Scope& scope_;
+  Scope& scope_;
   const GroupId group_;
 
   State state_ = State::kIdle;

@@ -85,6 +85,7 @@ void Scope::recheck(Instant now) {
       credentials_, /*peer=*/"",
       [this, login = logins_, owner = connection_.shared_from_this()](Result<CallerRef> admitted) {
         state_ = State::kCurrent;
+        checked_at_ = backend_.clock.now();  // or a slow check would be due again at once
         // Apply the result, unless the client has logged in again meanwhile. If this node cannot
         // read the list of users right now (kUnavailable), the client keeps its old rights.
         if (login == logins_ && admitted.status().code() != Code::kUnavailable) {

@@ -24,7 +24,7 @@ class Table {
     const redis::Command* command = nullptr;
     std::string name;  // for a subcommand, in the form "client|id"
     uint64_t calls = 0;
-    uint64_t rejected = 0;  // calls that had the wrong arity, or were not allowed in a MULTI
+    uint64_t rejected = 0;  // calls that had the wrong arity, or were not allowed
     Counter* calls_total = nullptr;
     CallStats stats = {};
     bool is_measured = false;  // measure() has been called

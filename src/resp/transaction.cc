@@ -150,14 +150,7 @@ void count_calls(const Exec& exec) {
   Context& context = exec.client.context();
   const Instant now = context.clock.now();
   for (const Transaction::Queued& queued : exec.contents->commands) {
-    Table::Entry& entry = *context.table.named_by(queued.arguments);
-    context.table.measure(entry);
-    context.rate.add(now);
-    ++context.commands;
-    ++entry.calls;
-    if (entry.calls_total != nullptr) {
-      entry.calls_total->add();
-    }
+    context.count_calls(*context.table.named_by(queued.arguments), now);
   }
 }
 

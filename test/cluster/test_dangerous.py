@@ -1,9 +1,12 @@
 # SPDX-License-Identifier: Apache-2.0
 """A grant can deny dangerous commands, and the audit log records the destructive ones, however
 they are sent."""
+import contextlib
 import json
 import pathlib
+import socket
 import subprocess
+import time
 
 import httpx
 import pytest
@@ -144,7 +147,34 @@ def test_every_denial_is_audited(node):
     for words in denied:
         with pytest.raises(redis.ResponseError):
             client.execute_command(*words)
-    assert audited(node, "narrow", "403") == [f"resp {words[0].lower()}" for words in denied]
+    expected = [f"resp {words[0].lower()}" for words in denied]
+    expected.insert(-1, "resp get default in a script")
+    assert audited(node, "narrow", "403") == expected
+
+
+def test_a_denial_that_a_script_catches_is_audited(node):
+    token = token_of(node, "probes", "--grant", "writer:kv:mine:")
+    client = redis.Redis(port=node.resp, password=token, socket_timeout=30)
+    client.eval("redis.pcall('get', 'a') redis.pcall('get', 'mine:a')", 0)
+    client.execute_command("KV.TXN", "THEN", 4, "EVAL", "redis.pcall('del', 'a')", 1, "mine:a")
+    assert audited(node, "probes", "403") == [f"resp {name} default in a script"
+                                              for name in ("get", "del")]
+
+
+def test_the_queued_scripts_of_a_deleted_user_do_not_run(node):
+    root = redis.Redis(port=node.resp, password=ROOT, socket_timeout=60)
+    root.execute_command("ACL", "SETUSER", "leaver", "on", ">a-long-password", "~*", "+@all")
+    # The node pauses these scripts while their large replies are not read.
+    script = b"""EVAL "redis.call('incr', 'runs') return string.rep('x', 2e6)" 0\r\n"""
+    with socket.create_connection(("127.0.0.1", node.resp), 60) as leaver:
+        leaver.sendall(b"AUTH leaver a-long-password\r\n" + script * 100 + b"QUIT\r\n")
+        replies = leaver.makefile("rb")
+        assert [replies.readline(), replies.readline()] == [b"+OK\r\n", b"$2000000\r\n"]
+        root.execute_command("ACL", "DELUSER", "leaver")
+        time.sleep(1.1)  # a connection checks its user once a second
+        with contextlib.suppress(ConnectionResetError):
+            replies.read()
+    assert int(root.getdel("runs")) < 100
 
 
 def test_a_flood_of_requests_neither_fills_the_audit_log_nor_hides_a_flush(tmp_path):
@@ -167,7 +197,7 @@ def test_a_denial_in_a_script_of_a_transaction_is_audited(node):
     token = token_of(node, "nested", "--grant", "writer:kv:mine:")
     client = redis.Redis(port=node.resp, password=token, socket_timeout=30)
     client.pipeline().get("mine:a").eval(SCRIPT, 0, "GET", "a").execute(raise_on_error=False)
-    assert audited(node, "nested", "403") == ["resp eval"]
+    assert audited(node, "nested", "403") == ["resp get default in a script", "resp eval"]
 
 
 def test_a_script_whose_reply_is_lost_is_audited(tmp_path):

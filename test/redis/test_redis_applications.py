@@ -462,7 +462,7 @@ def test_info_counts_each_command_of_a_pipeline(shared, log_in, node, is_transac
     for _ in commands:
         link.read()
     info = redis.Redis(port=shared.nodes[node].resp, password=TOKEN, protocol=2).info("all")
-    assert [info[f"cmdstat_{name}"]["calls"] for name in ("set", "get", "lpop")] == [50, 100, 50]
+    assert [info[f"cmdstat_{name}"]["calls"] for name in ("set", "get", "lpop")] == [50, 150, 50]
     assert (info["keyspace_hits"], info["keyspace_misses"]) == (50, 100)
     assert info["cmdstat_lpop"]["failed_calls"] == info["errorstat_WRONGTYPE"]["count"] == 50
     assert info["errorstat_MY_CODE"]["count"] == 50

@@ -3,6 +3,7 @@
 import os
 import pathlib
 import random
+import re
 import shutil
 import subprocess
 import sys
@@ -12,7 +13,7 @@ import pytest
 from cluster import Cluster
 from redis_families_7_4 import FAMILIES as CHANGED
 from redis_families_newer import FAMILIES as NEWER
-from redis_random import ONE_GROUP, Comparison, Connection, load_families, real_redis
+from redis_random import ONE_GROUP, Comparison, Connection, encoded, load_families, real_redis
 from redis_servers import redis_7_4
 
 
@@ -42,6 +43,34 @@ def ports_7_4(ports, tmp_path_factory):
 @pytest.mark.parametrize("family", CHANGED)
 def test_the_commands_that_have_changed_agree_with_redis_7_4(ports_7_4, family, rounds):
     Comparison(ports_7_4, random.getrandbits(32), [family]).run(rounds(50_000, 3_000))
+
+
+def counters(server):
+    """Returns and resets the hits, the misses, and the calls and failures of each command."""
+    info = server.ask("INFO stats commandstats")
+    server.ask("CONFIG RESETSTAT")
+    calls = re.findall(rb"cmdstat_(?!info|config)(\S+):calls=(\d+),\S*failed_calls=(\d+)", info)
+    return re.findall(rb"keyspace_(?:hits|misses):\d+", info), sorted(calls)
+
+
+def test_info_counts_what_redis_7_4_counts(ports_7_4):
+    script = ("eval", "redis.call('getex', 'a') redis.pcall('lpop', 'a') redis.call('get', 'b') "
+                      "redis.call('object', 'encoding', 'a') redis.call('get', 'a')", "0")
+    lines = """set a 1; getex a; getex b; getset a 2; set a 3 get; set c 1; copy a c replace
+        getdel c; bitop and c a b; bitfield a get u1 0; bitfield c set u1 0 1; memory usage a
+        sadd s 1 2; sunionstore t s b; sort s by w* store l; sort_ro s get w*; object encoding s
+        zadd z 1 x; zunion 2 z s; zinterstore y 2 z b; zrangestore y z 0 1; pfmerge p b
+        geoadd g 1 1 x; georadius g 1 1 1 km store y; xadd x 1 f v; xgroup create x g 0
+        xreadgroup group g c streams x >; xclaim x g d 0 1; xautoclaim x g c 0 0; xack x g 1"""
+    comparison = Comparison(ports_7_4, 0, with_events=False)
+    ours, theirs = comparison.servers
+    with ours.socket, theirs.socket:
+        counters(ours), counters(theirs)
+        for words in [*map(str.split, re.split("[;\n]", lines)), script]:
+            for server in comparison.servers:
+                server.socket.sendall(encoded([[word.encode() for word in words]]))
+                assert not server.receive().startswith(b"-"), words
+            assert counters(ours) == counters(theirs), words
 
 
 def command_table(port):

@@ -134,6 +134,8 @@ void Sandbox::abandon(Outcome outcome, const char* error) {
 }
 
 void Sandbox::maybe_yield() {
+  constexpr size_t kTicksPerStep = 16;
+  job_->call.session.lua_steps += kTicksPerYield / kTicksPerStep;
   ticks_ = 0;
   state::Yielder* const yielder = job_->call.session.yielder;
   if (yielder != nullptr && !yielder->maybe_yield()) {

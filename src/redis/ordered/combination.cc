@@ -74,6 +74,7 @@ Combination::Combination(Call& call, Kind kind) : call_(call), kind_(kind) {
   Call::require(static_cast<uint64_t>(keys) <= call.size() - keys_at, kSyntaxError);
   for (const std::string_view key : call.arguments.subspan(keys_at, static_cast<size_t>(keys))) {
     call.allocate(kSourceBytes);
+    call.count_lookups(1);
     const Type type = call.find(key).type == Type::kSet ? Type::kSet : Type::kSortedSet;
     Collection& collection = collections_.emplace_back(call, key, type);
     sources_.push_back({collection.rows(kMemberTag), collection.count});

@@ -331,7 +331,10 @@ void Claim::write(const std::vector<EntryId>& ids, bool with_fields) const {
 
 }  // namespace
 
-void xread(Call& call) { Reading(call).run(); }
+void xread(Call& call) {
+  call.count_lookups();  // also for XREADGROUP, which is a write
+  Reading(call).run();
+}
 
 void xread_keys(Arguments arguments, KeyUses& uses) {
   size_t at = 1;
@@ -351,6 +354,7 @@ uint8_t level_of_xread(Arguments arguments) {
 }
 
 void xack(Call& call) {
+  call.count_lookups(1);
   Stream stream(call, call[1]);
   const Group group(stream, call[2]);
   uint64_t count = 0;
@@ -397,6 +401,7 @@ void xpending(Call& call) {
 }
 
 void xclaim(Call& call) {
+  call.count_lookups(1);
   Claim claim{call};
   require_key_and_group(claim.group, call[1], call[2]);
   claim.idle_millis_min = call.integer(4, "ERR Invalid min-idle-time argument for XCLAIM");
@@ -420,6 +425,7 @@ void xclaim(Call& call) {
 }
 
 void xautoclaim(Call& call) {
+  call.count_lookups(1);
   constexpr uint64_t kVisitsPerEntry = 10;
   constexpr char kWrongCount[] = "ERR COUNT must be > 0";
   const int64_t idle_millis_min =

@@ -307,6 +307,7 @@ void geostore(Call& call) {
 
 template <Search::Form kForm>
 void geosearch(Call& call) {
+  call.count_lookups(1);
   Search(call, kForm).run();
 }
 

@@ -238,6 +238,7 @@ void select_range(Call& call, RangeOptions options) {
   const size_t key_at = stores ? 2 : 1;
   options.read(call, key_at + 3);
   const Range range(call, key_at + 1, *options.by, *options.from);
+  call.count_lookups(1);
   const SortedSet set(call, call[key_at]);
   Span span = range.span_in(set);
   if (options.by != By::kRank) {

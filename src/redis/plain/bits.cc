@@ -145,6 +145,7 @@ void bitop(Call& call) {
   std::string result;
   size_t longest = 0;
   for (size_t at = 3; at < call.size(); ++at) {
+    call.count_lookups(1);
     const std::string_view value = call.find_string(call[at]).value;
     longest = std::max(longest, value.size());
     // AND only keeps the bytes that all sources have. NOT is XOR with ones.
@@ -257,6 +258,7 @@ void bitfield(Call& call) {
   }
   Call::require(written_bytes == 0 || call.command.may_change(),
                 "ERR BITFIELD_RO only supports the GET subcommand");
+  call.count_lookups(written_bytes == 0 ? 1 : 0);
   const Key key = call.find_string(call[1]);
   const bool grows = written_bytes > key.value.size();
   std::string value = written_bytes > 0 ? grown(call, key.value, written_bytes) : "";

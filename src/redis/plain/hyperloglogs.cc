@@ -218,6 +218,7 @@ void pfadd(Call& call) {
 Sketch merge_all(Call& call) {
   Sketch sketch;
   for (const std::string_view name : call.arguments.subspan(1)) {
+    call.count_lookups(1);
     sketch.merge(call, find_sketch(call, name));
   }
   return sketch;

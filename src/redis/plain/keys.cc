@@ -115,6 +115,7 @@ void copy_key(Call& call) {
     }
   }
   Call::require(target.db != call.session.db || call[1] != call[2], kSameKey);
+  call.count_lookups(1);
   const bool copies = call.find(call[1]).found && (replaces || !call.find(target).found);
   if (copies) {
     call.copy(call.address(call[1]), target);
@@ -151,6 +152,7 @@ std::string_view encoding_of(Call& call, std::string_view name, const Key& key) 
 }
 
 void object_encoding(Call& call) {
+  call.count_lookups(1);
   const Key key = call.find(call.address(call[2]), true);
   if (key.found) {
     call.reply.bulk(encoding_of(call, call[2], key));
@@ -200,6 +202,7 @@ void memory_usage(Call& call) {
   for (size_t at = 3; at < call.size(); at += 2) {
     Call::require(call.is(at, "samples") && call.integer(at + 1) >= 0, kSyntaxError);
   }
+  call.count_lookups(0);
   const Key key = call.find(call.address(call[2]), true);
   if (!key.found) {
     return call.reply.null();
@@ -219,6 +222,7 @@ void list_subcommands(Call& call) {
 // the key.
 using VisitKey = std::function<bool(std::string_view name, Type type)>;
 bool for_each_key(Call& call, Db db, std::string_view first, const VisitKey& visit) {
+  call.count_lookups(0);
   const View& view = call.session.view;
   const std::string prefix = view.keys_prefix(db);
   std::string place = prefix + std::string(first);

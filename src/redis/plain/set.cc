@@ -168,6 +168,7 @@ void tell_combined(Call& call) {
 template <Combine kCombine>
 void store_combined(Call& call) {
   Set result(call, call[1], Set::kReplace);
+  call.count_lookups();
   kCombine(call, call.arguments.subspan(2), [&](std::string_view row) {
     result.put(member_of(row), {}, std::nullopt);
     return true;

@@ -99,6 +99,7 @@ class Sort {
 
   // Loads the elements in their natural order, and returns the key's type.
   Type load() {
+    call_.count_lookups(1);
     const Key key = call_.find(call_[1]);
     const Type type = key.found ? key.type : Type::kList;
     Call::require(type == Type::kList || type == Type::kSet || type == Type::kSortedSet,
@@ -138,6 +139,7 @@ class Sort {
     const bool has_field = arrow != std::string_view::npos && arrow + 2 < pattern.size();
     std::string name(has_field ? pattern.substr(0, arrow) : pattern);
     name.replace(star, 1, counted(element));
+    call_.count_lookups(1);
     const Key key = call_.find(call_.address(name), true);
     if (!key.found || key.type != (has_field ? Type::kHash : Type::kString)) {
       return std::nullopt;

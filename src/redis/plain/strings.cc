@@ -67,6 +67,7 @@ void set(Call& call) {
   const Stamp expires =
       has_time ? expiry_at(call, options.time_at, *options.time, true) : Stamp::never();
   const bool compares = options.if_equal.has_value();
+  call.count_lookups(options.with_old ? 1 : 0);
   const Key old = options.with_old || compares ? call.find_string(call[1]) : call.find(call[1]);
   const bool is_refused = compares    ? value_of(old) != options.if_equal
                           : old.found ? options.if_absent
@@ -108,16 +109,19 @@ void setex(Call& call) {
 }
 
 void getset(Call& call) {
+  call.count_lookups(1);
   get(call);
   set_string(call, call[1], call[2]);
 }
 
 void getdel(Call& call) {
+  call.count_lookups(1);
   get(call);
   delete_key(call, call[1]);
 }
 
 void getex(Call& call) {
+  call.count_lookups(1);
   const SetOptions options = set_options(call, false);
   const Key key = call.find_string(call[1]);
   tell_value(call.reply, value_of(key));
