@@ -25,9 +25,9 @@ namespace quorate::env {
 enum class Sync : uint8_t { kNone, kData };
 
 enum class OpenMode : uint8_t {
-  kRead,    // must exist
-  kWrite,   // must exist; read and write
-  kCreate,  // made if missing; read and write
+  kRead,    // the file must exist
+  kWrite,   // the file must exist; it is opened for reading and writing
+  kCreate,  // like kWrite, but creates the file if it is missing
 };
 
 class File {
@@ -77,7 +77,7 @@ class Disk {
  public:
   virtual ~Disk() = default;
 
-  // Paths are relative to the root and use '/'. make_directory is harmless if it exists.
+  // Paths are relative to the root and use '/'. make_directory() succeeds if the directory exists.
   [[nodiscard]] virtual Status make_directory(const std::string& path) = 0;
   // The names in a directory, sorted.
   [[nodiscard]] virtual Result<std::vector<std::string>> list(const std::string& path) = 0;

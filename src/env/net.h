@@ -29,8 +29,8 @@ class Net {
 
   // Frames that arrive before a handler is set are dropped.
   virtual void set_handler(NetHandler* handler) = 0;
-  // Sets the address on which a peer listens ("host:port"). Links are made and remade in the
-  // background.
+  // Sets the address on which a peer listens ("host:port"). The transport connects and reconnects
+  // in the background.
   virtual void set_peer(NodeId peer, const std::string& address) = 0;
   virtual void remove_peer(NodeId peer) = 0;
   // Returns false if the frame was dropped at once: there is no such peer or no link, or its queue

@@ -21,7 +21,8 @@ namespace quorate::env {
 class SteadyClock final : public Clock {
  public:
   static constexpr int64_t kSlewShare = 8;
-  // How often the system clock is read. One read costs as much as looking up a key.
+  // The system clock is read at most this often. A read costs as much as looking up a key, which is
+  // too much for every call of wall().
   static constexpr Duration kWallReadInterval = Duration::micros(100);
 
   explicit SteadyClock(const Clock& real)
@@ -52,12 +53,12 @@ class SteadyClock final : public Clock {
   void leap(Duration by) { offset_ = offset_ + by; }
   // wall() minus now().
   [[nodiscard]] Duration offset() const { return offset_; }
-  // How far the machine's wall clock is ahead of wall(), for the operator.
+  // Returns how far the system clock is ahead of wall(). The value is reported to the operator.
   [[nodiscard]] Duration behind() const { return offset_of(real_.wall(), real_.now()) - offset_; }
 
  private:
-  // The system clock is truncated to microseconds. Rounding up keeps this clock from falling behind
-  // it between two reads, which would let a key outlive its TTL briefly.
+  // Added to each reading of the system clock, which is truncated to microseconds. Otherwise wall()
+  // could lag behind the true system time, and a key could briefly outlive its TTL.
   static constexpr Duration kRoundedOff = Duration::nanos(999);
 
   static Duration offset_of(Stamp wall, Instant now) {
