@@ -237,7 +237,8 @@ Dump dump_snapshot(const std::string& name, env::File& file, const DumpOptions& 
   Dump dump;
   Row out(options.json, 0, "snapshot");
   out.word("name", name);
-  // If the head is damaged, the group is unknown, so the file is shown despite a filter.
+  // If the header is damaged, the group is unknown, so the file is shown even if options.group asks
+  // for a single group.
   const auto head = read_snapshot_head(file);
   if (head.ok() && options.group && *options.group != head->group) {
     return dump;

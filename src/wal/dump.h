@@ -2,7 +2,7 @@
 // Prints the contents of a log and of a snapshot directory, and any damage, as text for people or
 // as JSON for programs: one line, or one object, per batch, item and entry.
 //
-// It is read-only, makes none of recovery's decisions, and continues past damage.
+// A dump changes no file. Unlike recovery, it discards nothing and continues past damage.
 #pragma once
 
 #include <optional>

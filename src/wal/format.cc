@@ -272,7 +272,8 @@ size_t decode_item(std::span<const std::string_view> copies, size_t offset, uint
 namespace {
 
 constexpr size_t kReadBytes = 1024 * 1024;
-// The size of the pieces in which a failed large read is repeated.
+// After a large read has failed, it is repeated in pieces of this size, so that only the bad
+// sectors are lost.
 constexpr size_t kSectorBytes = 4096;
 
 std::string_view part(std::string_view bytes, uint64_t at, uint64_t size) {

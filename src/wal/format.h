@@ -53,10 +53,11 @@ struct BatchHeader {
   uint32_t directory_bytes = 0;
   uint32_t payload_bytes = 0;
   uint32_t items = 0;
-  // The number of batches from the first one of segment `oldest` through this one. 0: unknown.
+  // The number of batches that recovery needs: from the first batch of segment `oldest` through
+  // this batch. 0 means unknown.
   uint32_t depth = 0;
 
-  // The first batch of the oldest segment that is needed, or 0.
+  // Returns the number of the first batch in the oldest needed segment, or 0 if it is unknown.
   [[nodiscard]] uint64_t needed_from() const { return depth == 0 ? 0 : number - depth + 1; }
   [[nodiscard]] uint64_t total_bytes() const {
     return 2 * (kHeaderBytes + uint64_t{directory_bytes}) + payload_bytes;
@@ -75,11 +76,11 @@ struct BatchHeader {
 // These values are stored on disk. Add new ones at the end, and never change existing ones.
 enum class ItemKind : uint8_t {
   kAppend = 1,   // the hard state, and entries that replace the group's log from `first` on
-  kPut = 2,      // copies of existing entries, moved forward or repaired; later entries stay
+  kPut = 2,      // repaired entries, or copies from an old segment; does not truncate the log
   kState = 3,    // the hard state, and the index and term of the last entry
   kBounds = 4,   // like kState, plus the index and term through which the log is compacted
   kMissing = 5,  // entries that were durable once and whose payloads are lost
-  kRemove = 6,   // the group is gone
+  kRemove = 6,   // the group was removed from this node
 };
 [[nodiscard]] std::string_view name_of(ItemKind kind);
 
@@ -103,14 +104,14 @@ struct Item {
   // Points to the group's previous item, so that recovery can detect a lost item: 1 if it is in the
   // same batch, 2 if in the batch before, and so on. 0 if there is no previous item.
   uint64_t back = 0;
-  State state;  // kAppend, kState, kBounds
-  Index last;   // kState, kBounds: the last entry
+  State state;  // used by kAppend, kState and kBounds
+  Index last;   // the index of the group's last entry; used by kState and kBounds
   Term last_term;
-  Index compacted;  // kBounds
+  Index compacted;  // the last compacted index; used by kBounds
   Term compacted_term;
-  Index first;         // kAppend, kPut, kMissing
-  Term before_term;    // kAppend: term of the entry before the first
-  uint64_t count = 0;  // kMissing; otherwise records.size()
+  Index first;         // the index of the item's first entry; used by kAppend, kPut and kMissing
+  Term before_term;    // the term of the entry before `first`; used by kAppend
+  uint64_t count = 0;  // the number of lost entries for kMissing, otherwise records.size()
   std::vector<ItemRecord> records;
 
   [[nodiscard]] bool has_records() const {
@@ -136,8 +137,8 @@ void encode_item(const Item& item, uint32_t seed, std::string& directory);
 [[nodiscard]] size_t decode_item(std::span<const std::string_view> copies, size_t offset,
                                  uint32_t seed, Item& item);
 
-// The rest of this file scans a segment for batches, intact or damaged, and reports what is wrong
-// with them. Recovery and the dump tool share it; it makes no decisions.
+// The rest of this file scans a segment for batches, intact or damaged. Recovery and the dump tool
+// share this code, so it only reports damage and leaves the handling to the caller.
 
 struct SegmentBytes {
   uint32_t number = 0;
@@ -163,7 +164,7 @@ struct FoundBatch {
 [[nodiscard]] std::optional<FoundBatch> next_batch(const SegmentBytes& segment, uint64_t log,
                                                    uint64_t from);
 
-// Walks the items of a found batch.
+// Iterates over the directory items of a batch that next_batch() has found.
 class BatchScan {
  public:
   BatchScan(const SegmentBytes& segment, const FoundBatch& batch);
@@ -178,7 +179,7 @@ class BatchScan {
   [[nodiscard]] std::string_view payload(const ItemRecord& record) const;
   // True if the scan ended early, because an item is damaged in both copies.
   [[nodiscard]] bool lost_items() const { return ended_ && next_at_ < directory_bytes_; }
-  // True if the two copies of some item differed.
+  // True if an item was damaged in one copy of the directory and had to be read from the other.
   [[nodiscard]] bool repaired() const { return repaired_; }
 
  private:

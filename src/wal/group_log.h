@@ -25,7 +25,7 @@ struct Run {
   static Run untold(Index first) { return {first, 0, 1, 0}; }
 
   Index first;
-  uint64_t batch = 0;  // 0: a hole
+  uint64_t batch = 0;  // the number of the batch with these entries; 0 if they are lost (a hole)
   uint32_t item = 0;   // the item's offset in the directory of the batch
   uint32_t bytes = 0;  // disk space of its entries, including their headers
   [[nodiscard]] bool hole() const { return batch == 0; }
@@ -44,8 +44,8 @@ class GroupLog {
   // unknown (Run::untold). Compacted indexes are ignored.
   void put(Index first, Index last, Run run);
   void set_term(Index first, Index last, Term term);
-  // The log ends at `last`, whose term is `term`. Later entries are dropped; missing ones are holes
-  // of unknown term, except `last` itself.
+  // Makes the log end at index `last`, whose term is `term`. A longer log is truncated. A shorter
+  // log is extended with lost entries (a hole), of which only `last` has a known term.
   void set_last(Index last, Term term);
   void compact(Index index, Term term);
   void set_state(const State& state) { state_ = state; }

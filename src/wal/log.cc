@@ -238,8 +238,8 @@ Status Log::begin(const Recovered& recovered) {
   segments_.adopt_newest(recovered.newest);
   RETURN_IF_ERROR(segments_.begin(recovered.next_segment, recovered.next_batch));
   begun_ = true;
-  // The first batch of the new segment fixes where the previous segment ends. A later recovery then
-  // ignores any incomplete batches that remain at the end of that file.
+  // Write a batch into the new segment at once. Its number tells a later recovery where the
+  // previous segment ends, so that incomplete batches at the end of that file are ignored.
   return write_opening();
 }
 
@@ -489,8 +489,8 @@ uint64_t Log::bytes_of(GroupId id) const {
   return group->stuck ? UINT64_MAX : group->log.bytes();
 }
 
-// The sum is taken from the end, because far fewer entries follow a snapshot than may be retained
-// before it.
+// Subtracts the entries after `index` from the total. That is faster than adding up the entries
+// through `index`, which is usually a snapshot's index and so near the end of the log.
 uint64_t Log::bytes_through(GroupId id, Index index) const {
   const PinnedGroup* group = find(id);
   if (group == nullptr) {
@@ -764,7 +764,8 @@ void Log::on_timer() {
 
 // ---- reading ------------------------------------------------------------------------------------
 
-// Reading back: from the batches that are still in memory, or from the segments, with verification.
+// Entries are read from their batch if it is still in memory. Otherwise they are read from the
+// segment file, and their checksums are verified.
 
 Log::Where Log::where_is(uint64_t batch) {
   Where where;
@@ -890,9 +891,9 @@ Status Log::read_run(PinnedGroup& group, std::pair<Index, Index> range, size_t& 
   return status;
 }
 
-// Marks an unreadable entry as a hole and records that in the log, so that it can be fetched from a
-// peer. After an I/O error (not a bad checksum) the entry is kept if no other node has it, or if
-// the log is still opening and the owner cannot yet tell: a later read may succeed.
+// Marks an unreadable entry as lost (a hole), so that Raft fetches it from a peer. An I/O error,
+// unlike a bad checksum, may be temporary. So after an I/O error the entry is not marked if no
+// other node has a copy, or if the log is still opening and that is not yet known.
 Status Log::lose_entry(PinnedGroup& group, Index index, Status why) {
   const auto is_alone = [&] {
     return options_.is_alone != nullptr && options_.is_alone(group.log.group(), nullptr);
@@ -1034,7 +1035,8 @@ bool Log::maintain_oldest(Segment& segment, uint64_t& budget) {
     PinnedGroup& group = *segment.pinned;
     pin(group);
     if (group.pin != segment.number) {
-      // updating a pin writes nothing, but must not be unlimited
+      // The group no longer needs this segment. Nothing was written, but a small charge bounds the
+      // number of groups that one call visits.
       budget -= std::min<uint64_t>(budget, 16);
       continue;
     }

@@ -33,15 +33,15 @@
 
 namespace quorate::wal {
 
-// Batch: the items that were appended since the last flush, in their format on disk, collected
-// without a copy of any large payload.
+// Batch: collects the items that were appended since the last flush, already encoded in their
+// on-disk format.
 //
 // Small payloads are copied into one string. A large one stays in its Buffer, which the batch keeps
 // alive until the write is done. Until then, reads are served from the batch.
 class Batch {
  public:
   Batch(uint64_t log, uint64_t number) { reset(log, number); }
-  // Empties the batch and gives it a new number. Memory of ordinary size is kept for the next use.
+  // Empties the batch and gives it a new number. Its buffers are reused unless they are oversized.
   void reset(uint64_t log, uint64_t number);
 
   // Adds a payload and returns its offset from the start of the batch's payloads. The payloads of
@@ -95,7 +95,7 @@ struct PinnedGroup {
   // compaction point.
   uint64_t last_batch = 0;
   uint64_t state_batch = 0;
-  uint64_t bounds_batch = 0;  // 0: no kBounds item has been written
+  uint64_t bounds_batch = 0;  // 0 if no compaction point has been written
   bool suspect = false;
   bool by_entries = false;  // the pinned segment holds an entry of the group, not just its state
   // An entry could not be copied out of an old segment because of a read error.
@@ -149,7 +149,7 @@ class Log final : public Wal {
     Segment* segment = nullptr;    // otherwise the segment that holds it
   };
 
-  // log.cc: opening and appending.
+  // Opening and appending.
   [[nodiscard]] Status write_opening();
   PinnedGroup& group_of(GroupId id);
   PinnedGroup* find(GroupId id) const;
@@ -187,7 +187,7 @@ class Log final : public Wal {
                                 size_t& bytes_left, std::vector<Record>& out);
   [[nodiscard]] Status lose_entry(PinnedGroup& group, Index index, Status why);
 
-  // Garbage collection: pins, repeating state, rewriting entries.
+  // Garbage collection: tracks which groups need an old segment, and copies their data out of it.
   void pin(PinnedGroup& group);
   void unpin(PinnedGroup& group);
   void maintain();
@@ -216,16 +216,16 @@ class Log final : public Wal {
   uint64_t flush_through_ = 0;
   uint64_t written_ = 0;
   uint64_t durable_ = 0;
-  uint64_t recorded_durable_ = 0;  // the newest `durable` in a written header
-  uint32_t oldest_ = 1;            // segments before it are not needed
+  uint64_t recorded_durable_ = 0;  // the last batch that a written header reports as durable
+  uint32_t oldest_ = 1;            // the number of the oldest segment that is still needed
   // A segment is freed in two steps, so that recovery can tell a freed segment from a lost one.
   // First a batch declares the segment unneeded, in its header's `oldest`. Then the header of a
   // later batch must record that this batch is durable.
   uint32_t written_oldest_ = 1;  // `oldest` of the last written batch
   uint32_t durable_oldest_ = 1;  // `oldest` of the last durable batch
   uint32_t flying_known_ = 1;    // durable_oldest_ at the time when the batch in flight was sealed
-  // The same for the last written batch. Once that batch is synced, the segments before this number
-  // are freed.
+  // The value that durable_oldest_ had when the last written batch was sealed. Once that batch is
+  // synced, the segments before this number are freed.
   uint32_t written_known_ = 1;
   std::deque<Waiting> waiting_;
   std::vector<FlushDone> deferred_;

@@ -14,8 +14,8 @@ namespace quorate::wal {
 namespace {
 
 // Replay (below) applies the items of all batches in order. Every item points back to the batch
-// with the previous item of its group, so a lost item is detected at the group's next item. If
-// batches were lost, only a group without a later item cannot tell whether it was affected.
+// with the previous item of its group, so a lost item is detected at the group's next item. If a
+// group has no item after a lost batch, recovery must assume that the group has lost data.
 //
 // BatchCheck is the result of verifying the checksums of one batch.
 
@@ -90,7 +90,8 @@ BatchCheck check_batch(const SegmentBytes& segment, const FoundBatch& batch) {
       const std::string_view bytes = scan.payload(record);
       one_bit_each = one_bit_each && bytes.size() == record.bytes && one_bit_off(bytes, record.crc);
       check.bad.push_back("the payload of entry " + std::to_string((item.first + i).value()) +
-                          " of group " + std::to_string(item.group.value()) + " fails");
+                          " of group " + std::to_string(item.group.value()) +
+                          " fails its checksum");
     }
   }
   check.lost_items = scan.lost_items();
@@ -118,7 +119,8 @@ void Replay::apply(const SegmentBytes& segment, const FoundBatch& batch, const B
 void Replay::lose_batches(uint64_t first) {
   for (auto& [id, group] : groups_) {
     group.uncertain = true;
-    // The lost part of a batch may have more items of a group that its readable part mentions.
+    // If the group has an item in the readable part of batch `first`, the lost part may hold more.
+    // Item::back would not reveal that loss, because it only identifies a batch.
     group.missed = group.missed || group.last_batch >= first;
   }
 }
@@ -154,10 +156,10 @@ void Replay::doubt(RebuiltGroup& group, Index last, Term term) {
   }
 }
 
-// Assigns a term to lost entries whose term is unknown ("untold"). The owner accepts a replacement
-// from any peer if index and term match, so the guess must never match a wrong entry. The term of
-// the entry after the hole is safe: an earlier entry with that term comes from the same leader, and
-// so is the lost one. An older term could match an entry that was never committed.
+// Guesses the term of lost entries whose term is unknown. Raft repairs a lost entry with any peer's
+// entry of the same index and term, so the guess must never match a wrong entry. The term of the
+// entry after the hole is safe: an earlier entry with that term comes from the same leader, and so
+// is the lost entry. An older term could match an entry that was never committed.
 void Replay::bound_guesses(GroupLog& log) {
   const std::vector<Run> runs = log.runs();
   for (size_t i = runs.size(); i > 0; --i) {
@@ -180,8 +182,8 @@ void Replay::cut_guesses(RebuiltGroup& group) {
       break;
     }
   }
-  // Terms never decrease along a log. If they seem to after a hole, the hole's term was guessed too
-  // high, perhaps by an earlier recovery.
+  // Terms never decrease along a log. So if an entry after a hole has a lower term, the hole's term
+  // was guessed too high, perhaps by an earlier recovery. Truncate the log before such a hole.
   const std::vector<TermRun> runs = group.log.terms();
   for (const Hole& hole : group.log.holes()) {
     const Term guess = group.log.term_at(hole.first);
@@ -253,7 +255,7 @@ void Replay::apply_item(const Item& item, Source source, const BatchScan& scan) 
 void Replay::apply_append(RebuiltGroup& group, const Item& item, Source source) {
   GroupLog& log = group.log;
   if (item.first <= log.compacted()) {
-    return;  // this version never writes such an item
+    return;  // ignore an append at a compacted index; Log::append() never writes one
   }
   if (item.first > log.last().next()) {
     // There is a gap before this item. The missing entries were in segments that have been freed:
@@ -356,7 +358,7 @@ class Recovery {
   uint64_t durable_ = 0;
   uint64_t expected_ = 0;  // the number of the next batch; 0: not known yet
   bool ended_ = false;
-  // true if the segment that the marker file "newest-N" names has a batch
+  // True if a batch was found in the segment that the marker file "newest-N" names.
   bool has_newest_ = false;
 };
 

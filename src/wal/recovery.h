@@ -27,13 +27,13 @@ struct RebuiltGroup {
   explicit RebuiltGroup(GroupId group) : log(group) {}
 
   GroupLog log;
-  // Incarnation of the group; see Item::life.
+  // Distinguishes this group from an earlier, removed group with the same id.
   uint16_t life = 0;
   uint64_t last_batch = 0;    // the last batch with an item of this group
   uint64_t state_batch = 0;   // the batch with its newest state
   uint64_t bounds_batch = 0;  // the batch with its newest compaction point
   std::vector<Index> marked;  // entries whose kind is in Options::kinds_kept
-  bool suspect = false;       // marked as suspect in the log
+  bool suspect = false;       // an item records that the group may have lost its last entries
   // Whole batches were lost after the group's last item. They may have held items of this group.
   bool uncertain = false;
   // An item of this group was lost, and no later item has recorded the group's state and last

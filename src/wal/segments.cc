@@ -15,15 +15,17 @@ constexpr std::string_view kSegmentPrefix = "segment-";
 constexpr std::string_view kSparePrefix = "spare-";
 constexpr std::string_view kNewestPrefix = "newest-";
 constexpr std::string_view kFillingSuffix = ".new";
-// A spare segment is zeroed in pieces of this size. One piece occupies the disk for less than twice
-// as long as a small flush.
+// A spare segment file is preallocated by writing zeros in pieces of this size. A piece takes less
+// time than two small flushes, so a flush that has to wait for it is not delayed much.
 constexpr size_t kPieceBytes = env::File::kZeroBytesMax;
-// The zeros are synced after this many bytes. Otherwise they collect in the write cache of the
-// device, and the next flush of the log has to wait for all of them.
+// Preallocation syncs the file each time it has written this many bytes. Otherwise the zeros would
+// collect in the device's write cache, and the log's next sync would have to wait for all of them.
 constexpr size_t kUnsyncedBytesMax = 8 * kPieceBytes;
-// The pause between two pieces, which leaves the disk free for the log's flushes most of the time.
+// Preallocation waits this long between two writes of zeros, so that it does not saturate the disk
+// and slow down the log's own writes.
 constexpr Duration kPause = Duration::millis(1);
-// How often a paused preallocation checks whether it must continue.
+// Preallocation is suspended while the log is busy and does not need the new file soon. This is how
+// often wait_and_write_ahead() checks whether to resume.
 constexpr Duration kIdleCheckInterval = Duration::millis(8);
 
 // The number after `prefix`, or 0 if the name is not of that form.
@@ -133,7 +135,9 @@ size_t Segments::spares_wanted() const {
 }
 
 void Segments::free_before(uint32_t number) {
-  filled_last_.reset();  // the disk can only free a removed file gradually if it is closed
+  // Close the last preallocated file, which may be removed below. The disk frees the space of a
+  // removed file gradually only if the file is not open.
+  filled_last_.reset();
   if (segments_.size() > 1 && segments_.front().number < number) {
     needed_ = std::max(segments_.size() + 2, needed_) - 1;
   }
@@ -142,7 +146,7 @@ void Segments::free_before(uint32_t number) {
     segments_.pop_front();
     ASSERT(segment.pinned == nullptr, "a segment is freed while a group needs it");
     const std::string source = path(segment_name(segment.number));
-    // An oversized segment, or one that was barely used, does not make a good spare.
+    // Reuse the file as a spare only if its allocated part has about the normal segment size.
     const uint64_t size = std::max<uint64_t>(segment.ahead, segment.end);
     const bool usual_size = size <= options_.segment_bytes &&
                             size >= options_.segment_bytes - options_.segment_bytes / 4;
@@ -182,10 +186,11 @@ void Segments::prepare() {
   wait_and_write_ahead();
 }
 
-// Preallocation costs CPU and disk time, and delays flushes. So it pauses while the log is busy and
-// another spare exists. Without a spare it keeps pace with the newest segment, so that it finishes
-// before that one is full. If the newest segment is not preallocated itself, appends cost even
-// more, so preallocation runs at full speed.
+// Schedules the next write of zeros into the spare file. These writes delay the log's flushes, so
+// they are suspended while the log is busy and another spare exists. Without a spare, they stay
+// just ahead of the fill level of the newest segment, so that the file is ready when that segment
+// is full. They are never suspended if the newest segment is not preallocated itself, because
+// appending to such a file is even slower.
 void Segments::wait_and_write_ahead() {
   if (spares_.size() >= options_.spare_segments) {
     give_up_spare();  // enough freed segments have become spares in the meantime

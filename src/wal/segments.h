@@ -11,11 +11,11 @@
 // changes.
 //
 // A new segment is a renamed spare; its stale bytes cannot be mistaken for new batches. If many
-// groups take snapshots at the same time, the log grows and shrinks in cycles. So it keeps as many
-// files as it needed at its peak, and then no longer has to preallocate.
+// groups take snapshots at the same time, the log grows and shrinks in cycles. So the log keeps as
+// many files as it needed at its peak, and does not have to preallocate them again in each cycle.
 //
-// A spare is preallocated in pieces with pauses, so that no flush waits for all of it. Without a
-// spare, the log writes into a new, sparse file, which is slower but correct.
+// A spare is filled with zeros in small writes with pauses, so that it delays no flush for long.
+// Without a spare, the log writes into a new, sparse file, which is slower but correct.
 //
 // No later segment shows where the newest one ended. So recovery needs other evidence to tell a
 // truncated or deleted file from a log that ends there:
@@ -51,8 +51,8 @@ struct Segment {
   std::unique_ptr<env::File> file;
   uint64_t first_batch = 0;
   std::vector<Place> places;      // one per batch from first_batch on; zeros if lost
-  uint64_t end = 0;               // where the next batch goes
-  uint32_t size = 0;              // of the file
+  uint64_t end = 0;               // the file offset of the next batch
+  uint32_t size = 0;              // the size of the file in bytes
   uint32_t ahead = 0;             // the size of the preallocated part of the file
   PinnedGroup* pinned = nullptr;  // list of the groups whose oldest needed record is here
   size_t pinned_by_entries = 0;   // how many of them need an entry, not just their state
@@ -61,7 +61,7 @@ struct Segment {
 [[nodiscard]] std::string segment_name(uint32_t number);
 // The number in a segment's name, or 0 for any other name.
 [[nodiscard]] uint32_t segment_number(const std::string& name);
-// The number in the name of the file `newest`, or 0 for any other name.
+// Returns the N of a marker file "newest-N", or 0 for any other name.
 [[nodiscard]] uint32_t newest_number(const std::string& name);
 
 class Segments {
@@ -113,8 +113,9 @@ class Segments {
   const Options& options_;
   std::deque<Segment> segments_;
   std::vector<uint32_t> spares_;
-  // The recent peak of the number of files that the log needed, plus one spare. Freed segments are
-  // kept as spares up to this total. It decays by one each time that segments are freed.
+  // The recent peak of the number of segments, plus one. A freed segment is kept as a spare until
+  // segments and spares together reach this number. It decreases by one whenever segments are
+  // freed, so that an old peak does not occupy disk space for ever.
   size_t needed_ = 0;
   uint32_t next_spare_ = 1;
   uint32_t recorded_newest_ = 0;  // the N of the marker file "newest-N"; 0 if there is none
@@ -124,7 +125,7 @@ class Segments {
   // The previous spare's file. It cannot be closed inside its own callback, so it is closed later.
   std::unique_ptr<env::File> filled_last_;
   uint64_t filled_ = 0;
-  uint64_t end_seen_ = 0;  // end of the newest segment at the last check
+  uint64_t end_seen_ = 0;  // newest().end at the last check; a change means that the log is busy
   env::TimerId pause_ = env::TimerId::kNone;
 };
 

@@ -225,8 +225,8 @@ Status Store::load_wholes(std::map<GroupId, std::vector<SnapshotInfo>>& found) {
 }
 
 Status Store::verify(SnapshotInfo& info) {
-  // Retry read errors. A replica without its snapshot starts empty, and two of those would cost the
-  // group its quorum.
+  // Retry after a read error. A replica that cannot load its snapshot starts empty, and if that
+  // happens to two of three replicas, the group loses its quorum.
   const auto whole = read_persistently([&] {
     const auto file = disk_.open(path(name_of(info)), env::OpenMode::kRead);
     return file.ok() ? verify_snapshot(**file) : Result<SnapshotInfo>(file.status());
@@ -486,7 +486,7 @@ namespace {
 constexpr std::string_view kSnapshotMagic = "qSh\x01";
 constexpr std::string_view kFootMagic = "qSf\x01";
 constexpr uint32_t kSnapshotVersion = 1;
-// How many blocks one read of the file takes.
+// The maximum number of blocks that are read from the file in one call.
 constexpr uint64_t kBlocksAtOnce = 16;
 
 Status damaged(const char* what) {
@@ -680,8 +680,7 @@ Result<std::string> read_body(env::File& file, const SnapshotInfo& info, uint64_
       if (!block_good(whole, block, seed)) {
         return damaged("body");
       }
-      // A block is verified as a whole, but the caller may want only a part of the first and the
-      // last.
+      // Copy only the requested bytes: the range may begin or end in the middle of a block.
       const uint64_t begin = std::max(offset, block * kBlockBytes) - block * kBlockBytes;
       const uint64_t stop = std::min(end - block * kBlockBytes, uint64_t{kBlockBytes});
       out.append(whole.substr(kBlockHeadBytes + begin, stop - begin));

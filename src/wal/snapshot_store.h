@@ -26,8 +26,8 @@ struct SnapshotInfo {
   Index index;
   Term term;
   std::string header;  // opaque; the owner stores its configuration here
-  uint64_t bytes = 0;  // of the body
-  uint32_t crc = 0;    // of the body; 0: unknown
+  uint64_t bytes = 0;  // the size of the body
+  uint32_t crc = 0;    // the checksum of the body; 0 if unknown
 };
 
 // Writes one snapshot. If the writer is destroyed before finish(), the partial file is removed.
@@ -93,7 +93,7 @@ inline constexpr size_t kBlockHeadBytes = 4;
 inline constexpr size_t kSnapshotHeadBytes = 40;
 inline constexpr size_t kSnapshotFootBytes = 32;
 
-// The offsets of the parts, given the length of the owner's header.
+// Computes the file offsets of the blocks and the footer from the size of SnapshotInfo::header.
 struct SnapshotLayout {
   uint64_t header_bytes = 0;
   [[nodiscard]] uint64_t block_at(uint64_t block) const {
@@ -107,7 +107,7 @@ struct SnapshotLayout {
   }
 };
 
-// The initial value of the checksums of this snapshot's blocks and foot.
+// Returns the seed for the checksums of this snapshot's blocks and footer.
 [[nodiscard]] uint32_t seed_of(const SnapshotInfo& info);
 [[nodiscard]] std::string encode_snapshot_head(const SnapshotInfo& info);
 void encode_block(std::string_view body, uint64_t block, uint32_t seed, std::string& out);
@@ -160,9 +160,10 @@ class GrowingSnapshot {
   // Writes the rest and syncs the whole file.
   void finish(Done done);
 
-  [[nodiscard]] const SnapshotInfo& info() const { return info_; }  // complete after finish()
-  [[nodiscard]] uint64_t bytes() const { return bytes_; }           // of the body
-  [[nodiscard]] uint32_t crc() const { return crc_; }               // of the body
+  // The fields `bytes` and `crc` of the result are only valid after finish().
+  [[nodiscard]] const SnapshotInfo& info() const { return info_; }
+  [[nodiscard]] uint64_t bytes() const { return bytes_; }  // the size of the body so far
+  [[nodiscard]] uint32_t crc() const { return crc_; }      // the checksum of the body so far
 
  private:
   void frame(std::string_view body);
@@ -177,7 +178,7 @@ class GrowingSnapshot {
   uint32_t crc_ = 0;
   uint64_t block_ = 0;
   std::string filling_;  // the incomplete current block
-  // bytes in the file's format that are not yet written as a whole disk block
+  // Encoded bytes that wait to be written until they fill a whole disk block.
   std::string pending_;
   uint64_t at_ = 0;  // file offset of pending_
   uint64_t unsynced_ = 0;

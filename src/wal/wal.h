@@ -66,7 +66,7 @@ struct RecoveredGroup {
   Index compacted;  // entries through here were dropped in favour of a snapshot
   Term compacted_term;
   Index last;                  // == compacted if the log is empty
-  std::vector<TermRun> terms;  // from compacted on
+  std::vector<TermRun> terms;  // the first index of each term, starting at `compacted`
   std::vector<Record> marked;  // records of kinds in Options::kinds_kept, in order
   std::vector<Hole> holes;
   // True if entries that were durable may be missing at the end of the log.
@@ -88,9 +88,9 @@ struct Options {
   // An entry that is at least this many segments old is copied into the newest segment, so that the
   // old segment can be freed.
   size_t rewrite_after_segments = 8;
-  // Called after a read error. It must return true if no other node has the group's entries. They
-  // are then not declared lost, because a later read may succeed. During recovery, `found`
-  // describes the group; afterwards it is null.
+  // Called after a read error. Must return true if no other node has the group's entries. The log
+  // then does not mark the unreadable entries as lost, because a later read may succeed. During
+  // recovery, `found` describes the group; afterwards it is null.
   std::function<bool(GroupId, const RecoveredGroup* found)> is_alone;
   // Called during recovery, before each segment is read. May be empty.
   std::function<void(size_t done, size_t segments)> on_progress;
@@ -137,8 +137,9 @@ class Wal {
   // installed snapshot).
   virtual void compact(GroupId group, Index index, Term term) = 0;
   virtual void remove_group(GroupId group) = 0;
-  // Clears the group's suspect mark, once a leader has brought the replica up to date. Until then
-  // every recovery reports `tail_suspect` again. Does nothing if the group is not suspect.
+  // Records that the group no longer lacks entries, because a leader has brought the replica up to
+  // date. Until then every recovery reports `tail_suspect` again. Does nothing if the group is not
+  // suspect.
   virtual void trust(GroupId group) = 0;
   // True if something was appended since the last flush.
   [[nodiscard]] virtual bool dirty() const = 0;
@@ -158,7 +159,7 @@ class Wal {
   // The bytes of the log that cannot be freed because of this group. Returns UINT64_MAX if an entry
   // could not be rewritten after a read error; only a snapshot can then free its segment.
   [[nodiscard]] virtual uint64_t bytes_of(GroupId group) const = 0;
-  // The bytes of the group's entries up to `index`, give or take one batch.
+  // Returns the size of the group's entries through `index`, accurate to within one batch.
   [[nodiscard]] virtual uint64_t bytes_through(GroupId group, Index index) const = 0;
   // The index after which the group's entries can still be read.
   [[nodiscard]] virtual Index compacted(GroupId group) const = 0;
