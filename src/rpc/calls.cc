@@ -15,7 +15,7 @@
 namespace quorate::rpc {
 namespace {
 
-constexpr size_t kCallHeaderBytes = 9;  // id and code
+constexpr size_t kCallHeaderBytes = 9;  // the call id (8 bytes) and the status code (1 byte)
 
 }  // namespace
 
@@ -190,7 +190,8 @@ void Calls::on_drop(NodeId peer, uint64_t frame) {
   end_unsent(peer, frame);
 }
 
-// Fails the calls in a dropped frame. It is the newest frame, so they are the peer's last calls.
+// Fails the calls whose requests were in a frame that could not be sent. That frame is the newest,
+// so the search goes backwards from the last call to the peer.
 void Calls::end_unsent(NodeId peer, uint64_t frame) {
   std::vector<Done> unsent;
   auto last = pending_.upper_bound(Key{peer, UINT64_MAX});

@@ -11,7 +11,7 @@
 //   kResourceExhausted    too many calls are open, here or there; not served
 //   kTooLarge             the request does not fit into a frame; not served
 //
-// A request that the network delivers twice is served once (Served).
+// The class Served drops a request that the network delivers twice.
 //
 // Each process starts its ids at a number derived from its clocks, so that it ignores responses
 // meant for an earlier process of the same node.
@@ -39,11 +39,11 @@ namespace quorate::rpc {
 // tolerates a duplicated message, but a command without a session does not.
 //
 // Each process of a peer numbers its calls upwards from a random id. The last kWindow ids are
-// remembered, and older ones are rejected. A restarted peer connects over a new link, on which no
-// frames of the old process arrive. So only the first id on a link may move the window backwards.
+// remembered, and older ids are rejected. The exception is the first id on a new connection: the
+// peer may have restarted with lower ids, so that id may move the window backwards.
 class Served {
  public:
-  // How far a duplicate may lag behind the newest request.
+  // The number of recent request ids that are remembered.
   static constexpr uint64_t kWindow = 65'536;
 
   // Called when the peer has reconnected. It may have restarted, so its next id may be anything.

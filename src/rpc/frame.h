@@ -46,13 +46,13 @@ inline constexpr size_t kFrameHeaderBytes = 1;
 struct Item {
   ItemKind kind = ItemKind::kRaft;
   GroupId group;
-  Buffer bytes;  // a slice of the frame, or a copy if it is short and the frame is long
+  Buffer bytes;  // a slice of the frame; a small item is copied so that it pins no large frame
 };
 
 void begin_frame(std::string& frame);
 
-// Appends the item's header; the caller appends the bytes, then passes the returned place to
-// end_item, which fills in their size.
+// Appends an item's header and returns the offset after it. The caller appends the item's bytes and
+// then passes that offset to end_item(), which fills in their size.
 [[nodiscard]] size_t begin_item(std::string& frame, ItemKind kind, GroupId group);
 void end_item(std::string& frame, size_t place);
 
@@ -104,7 +104,7 @@ class Outbox {
   // it must not use the outbox.
   using DropHandler = UniqueFunction<void(NodeId peer, uint64_t frame)>;
 
-  // Frames with kFirst overtake others that wait to be sent.
+  // With kFirst, the frames of this outbox overtake those in the network's send queue.
   enum class Order : uint8_t { kInTurn, kFirst };
 
   explicit Outbox(env::Net& net, Order order = Order::kInTurn) : net_(net), order_(order) {}

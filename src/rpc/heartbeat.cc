@@ -71,8 +71,8 @@ std::vector<NodeId> Liveness::take_lost(Instant now) {
 
 namespace {
 
-// The round trip is the minimum over the current and the previous period of length kPeriod. A value
-// below kNoise counts as zero.
+// The round-trip time is the smallest sample of the current and the previous period of length
+// kPeriod. A round-trip time below kNoise does not lengthen any timeout.
 constexpr Duration kPeriod = Duration::seconds(3);
 constexpr Duration kNoise = Duration::millis(5);
 constexpr auto kSpanNanosMax = static_cast<uint64_t>(Duration::seconds(86'400).nanos());

@@ -7,7 +7,8 @@
 //   kHeartbeat item = incarnation u64, level u8, then what the node adds (docs/formats/rpc.md)
 //
 // The incarnation changes with every process start. So a restart is detected even if no heartbeat
-// was missed. The level is the format level of the peer's release (state/machine.h).
+// was missed. The level is the newest version of the replicated formats that the sender's release
+// supports (state/machine.h).
 //
 // The class does no I/O and reads no clock: the caller passes the time.
 #pragma once
@@ -25,10 +26,10 @@
 namespace quorate::rpc {
 
 enum class Heard : uint8_t {
-  kSame,       // alive as before
+  kSame,       // the peer was already known to be alive
   kReturned,   // the first heartbeat, or the first after the peer was lost
   kRestarted,  // the peer has restarted since its last heartbeat
-  kMalformed,  // ignored
+  kMalformed,  // the heartbeat was invalid and is ignored
 };
 
 class Liveness {
@@ -50,7 +51,7 @@ class Liveness {
   // Returns the format level that the peer last reported, even if it is now considered lost, or 0
   // if it has reported none.
   [[nodiscard]] uint8_t level_of(NodeId peer) const;
-  // Returns the peers that have been lost since the last call. Each loss is reported once.
+  // Returns the peers whose heartbeats have timed out since the last call, each only once.
   [[nodiscard]] std::vector<NodeId> take_lost(Instant now);
 
  private:
@@ -81,7 +82,7 @@ class Liveness {
 
 class Distances {
  public:
-  // The largest round trip that timeouts adapt to.
+  // Timeouts grow with the round-trip time to a peer, but only up to this round-trip time.
   static constexpr Duration kFollowedMax = Duration::millis(500);
 
   // Settings that a node reports to its peers.
@@ -96,7 +97,7 @@ class Distances {
   [[nodiscard]] Change on_item(NodeId peer, std::string_view bytes, Instant now);
   void forget(NodeId peer) { peers_.erase(peer); }
 
-  // Returns nothing until the first echo has arrived.
+  // Returns the minimum recent round-trip time to the peer, or nothing if none has been measured.
   [[nodiscard]] std::optional<Duration> measured(NodeId peer) const;
   // Returns the round trip to which timeouts should be adapted. Unlike measured(), it ignores small
   // changes, is capped at kFollowedMax, and is zero below 5 ms, as within a data center.
@@ -117,7 +118,7 @@ class Distances {
     Duration followed;
   };
 
-  // True if `followed` has changed.
+  // Records one round-trip measurement. Returns true if that has changed `peer.followed`.
   [[nodiscard]] static bool add_sample(Peer& peer, Duration sample, Instant now);
 
   std::map<NodeId, Peer> peers_;

@@ -17,7 +17,7 @@ namespace quorate::rpc {
 
 class PackingNet final : public env::Net, private env::NetHandler {
  public:
-  // Smaller frames gain too little, and are usually on a client's critical path.
+  // Smaller frames are not compressed: it would save little, and a client usually waits for them.
   static constexpr size_t kPackedBytesMin = 4096;
 
   // `net` must outlive this object. `packs` is called for each large frame, and returns true if
