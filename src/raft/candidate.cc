@@ -93,8 +93,8 @@ void Node::Core::campaign() {
     return;
   }
   arm_election();
-  // A retired replica (see Node::retire()) never campaigns. If all replicas are retired, no
-  // election would reveal that the leader is gone, so the replica forgets a silent leader here.
+  // A replica that can no longer apply its log (`retired`) never campaigns. If that is true of all
+  // replicas, no election would reveal that the leader is gone. So forget a silent leader here.
   if (retired && !heard_leader() && !known_leader().none()) {
     become_follower(term, NodeId());
   }

@@ -106,7 +106,7 @@ Status check_changes(const ConfigChange& change) {
   for (size_t i = 0; i < change.changes.size(); ++i) {
     for (size_t j = 0; j < i; ++j) {
       if (change.changes[i].node == change.changes[j].node) {
-        return Status(Code::kInvalidArgument, "a node is changed twice");
+        return Status(Code::kInvalidArgument, "a membership change must not name a node twice");
       }
     }
   }
@@ -115,7 +115,7 @@ Status check_changes(const ConfigChange& change) {
 
 Status check_result(const Config& next) {
   if (next.voters.empty()) {
-    return Status(Code::kInvalidArgument, "a group needs a voter");
+    return Status(Code::kInvalidArgument, "a group must have at least one voter");
   }
   if (!well_formed(next)) {
     return Status(Code::kTooLarge, "too many replicas");
@@ -211,12 +211,12 @@ bool well_formed(const Config& config) {
 }
 
 Result<Config> apply_change(const Config& config, const ConfigChange& change) {
-  // An empty change is the second step of a joint change.
+  // An empty change means "leave the joint configuration".
   if (change.changes.empty()) {
     return leave_joint(config);
   }
   if (config.joint()) {
-    return Status(Code::kPreconditionFailed, "another change is under way");
+    return Status(Code::kPreconditionFailed, "another membership change is in progress");
   }
   RETURN_IF_ERROR(check_changes(change));
   Config next = config;

@@ -52,8 +52,8 @@ class Configs {
  public:
   Configs(Index base, Config config);
 
-  // Records an entry of kind kConfig that was appended, or recovered in the middle of the log.
-  // Every replica ignores an invalid payload.
+  // Records a kConfig entry that was appended, or that repairs a lost entry in the middle of the
+  // log. An invalid payload is ignored. All replicas do so, and therefore still agree.
   void add(const Entry& entry);
   // Undoes the entries after `last`. Returns true if the newest configuration changed.
   bool truncate(Index last);

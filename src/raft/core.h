@@ -43,7 +43,7 @@ struct Follower {
   Index leader_commit;  // the leader's newest commit index; may be beyond `matched`
   // True while the group is idle and the leader has stopped its heartbeats; see Node::quiet().
   bool quiet = false;
-  bool open_quorum = false;  // whether the open ReadIndexRequest demands a quorum
+  bool open_quorum = false;  // true if the unsent ReadIndexRequest must not be served from a lease
   // The number of the ReadIndexRequest that is queued but not yet sent, which further reads can
   // share. Zero if there is none.
   uint64_t open_question = 0;
@@ -89,11 +89,11 @@ struct Leader {
   // The time of the last activity. The group stops its heartbeats (goes quiet) once it has been
   // idle for Options::quiet_after.
   Instant busy_at;
-  Instant beat_at;             // start of the last round of heartbeats
+  Instant beat_at;             // when the last round of heartbeats was sent
   Instant check_at;            // when to check next that a quorum is still responding
   Index first;                 // the first entry of this leader's term
   uint64_t settled_round = 0;  // the newest heartbeat round that a quorum has answered
-  // The heartbeat round that was sent when the group last woke up from being quiet.
+  // The number of the first heartbeat round after the group's last idle (quiet) period.
   uint64_t waking_round = 0;
   Transfer transfer;  // the leadership transfer in progress; none if its target is zero
 };
@@ -102,8 +102,8 @@ struct Leader {
 struct Receiving {
   SnapshotMeta snapshot;
   uint64_t offset = 0;   // the next expected byte
-  bool writing = false;  // the owner is storing a chunk
-  // True if that chunk is the last one. The owner is then replacing the state machine.
+  bool writing = false;  // true while the owner is writing a chunk to disk
+  // True if the chunk being written is the last one. The owner then replaces the state machine.
   bool last = false;
 };
 
@@ -310,18 +310,19 @@ struct Node::Core {
   // noticed it. See doubt_leader().
   NodeId doubted_leader;
   Term doubted_in;
-  // See Node::suspect() and Node::diverged().
+  // `suspect` means that disk damage may have lost acknowledged entries. `diverged` means that a
+  // leader's log contradicts an entry that is committed here. See the functions of Node.
   bool suspect = false;
   bool diverged = false;
   bool retired = false;  // the owner cannot apply the log, so the replica must not lead
   // True while the disk still marks this replica as suspect, so that it would be suspect again
   // after a restart.
   bool kept_suspect = false;
-  uint8_t late_votes = 0;  // the number of recent late votes; see note_late_vote()
+  uint8_t late_votes = 0;  // recent votes that came after the election had timed out
   Instant late_vote_at;    // arrival of the last late vote
   Log log;
-  // The time of the last message from a leader. For election_timeout_min after it, this replica
-  // stays loyal: it neither campaigns nor votes for another candidate.
+  // The time of the last message from a leader. For election_timeout_min after that, this replica
+  // neither campaigns nor votes for another candidate.
   Instant contact;
   Instant election_deadline;
   Instant repair_at = Instant::never();

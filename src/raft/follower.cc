@@ -64,7 +64,8 @@ void Node::Core::on_append(NodeId from, Append& append) {
     return doubt_leader(from);
   }
   if (from == doubted_leader && append.entries.empty()) {
-    return;  // An empty append cannot show whether the leader has the entry that is in doubt.
+    // This leader seemed to lack a committed entry, and an empty append cannot disprove that.
+    return;
   }
   if (!agrees(append)) {
     return refuse(from, append);
@@ -171,10 +172,9 @@ void Node::Core::refuse(NodeId from, const Append& append) {
                                .suspect = suspect}));
 }
 
-// An acknowledged entry is durable when the message leaves: either it is durable now, or the
-// message waits for the Ready that makes it so. Readys become durable in order, so a later
-// truncation cannot make the message wrong: it is only valid in this term, in which only this
-// leader appends.
+// Tells the leader that the log matches through `index`. If these entries are not yet durable, the
+// response is held back until they are. A truncation in the meantime does no harm: only a leader of
+// a newer term can cause it, and the response counts only in the current term.
 void Node::Core::acknowledge(Index index, uint64_t round) {
   Index matched = std::min(index, log.last());
   if (!log.holes().empty()) {
@@ -257,7 +257,7 @@ Status Node::Core::ask_leader(uint64_t context, ReadKind kind) {
     return {Code::kUnavailable, "no leader is known"};
   }
   if (follower->reads.size() >= limits::kPendingRequestsMax) {
-    return {Code::kResourceExhausted, "too many reads wait"};
+    return {Code::kResourceExhausted, "too many reads are waiting for a read index"};
   }
   const bool quorum = kind == ReadKind::kQuorum;
   // All reads that arrive before the next Ready is taken share one request to the leader. This is
@@ -383,7 +383,7 @@ void Node::Core::on_hole(const Hole& hole) {
     (void)fill(copy);  // the entry is still cached in memory
   }
   if (std::holds_alternative<Candidate>(role) && !trusted()) {
-    become_follower(term, NodeId());  // a replica with holes must not win
+    become_follower(term, NodeId());  // a replica with lost entries must not become the leader
   }
   if (log.holes().empty()) {
     return;

@@ -18,7 +18,7 @@ constexpr int kBeatsSpared = 4;
 void Node::Core::become_leader() {
   ASSERT(may_stand());
   leave_role();
-  receiving.reset();  // an elected leader has all committed entries
+  receiving.reset();  // drop a partly received snapshot: a leader has all committed entries
   Leader& leader = role.emplace<Leader>();
   leader.first = log.last().next();
   leader.busy_at = now;
@@ -47,7 +47,8 @@ void Node::Core::tick_leader() {
     return;
   }
   if (now >= leader.check_at) {
-    // CheckQuorum. The deadline is only computed here, because responses can only postpone it.
+    // CheckQuorum: step down if no quorum has responded for an election timeout. Responses can only
+    // postpone that deadline, so it is recomputed here and not after each response.
     leader.check_at = quorum_heard() + timeout_max * timeout_factor();
     if (now >= leader.check_at) {
       return become_follower(term, NodeId());
@@ -189,8 +190,9 @@ void Node::Core::settle_rounds() {
           : std::min({options.lease, options.election_timeout_min, timing.loyalty});
   const Duration lease =
       agreed * (1000 - (MUTANT(lease_ignores_drift) ? 0 : options.lease_margin_per_mille)) / 1000;
-  // The lease is counted from when the round was sent, not from when it was answered. A follower
-  // rejects votes for a fixed time after it receives the round, which cannot be earlier than that.
+  // The lease starts when the heartbeats were sent, not when they were answered. Each follower
+  // rejects votes for a fixed time from when it receives its heartbeat, so a lease that starts
+  // earlier ends before any of them may vote.
   leader.lease_until = (MUTANT(lease_from_the_answer) ? now : leader.rounds.sent_at(round)) + lease;
   answer_reads(leader.reads.confirmed(round), true);
 }
@@ -306,7 +308,7 @@ Status Node::Core::read(uint64_t context, ReadKind kind) {
     leader->busy_at = now;
   }
   if (!leader->reads.add(context, NodeId(), std::max(commit, leader->first))) {
-    return {Code::kResourceExhausted, "too many reads wait"};
+    return {Code::kResourceExhausted, "too many reads are waiting for a read index"};
   }
   pump_due = true;
   return Status::success();
@@ -366,7 +368,7 @@ void Node::Core::answer_read(const PendingRead& read, bool ok) {
 void Node::Core::step_leader(const Message& message) {
   Progress* peer = std::holds_alternative<Leader>(role) ? find_peer(message.from) : nullptr;
   if (peer == nullptr) {
-    return;  // no longer a member
+    return;  // this replica no longer leads, or the sender is no longer a member
   }
   peer->heard = now;
   const bool was_suspect = peer->suspect;
@@ -380,7 +382,8 @@ void Node::Core::step_leader(const Message& message) {
     peer->suspect = snapshot->suspect;
     on_snapshot_answer(*peer, *snapshot);
   }
-  // a follower that is no longer suspect counts towards quorums again
+  // A follower that may have lost entries (`suspect`) counts in no quorum. It may have recovered
+  // with this response, so recompute the lease and the commit index.
   if (was_suspect && std::holds_alternative<Leader>(role)) {
     settle_rounds();
     count_commit();
@@ -388,7 +391,7 @@ void Node::Core::step_leader(const Message& message) {
 }
 
 void Node::Core::count_commit() {
-  // The leader's own log counts as far as it is durable, like any other.
+  // Like a follower, the leader counts towards the quorum only with its durable entries.
   const Index own = MUTANT(ack_before_persist) ? log.last() : log.durable();
   const uint64_t reached =
       quorum_of(own.value(), [](const Progress& peer) { return peer.match.value(); });
@@ -579,7 +582,7 @@ void Node::Core::on_acknowledgement(Progress& peer, Index index) {
   }
   const bool has_advanced = peer.acknowledge(index);
   if (peer.flow == Flow::kSnapshot && peer.match >= log.base()) {
-    peer.become_probe();  // it has caught up without the snapshot
+    peer.become_probe();  // the follower has caught up without the snapshot
   }
   pump_due = pump_due || wants_pump(peer);
   if (has_advanced) {
@@ -708,7 +711,7 @@ void Node::Core::on_link(NodeId node, bool up) {
     peer->become_probe();
   }
   peer->waiting = !up;
-  peer->chunk_at = now;  // a chunk that was on its way is lost
+  peer->chunk_at = now;  // a snapshot chunk in flight is lost, so restart its timing
   peer->chunk_timeout = Duration();
   pump_due = true;
   if (up && is_quiet()) {

@@ -35,10 +35,10 @@ Restored mended(Restored restored) {
     runs.erase(runs.begin());
   }
   if (restored.last > base && (runs.empty() || runs.front().first > base.next())) {
-    restored.last = base;  // a gap after the snapshot
+    restored.last = base;  // entries are missing right after the snapshot, so drop the log
     restored.tail_suspect = true;
   } else if (restored.last > base && runs.front().term < restored.snapshot.term) {
-    restored.last = base;  // remains of a log that the snapshot replaced
+    restored.last = base;  // the entries are left over from a log that the snapshot replaced
   }
   if (restored.last == base) {
     runs.clear();
@@ -151,7 +151,8 @@ void Log::truncate(Index keep) {
     runs_.pop_back();
   }
   last_ = keep;
-  // A write that is still under way must not make the entries that replace these look durable.
+  // Limit the writes in progress to `keep`. Otherwise their completion would mark the new entries
+  // at the truncated indexes as durable.
   taken_ = std::min(taken_, keep);
   persisted_ = std::min(persisted_, keep);
   for (Point& point : points_) {

@@ -45,7 +45,7 @@ class Log {
   [[nodiscard]] Term base_term() const { return runs_.front().term; }
   [[nodiscard]] Index last() const { return last_; }
   [[nodiscard]] Term last_term() const { return runs_.back().term; }
-  // Zero outside [base, last].
+  // Returns the term of the entry at `index`, or zero if `index` is outside [base(), last()].
   [[nodiscard]] Term term_at(Index index) const;
   // The largest index in [base, upto] whose term is at most `term`; zero if there is none.
   [[nodiscard]] Index last_with_term_at_most(Index upto, Term term) const;
@@ -62,10 +62,11 @@ class Log {
   void truncate(Index keep);
   // Drops the entries through `base`, which a snapshot now covers.
   void compact(Index base);
-  // The log restarts after an installed snapshot. Writes that are still under way no longer count.
+  // Empties the log after a snapshot was installed, so that it continues after index `base`. Writes
+  // that are still in progress can no longer advance persisted().
   void reset(Index base, Term term);
-  // Drops durable entries through `applied` until the cache fits. A `bytes_max` of 0 also frees the
-  // memory.
+  // Removes the oldest entries from memory until at most `bytes_max` are cached, but only entries
+  // that are durable and not after `applied`. A `bytes_max` of 0 also frees the emptied vectors.
   void evict(Index applied, size_t bytes_max);
 
   // ---- durability ---------------------------------------------------------------------------
@@ -85,18 +86,20 @@ class Log {
   [[nodiscard]] Index durable() const;
 
   // ---- holes --------------------------------------------------------------------------------
-  // True if entries are lost, or recovered but not yet durable.
+  // True if an entry was lost on disk and has not yet been fetched and made durable again.
   [[nodiscard]] bool has_holes() const { return !holes_.empty() || !filling_.empty(); }
   [[nodiscard]] const std::vector<Hole>& holes() const { return holes_; }
   // Returns the index through which the owner can read all entries after `applied`, that is, the
   // index before the next hole.
   [[nodiscard]] Index readable_after(Index applied) const;
-  // True if the last entry is lost, or recovered but not yet durable.
+  // True if the last entry of the log was lost on disk and is not yet durable again.
   [[nodiscard]] bool end_lost() const;
-  // The last index before the first entry that is lost, or recovered but not yet durable.
+  // Returns the index before the first lost entry that is not yet durable again, or last() if there
+  // is no such entry.
   [[nodiscard]] Index whole() const;
   void lose(Hole hole);
-  // Recovers a lost entry. Returns false if `entry` is not in a hole or has the wrong term.
+  // Replaces a lost entry with the copy `entry`. Returns false if no entry with that index and term
+  // is lost.
   bool fill(const Entry& entry);
 
   void check_invariants() const;
@@ -108,7 +111,7 @@ class Log {
   };
   struct Filling {
     Index index;
-    uint64_t number;  // the Ready that persists the entry; zero: none yet
+    uint64_t number;  // the number of the Ready that writes the repaired entry; zero if none yet
   };
 
   [[nodiscard]] size_t cached() const { return entries_.size() - head_; }
@@ -129,7 +132,7 @@ class Log {
   // the log through `last`. There are usually few points, so they are stored inline, which saves a
   // cache miss per group when a node loops over many groups.
   Few<Point, 2> points_;
-  // the first index and the term of each range of equal terms; starts at base_
+  // The terms of all entries from base_ on, run-length encoded.
   Few<TermRun, 2> runs_;
   std::vector<Hole> holes_;
   std::vector<Filling> filling_;

@@ -54,7 +54,7 @@ struct VoteAnswer {
 // Contiguous entries of the leader's log, or none if the leader only asks whether the logs agree.
 struct Append {
   static constexpr uint8_t kKind = 5;
-  Index previous;  // the entry before the first one
+  Index previous;  // the index of the entry that precedes `entries`
   Term previous_term;
   Index commit;  // the leader's commit index
   // The leader's newest heartbeat round. The response echoes it and so confirms the leadership.
@@ -67,11 +67,11 @@ struct AppendAnswer {
   static constexpr uint8_t kKind = 6;
   bool refused = false;
   Index matched = {};    // if accepted: the follower's durable log matches through here
-  Index previous = {};   // if refused: as in the Append
+  Index previous = {};   // if refused: echoes Append::previous
   Index hint = {};       // if refused: the last entry at which the logs may match
   Term hint_term = {};   // if refused: the follower's term at `hint`
-  uint64_t round = 0;    // as in the Append
-  bool suspect = false;  // see Node::suspect()
+  uint64_t round = 0;    // echoes Append::round
+  bool suspect = false;  // the follower may have lost entries, so it counts in no quorum
   bool operator==(const AppendAnswer&) const = default;
 };
 
@@ -82,8 +82,8 @@ struct Heartbeat {
   // The number of this broadcast, which the response echoes. Zero means that the heartbeat only
   // carries the commit index and needs no response.
   uint64_t round = 0;
-  // The newest round that a quorum has answered. It is only sent to a suspect follower (see
-  // Node::suspect()), as proof that the sender still leads.
+  // The newest heartbeat round that a quorum has answered. It is only sent to a follower that may
+  // have lost data (Node::suspect()), which needs proof that the sender still leads.
   uint64_t settled_round = 0;
   int greatest_priority = 0;  // the highest election priority among the voting followers
   bool quiet = false;         // the group is idle, and the leader stops its heartbeats
@@ -95,10 +95,10 @@ struct HeartbeatAnswer {
   Index durable = {};  // the last durable entry
   Index applied = {};
   Index matched = {};  // the follower's log is known to match the leader's through this index
-  uint64_t round = 0;  // as in the Heartbeat
+  uint64_t round = 0;  // echoes Heartbeat::round
   int priority = 0;
-  bool doubted = false;  // see Node::doubted()
-  bool suspect = false;  // see Node::suspect()
+  bool doubted = false;  // the follower cannot vote now, or could not after a restart
+  bool suspect = false;  // the follower may have lost entries, so it counts in no quorum
   bool operator==(const HeartbeatAnswer&) const = default;
 };
 
@@ -113,7 +113,7 @@ struct ReadIndexRequest {
 struct ReadIndexAnswer {
   static constexpr uint8_t kKind = 10;
   uint64_t number = 0;
-  Index index = {};   // must be applied before the read
+  Index index = {};   // the follower must apply this index before it serves the read
   Index commit = {};  // the leader's commit index
   bool refused = false;
   bool operator==(const ReadIndexAnswer&) const = default;
@@ -162,7 +162,7 @@ struct SnapshotAnswer {
   uint64_t offset = 0;     // the next byte that the follower expects
   bool installed = false;  // the follower has all that the snapshot covers
   bool failed = false;     // the leader must probe the follower's log again
-  bool suspect = false;    // see Node::suspect()
+  bool suspect = false;    // the follower may have lost entries, so it counts in no quorum
   bool operator==(const SnapshotAnswer&) const = default;
 };
 
@@ -176,7 +176,9 @@ struct RepairRequest {
 
 struct RepairAnswer {
   static constexpr uint8_t kKind = 15;
-  Entries entries;  // durable at the sender; the receiver compares their terms with those it lost
+  // Copies of the requested entries, all durable at the sender. The receiver accepts only those
+  // whose term equals that of the lost entry.
+  Entries entries;
   bool operator==(const RepairAnswer&) const = default;
 };
 

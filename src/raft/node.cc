@@ -17,7 +17,7 @@ struct Overloaded : Functions... {
   using Functions::operator()...;
 };
 template <class... Functions>
-Overloaded(Functions...) -> Overloaded<Functions...>;  // Clang 16 needs it
+Overloaded(Functions...) -> Overloaded<Functions...>;  // a deduction guide, for Clang 16
 
 constexpr Duration kChunkTimeoutMax = Duration::seconds(60);
 constexpr uint8_t kChunkDoublingsMax = 4;
@@ -128,9 +128,9 @@ Node::Core::Core(const Options& options_in, Restored restored, Instant start)
   }
 }
 
-// Scales the timeouts and the append window with the round trip. A lost packet delays the following
-// ones by two round trips, and an election takes two more. The random part of the timeout grows
-// too, so that two replicas still rarely campaign at once.
+// Scales the election timeouts and the limit on unacknowledged bytes with the round-trip time. A
+// lost packet delays the following ones by two round trips, and an election takes two more. The
+// random part of the timeout grows too, so that two replicas still rarely campaign at once.
 void Node::Core::set_timing(const Timing& told) {
   constexpr Duration kWindowLasts = Duration::millis(20);
   timing = told;
@@ -725,7 +725,7 @@ void Node::Core::take_ready(Ready& ready) {
     ready.config_changed = std::exchange(outbox->config_changed, false);
   }
   if (is_quiet()) {
-    outbox.reset();  // a quiet replica frees its empty outbox
+    outbox.reset();  // an idle (quiet) replica frees its outbox to save memory
   }
   ++ready_number;
   take_durable(ready);
@@ -827,8 +827,9 @@ void Node::Core::on_persisted(const PersistPoint& point) {
   persisted_number = point.number;
   log.on_persisted(point.number);
   if (spoken) {
-    // The acknowledgements for this write are sent before the queued heartbeat responses. An
-    // outdated `durable` in those would make the leader think that entries were lost.
+    // Update the durable index in the queued heartbeat responses. They are sent after the
+    // acknowledgements of this write, so an older value would make the leader think that entries
+    // were lost.
     for (Message& message : outbox->messages) {
       if (auto* const answer = message.as<HeartbeatAnswer>()) {
         answer->durable = log.durable();
@@ -860,7 +861,7 @@ void Node::Core::on_persisted(const PersistPoint& point) {
 Result<Index> Node::Core::propose_config(const ConfigChange& change, Stamp at) {
   RETURN_IF_ERROR(may_propose(0));
   if (!committed_own_term() || configs.newest_index() > commit) {
-    return Status(Code::kUnavailable, "another change is not yet committed");
+    return Status(Code::kUnavailable, "another membership change is not yet committed");
   }
   const Result<Config> next = apply_change(configs.newest(), change);
   RETURN_IF_ERROR(next);
@@ -961,7 +962,8 @@ Status Node::Core::transfer_leadership(NodeId target) {
   return Status::success();
 }
 
-// Sends TimeoutNow once the target has caught up. It will, because proposals are refused meanwhile.
+// Sends TimeoutNow once the target of the leadership transfer has the whole log. The target can
+// catch up because proposals are refused during a transfer.
 void Node::Core::push_transfer() {
   Transfer& transfer = lead().transfer;
   if (transfer.target.none() || transfer.sent) {
@@ -999,8 +1001,9 @@ void Node::Core::send_timeout_now(NodeId target) {
 // restart of either side. From the last chunk until the owner is done, the log does not change and
 // nothing is applied: an append cannot race the snapshot.
 //
-// Each chunk costs a round trip. So chunks grow while they take little more than that, and shrink
-// when the link is the limit, because the appends of other groups wait behind them.
+// Each chunk costs a round trip, so the chunk size doubles while a chunk takes less than two round
+// trips. It is halved when bandwidth is the limit, because the appends of other groups wait behind
+// a chunk.
 
 // ---- leader ------------------------------------------------------------------------------------
 
@@ -1023,9 +1026,9 @@ void Node::Core::note_chunk_time(Progress& peer, Duration took) const {
   }
 }
 
-// A chunk may take long because the link is slow or the follower is restoring its state machine,
-// and resending would only add to that. So the timeout is twice the time of the last chunk, and
-// doubles with each retry.
+// Resends a snapshot chunk whose response has timed out. The cause may be a slow link or a busy
+// follower, which resending makes worse. So the timeout is twice the time that the last chunk took,
+// and doubles with each retry.
 void Node::Core::repeat_chunk(Progress& peer) {
   peer.chunk_timeout = std::max(peer.chunk_timeout, timeout_max);
   const Duration waited = now - peer.chunk_at;

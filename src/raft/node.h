@@ -38,7 +38,7 @@ struct PeerView {
   bool active = false;  // answered within the last election timeout
   bool snapshotting = false;
   bool learner = false;
-  bool doubted = false;  // as last reported; see Node::doubted()
+  bool doubted = false;  // the peer cannot vote now, or could not after a restart
 };
 
 class Node {
@@ -51,12 +51,13 @@ class Node {
   // ---- inputs -------------------------------------------------------------------------------
   void step(Message&& message, Instant now);
   void tick(Instant now);
-  // Leader only (else kNotLeader). kResourceExhausted while too much is uncommitted or while a
-  // transfer is under way.
+  // These fail with kNotLeader unless this replica leads. A proposal fails with kResourceExhausted
+  // while too many bytes are uncommitted or a leadership transfer is in progress.
   [[nodiscard]] Result<Index> propose(EntryKind kind, Stamp at, Buffer payload, Instant now);
   [[nodiscard]] Result<Index> propose_config(const ConfigChange& change, Stamp at, Instant now);
   [[nodiscard]] Status transfer_leadership(NodeId target, Instant now);
-  // Proposals are refused until the transfer has succeeded or its time is up.
+  // True while a leadership transfer is in progress. Proposals are refused until it has succeeded
+  // or timed out.
   [[nodiscard]] bool transferring() const;
   // Starts an election without waiting for the timeout. A sole voter does so automatically.
   void campaign(Instant now);
@@ -65,8 +66,9 @@ class Node {
   [[nodiscard]] Status read(uint64_t context, ReadKind kind, Instant now);
   // The index at which a linearizable read may be served right now under the leader's lease.
   [[nodiscard]] std::optional<Index> lease_read(Instant now) const;
-  // Sends the commit index to the followers now instead of with the next append, for a client that
-  // waits at a follower. Does nothing if this replica is not the leader or all followers know it.
+  // Sends the commit index to the followers now instead of with the next append, because a client
+  // is waiting at a follower. Does nothing if this replica is not the leader, or has already sent
+  // that index.
   void tell_commit(Instant now);
   void set_timing(const Timing& timing);
   // Restarts the heartbeats or the election timer of a quiet (idle) group. The owner calls this
@@ -131,13 +133,13 @@ class Node {
   [[nodiscard]] bool take_commit(Index& commit);
 
   // ---- views ------------------------------------------------------------------------------------
-  // A counter that grows with every input and every Ready taken. If it is unchanged, so is the
-  // replica.
+  // Returns a counter that grows with every input and every Ready taken. Equal values mean that the
+  // replica has not changed in between.
   [[nodiscard]] uint64_t changes() const;
-  [[nodiscard]] Duration round_trip() const;  // as of set_timing()
+  [[nodiscard]] Duration round_trip() const;  // the value last passed to set_timing()
   [[nodiscard]] Role role() const;
   [[nodiscard]] Term term() const;
-  [[nodiscard]] NodeId vote() const;    // in this term; zero: none given
+  [[nodiscard]] NodeId vote() const;    // the candidate voted for in this term, or zero
   [[nodiscard]] NodeId leader() const;  // zero: not known
   [[nodiscard]] Index commit() const;
   [[nodiscard]] Index applied() const;
@@ -146,19 +148,20 @@ class Node {
   [[nodiscard]] Term term_at(Index index) const;
   // Returns the entry if it is still in memory; otherwise the owner reads it from the WAL.
   [[nodiscard]] const Entry* entry_at(Index index) const;
-  [[nodiscard]] const Config& config() const;  // in effect: the newest in the log
+  [[nodiscard]] const Config& config() const;  // the newest configuration in the log
   [[nodiscard]] Index config_index() const;
   // The configuration in effect at `index`, which must not be compacted. A snapshot at `index`
   // carries it.
   [[nodiscard]] const Config& config_at(Index index) const;
   [[nodiscard]] std::vector<PeerView> peers() const;
   [[nodiscard]] bool has_holes() const;
-  [[nodiscard]] Index first_hole() const;  // first lost entry not yet durable again; zero: none
+  // Returns the index of the first lost entry that is not yet durable again, or zero.
+  [[nodiscard]] Index first_hole() const;
   // Returns true if the end of the log may lack entries that this replica once acknowledged
   // (Restored::tail_suspect). A suspect replica does not vote, campaign or count towards a quorum
   // until a leader has brought it up to date.
   [[nodiscard]] bool suspect() const;
-  // The leader's log lacks an entry that is committed here. This only happens if a disk was
+  // True if the leader's log lacks an entry that is committed here. This only happens if a disk was
   // restored from an old copy, and it cannot be repaired: the owner must replace the replica by an
   // empty one. Until then this replica ignores the leader's messages.
   [[nodiscard]] bool diverged() const;

@@ -62,15 +62,15 @@ struct Progress {
   Instant heard;         // time of the last response in this term
   uint64_t round = 0;    // the newest heartbeat round that the follower has answered
   Inflight inflight;
-  Index applied;          // as last reported
+  Index applied;          // the applied index that the follower last reported
   Index heartbeat_match;  // `match` at the last heartbeat response, to detect stalls
   int priority = 0;
   // The index of the snapshot being sent. Zero until the owner has chosen the snapshot.
   Index snapshot_index;
   uint64_t snapshot_offset = 0;
-  Instant chunk_at = Instant::never();  // when the chunk on its way was first sent
+  Instant chunk_at = Instant::never();  // when the current snapshot chunk was first sent
   Duration chunk_timeout;               // the chunk is resent after this time
-  uint8_t chunk_doublings = 0;          // chunk size is snapshot_chunk_bytes << this
+  uint8_t chunk_doublings = 0;          // how often the initial chunk size has been doubled
 
   // Records that the follower has all entries through `index`. Returns true if `match` advanced.
   bool acknowledge(Index index);
@@ -82,7 +82,7 @@ struct Progress {
   void become_probe();
   void become_replicate();
   void become_snapshot();
-  // An append of entries through `last` was sent.
+  // Records that an append with the entries through `last` was sent to the follower.
   void sent(Index last, size_t bytes);
   [[nodiscard]] bool may_append(const Options& options) const;
 };
@@ -116,9 +116,9 @@ class Rounds {
 
 struct PendingRead {
   uint64_t context = 0;
-  NodeId from;  // zero: a local read
+  NodeId from;  // the follower that asked for the read index; zero for a read on the leader
   Index index;
-  uint64_t round = 0;  // zero: waits for the next round to begin
+  uint64_t round = 0;  // the heartbeat round that will confirm the read; zero until it begins
 };
 
 // The pending reads in order of arrival, which is also the order of their indexes and rounds.

@@ -53,7 +53,7 @@ enum class Tally : uint8_t { kPending, kWon, kLost };
   }
   return voters - no < needed ? Tally::kLost : Tally::kPending;
 }
-// The result of a joint election, which needs a majority in both halves.
+// The result of a joint election, which needs a majority of both the old and the new voters.
 [[nodiscard]] constexpr Tally both(Tally incoming, Tally outgoing) {
   if (incoming == Tally::kLost || outgoing == Tally::kLost) {
     return Tally::kLost;

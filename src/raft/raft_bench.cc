@@ -131,7 +131,7 @@ void bench_lease_reads(double seconds) {
 
 void measure_memory() {
   constexpr size_t kGroups = 2000;
-  constexpr size_t kQueueBytes = 640;  // of an empty std::deque
+  constexpr size_t kQueueBytes = 640;  // the heap memory of the empty Trio::network_
   std::vector<std::unique_ptr<Trio>> groups;
   groups.reserve(kGroups);
   const size_t before = mallinfo2().uordblks;

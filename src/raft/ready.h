@@ -45,9 +45,9 @@ struct SnapshotRead {
   size_t bytes_max = 0;
 };
 
-// A follower received a piece. The owner stores it and calls on_snapshot_written. After the `last`
-// piece it verifies the snapshot, makes it durable, restores the machine and calls
-// on_snapshot_installed.
+// Asks a follower's owner to store a piece of a snapshot and then call on_snapshot_written(). After
+// the `last` piece, the owner instead verifies the snapshot, makes it durable, restores the state
+// machine and calls on_snapshot_installed().
 using SnapshotWrite = SnapshotPiece;
 
 struct PersistPoint {
@@ -64,7 +64,7 @@ using Receivers = Few<NodeId, limits::kReplicasMax>;
 struct Duties {
   std::optional<HardState> hard_state;
   PersistPoint persist_through;
-  Index commit;  // apply through here; never goes back
+  Index commit;  // the owner may apply the entries through this index; never decreases
 };
 
 struct Ready : Duties {

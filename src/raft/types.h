@@ -37,8 +37,9 @@ struct Entry {
 // of one event loop iteration into a single entry.
 using Entries = Few<Entry, 1>;
 
-// Must be durable before any message that depends on it is sent. `commit` is a hint that speeds up
-// recovery and bounds which entries may need repair; losing it is safe.
+// Raft's persistent state, which must be durable before any message that depends on it is sent.
+// `commit` is only a hint that speeds up recovery and bounds which entries may need repair, so
+// losing it is safe.
 struct HardState {
   Term term;
   NodeId vote;
@@ -83,7 +84,7 @@ struct ConfigChange {
 struct SnapshotMeta {
   Index index;  // the last entry that the snapshot covers
   Term term;
-  Config config;  // as of that entry
+  Config config;  // the configuration in effect at `index`
   bool operator==(const SnapshotMeta&) const = default;
 };
 
@@ -93,7 +94,7 @@ struct SnapshotPiece {
   uint64_t offset = 0;
   Buffer data;
   bool last = false;
-  uint32_t checksum = 0;  // of the whole snapshot, in the last piece; 0: unknown
+  uint32_t checksum = 0;  // the whole snapshot's checksum, set in the last piece; 0 if unknown
   bool operator==(const SnapshotPiece&) const = default;
 };
 
@@ -114,8 +115,8 @@ struct Hole {
 
 struct Options {
   NodeId id;
-  // A follower starts an election if it has not heard from a leader for a random time in [min,
-  // max).
+  // A follower starts an election if it has not heard from a leader for a random time between these
+  // two timeouts.
   Duration election_timeout_min = Duration::millis(150);
   Duration election_timeout_max = Duration::millis(300);
   Duration heartbeat_interval = Duration::millis(50);
@@ -123,7 +124,7 @@ struct Options {
   // safe because each follower rejects votes for its own election_timeout_min after a heartbeat. So
   // no node's election_timeout_min may be shorter than the lease of any other node.
   Duration lease = Duration::millis(150);
-  // The lease ends earlier by this share of it, in per mille, because two clocks may drift apart.
+  // The lease is shortened by this many thousandths, to allow for clock drift between nodes.
   int lease_margin_per_mille = 100;
   bool lease_reads = true;
   // The replica with the highest priority is preferred as leader. The further a replica's priority
@@ -158,9 +159,10 @@ struct Timing {
 // The state of a replica when its process starts, from the WAL and the newest snapshot.
 struct Restored {
   HardState hard_state;
-  SnapshotMeta snapshot;              // index 0 for none; then config is the initial one
+  // Without a snapshot, `snapshot.index` is 0 and `snapshot.config` is the initial configuration.
+  SnapshotMeta snapshot;
   Index last;                         // last entry of the log; snapshot.index if the log is empty
-  std::vector<TermRun> terms;         // from snapshot.index on
+  std::vector<TermRun> terms;         // the terms of the entries from snapshot.index on
   std::vector<struct Entry> configs;  // the config entries after the snapshot, in order
   std::vector<Hole> holes;
   // The end of the log may lack entries that were once durable, because a record is damaged and its
@@ -169,7 +171,8 @@ struct Restored {
   // True if the owner has just created this replica with its initial configuration. It cannot have
   // confirmed any leader's lease, so it may vote at once instead of waiting for one timeout.
   bool newborn = false;
-  // The highest priority among the other voters, as far as the owner knows it before any message.
+  // The highest election priority among the other voters, if the owner knows it. It is used until
+  // the first heartbeat reports the actual value.
   int greatest_priority = INT32_MIN;
 };
 
