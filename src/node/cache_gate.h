@@ -70,7 +70,8 @@ class CacheGate {
   virtual void tick(Instant now) = 0;
   // Returns true if the group needs tick() calls even while it is idle and sends no heartbeats.
   [[nodiscard]] virtual bool wants_ticks() const = 0;
-  // True if an entry or a transfer waits, so that the group must not skip a tick.
+  // True if a log entry or a leadership transfer is waiting for the cache protocol. The group must
+  // then get every tick, so that it notices at once when the wait is over.
   [[nodiscard]] virtual bool is_blocking() const = 0;
 };
 

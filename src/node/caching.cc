@@ -102,7 +102,7 @@ void Caching::ask(coherence::Holder::ReaderId id) {
     const coherence::Exclusive held(settings_.exclusion);
     miss = holder_.miss({query.group, reader.read.line, reader.read.region, query.body}, id, now);
   }
-  // Concurrent misses on the same line share one fetch.
+  // Concurrent misses on the same cache entry share one request to the leader.
   if (!miss.is_new) {
     return;
   }

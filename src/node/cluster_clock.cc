@@ -14,13 +14,13 @@ bool is_far(Duration off) {
   return off > ClusterClock::kAgreed || off < Duration() - ClusterClock::kAgreed;
 }
 
-// A peer's clock offset is lowered only after this many consecutive smaller readings, which is 0.5
-// to 1 s of heartbeats. During that time the nodes may disagree about the median, and their times
-// may drift apart by 1/8 of that time.
+// A peer's clock offset is lowered only after this many consecutive smaller readings, which take
+// 0.5 to 1 s. Meanwhile the nodes may slew towards different medians, so their cluster times may
+// drift apart by 1/8 of that period.
 constexpr int kEnough = 10;
 
-// All nodes should adjust their time at the same pace. If this node has got further than a peer by
-// more than kLeadMax, it pauses its adjustment for kWaitForPeer.
+// All nodes should slew their clocks together, so that a leader change causes no time jump. If this
+// node is more than kLeadMax ahead of a peer in that correction, it stops slewing for kWaitForPeer.
 constexpr Duration kLeadMax = Duration::millis(30);
 constexpr Duration kWaitForPeer = Duration::millis(250);
 

@@ -45,7 +45,7 @@ class ClusterClock final : public env::Clock {
   [[nodiscard]] Stamp wall() const override { return steady_.wall(); }
   // Like wall(), but saves a clock read if the caller has just called now().
   [[nodiscard]] Stamp wall_at(Instant now) const { return steady_.wall_at(now); }
-  // How far the machine's wall clock is ahead of wall(), for the operator.
+  // Returns how far the system clock is ahead of wall(). The value is reported to the operator.
   [[nodiscard]] Duration behind() const { return steady_.behind(); }
 
   // Called when this node uses its time as the leader of a group. From then on the time never
@@ -77,7 +77,8 @@ class ClusterClock final : public env::Clock {
  private:
   void decide();
   [[nodiscard]] Duration offset_of(Stamp wall, Instant now) const;
-  // The difference between the median of the machine clocks and this machine's clock.
+  // Returns the median of all nodes' system clocks minus this node's system clock, or zero if they
+  // differ by at most kAgreed.
   [[nodiscard]] Duration correction() const;
 
   // A peer's system clock minus this node's monotonic clock. A delayed heartbeat makes the offset
@@ -96,7 +97,7 @@ class ClusterClock final : public env::Clock {
   const env::Clock& machine_;
   env::SteadyClock steady_;
   bool settled_ = false;
-  // log entries may carry this clock's time, so it must not jump any more
+  // True once log entries may carry this clock's time. The clock must not jump after that.
   bool is_relied_on_ = false;
   std::map<NodeId, Offset> machines_;
   Instant waits_until_;  // until then, the time is not adjusted, so that a slower peer can catch up

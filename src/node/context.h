@@ -47,15 +47,16 @@ struct Counters {
   uint64_t speculations_stopped = 0;
   uint64_t leader_changes = 0;
   uint64_t snapshots_taken = 0;
-  uint64_t throttled_micros = 0;  // the pauses of writers while snapshots were behind
+  // Total time for which writes were delayed because snapshots could not keep up with the log.
+  uint64_t throttled_micros = 0;
   uint64_t snapshots_sent = 0;
   uint64_t snapshots_installed = 0;
   uint64_t log_reads = 0;
   uint64_t holes_found = 0;
-  uint64_t halts = 0;              // see GroupState::is_halted()
+  uint64_t halts = 0;              // how often a replica stopped because it could not apply its log
   uint64_t start_damages = 0;      // places in log and snapshots that recovery found damaged
   uint64_t replicas_diverged = 0;  // replaced because the leader lacked committed entries
-  // state digests that differed from the leader's after matching earlier
+  // How often a replica's state digest differed from the leader's after it had matched earlier.
   uint64_t states_unequal = 0;
   uint64_t flush_failures = 0;
   uint64_t slow_disk_transfers = 0;  // leaderships given to a node with a faster disk

@@ -69,8 +69,9 @@ class CrashGuard {
   CrashGuard(const CrashGuard&) = delete;
   CrashGuard& operator=(const CrashGuard&) = delete;
 
-  // Returns true if the functions of the next section must be called for this entry. An ordinary
-  // entry needs only on_pause() and on_applied().
+  // Returns true if the entry may have crashed the previous process, or may contain a command to
+  // skip. The caller must then use the functions from must_wait() to record(). Any other entry
+  // needs only on_pause() and on_applied().
   [[nodiscard]] bool watches(Index index) const { return index <= watched_until_; }
 
   // ---- before each part of a watched entry ------------------------------------------------------
@@ -96,7 +97,8 @@ class CrashGuard {
 
   // ---- the halt ---------------------------------------------------------------------------------
   void on_halt(Instant now) { halted_at_ = now; }
-  // The replica has halted for another reason, which a retry would not remove.
+  // Cancels the automatic retry. Called when the replica halts for a reason other than crashes,
+  // which a retry would not fix.
   void cancel_retry() { halted_at_ = Instant::never(); }
   // Returns true if the halted replica should now make its one automatic retry of the entry that
   // crashed the node.
@@ -116,12 +118,12 @@ class CrashGuard {
   void end_entry();
 
   Index watched_until_;
-  Progress progress_ = Progress::kNone;  // of the entry that is being applied
+  Progress progress_ = Progress::kNone;  // the state of the entry that is being applied
   bool is_retrying_ = false;
   const GroupId id_;
   Context& context_;
   CrashFile::Record* const record_;  // null if the node has no CrashFile
-  Instant paused_at_;                // when that entry first paused
+  Instant paused_at_;                // when the current entry first yielded to the event loop
   Instant halted_at_ = Instant::never();
 };
 

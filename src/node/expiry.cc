@@ -9,8 +9,8 @@
 namespace quorate::node {
 namespace {
 
-// If a member of the group runs a release that does not know the expiry command, the leader tries
-// again after this time, until that member is upgraded.
+// If the expiry command needs a newer data format than the cluster has enabled, the leader tries
+// again after this time, until the upgrade has been finalized.
 constexpr Duration kUpgradePause = Duration::seconds(1);
 
 class HeardAt final : public state::Heard {

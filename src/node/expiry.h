@@ -29,13 +29,14 @@ class Expiry {
   // Returns false while an expiry command is in the log but not yet applied, or while the wait that
   // make_command() has set is not over.
   [[nodiscard]] bool may_check(Instant now) const { return index_.none() && now >= again_; }
-  // True if something is due at the leader's `time`, and there is no command for it yet.
+  // Returns true if a TTL or lease has run out at the leader's `time`, and no expiry command is
+  // waiting to be proposed.
   [[nodiscard]] bool check(Stamp time, Instant now);
   // Creates the expiry command. If client heartbeats have renewed everything that was due, it
   // instead sets a time before which no check is needed. `level` is the active format level of
   // the cluster (see state::kFormatLevel).
   void make_command(Stamp time, Instant now, uint8_t level);
-  // Empty unless a command waits to be proposed.
+  // Returns the expiry command that waits to be proposed, or an empty buffer.
   [[nodiscard]] const Buffer& command() const { return command_; }
   [[nodiscard]] Buffer take_command() { return std::exchange(command_, Buffer()); }
   void proposed(const Result<Index>& index) { index_ = index.ok() ? *index : Index(); }
@@ -54,7 +55,8 @@ class Expiry {
     again_ = Instant();
   }
   void on_restored() { is_known_ = false; }
-  // Called when the replica's role changes, since the command may then never be applied.
+  // Forgets the pending expiry command. Called when the replica's role changes, because the command
+  // may then never be applied.
   void drop_command();
 
   // ---- heartbeats -------------------------------------------------------------------------------
@@ -86,7 +88,7 @@ class Expiry {
 
  private:
   const GroupState& state_;
-  Stamp next_;            // the machine's next due time, as of the last check
+  Stamp next_;            // the earliest expiry time in the state machine, as of the last check
   bool is_known_ = true;  // next_ is up to date
   Instant again_;         // no check is needed before this time
   Index index_;           // the expiry command in flight; zero if there is none

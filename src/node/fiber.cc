@@ -70,7 +70,7 @@ Fiber::Fiber(char* memory) : memory_(memory) {
 }
 
 Fiber::~Fiber() {
-  ASSERT(job_ == nullptr, "the objects on the stack of a paused job would never be destroyed");
+  ASSERT(job_ == nullptr, "a fiber must not be destroyed while its job is paused");
 #ifdef QUORATE_FOLLOWS_STACKS
   __asan_unpoison_memory_region(own_.bottom, own_.bytes);
 #elif defined(__SANITIZE_THREAD__)

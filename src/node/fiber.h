@@ -32,7 +32,8 @@ class Fiber {
   // Both return true if the job has finished, and false if it has paused.
   [[nodiscard]] bool start(Job& job);
   [[nodiscard]] bool resume();
-  // Called by the job. Returns at the next resume().
+  // Suspends the running job and switches back to the caller of start() or resume(). Only the job
+  // may call this. It returns at the next resume().
   void pause();
 
  private:

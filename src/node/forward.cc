@@ -22,7 +22,7 @@ constexpr int64_t kMicrosMax = int64_t{24} * 3600 * 1'000'000;
 // The kind byte of a request to a node itself (see encode_question()). ForwardKind leaves this
 // value out.
 constexpr uint8_t kQuestion = 4;
-constexpr uint8_t kWantsNotification = 0x80;  // a bit in the byte of the consistency
+constexpr uint8_t kWantsNotification = 0x80;  // a flag in the request's consistency byte
 constexpr Duration kRetryPause = Duration::millis(20);
 constexpr uint32_t kImmediateRetries = 3;
 // The timeout for a queue's first command if it went to a node that has turned out not to be the

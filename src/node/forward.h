@@ -57,8 +57,8 @@ enum class ForwardKind : uint8_t {
   kQuery = 2,
   kHeartbeat = 3,
   kFetch = 5,         // a linearizable query with a cacheable response (cache_gate.h)
-  kHomeRead = 6,      // a cacheable read of a value in the leader's memory (home_calls.h)
-  kChange = 7,        // a write of such a value, which bypasses the log
+  kHomeRead = 6,      // a cacheable read of an unreplicated cache entry (home_calls.h)
+  kChange = 7,        // a write of an unreplicated cache entry, which bypasses the log
   kNotification = 8,  // tells a node that the group applied an entry; never retried
 };
 
@@ -70,16 +70,17 @@ struct Forwarded {
   SessionId session;
   uint64_t sequence = 0;
   state::CommandKey key;
-  uint8_t level = 0;  // see state::Command
+  uint8_t level = 0;  // the format level that a replica needs to apply the command
   state::ReadMode mode;
   std::string body;
   // On the wire this is sent as the remaining time, because nodes do not share a monotonic clock.
   Instant deadline;
-  NodeId asked_by;  // the node that sent it; zero for this node
+  NodeId asked_by;  // the node that forwarded the request; zero if it comes from this node
   state::Done done;
   uint32_t attempts = 0;
   Instant sent_at;  // when it was last sent to another node
-  // the probe's id if it was sent ahead of its queue to find the leader; else 0
+  // Nonzero if the request was sent ahead of its group's queue to find the leader (a "probe"). The
+  // number identifies that attempt.
   uint64_t probe = 0;
   bool in_doubt = false;  // an earlier attempt may have been applied; see put_in_doubt()
 };
@@ -94,9 +95,9 @@ struct Forwarded {
 
 struct ForwardAnswer {
   Status status;
-  NodeId leader;  // with kNotLeader: where to try; may be zero
+  NodeId leader;  // with kNotLeader: the node to try next, or zero if none is known
   state::Origin origin;
-  std::string_view answer;  // a slice of what was decoded
+  std::string_view answer;  // points into the bytes that were passed to decode_answer()
 };
 
 [[nodiscard]] std::string encode_request(const Forwarded& request, Duration left);
@@ -174,7 +175,8 @@ class Forwarder {
   void go_on(GroupId group) { try_first(group); }
   // True while commands of the group are queued here, so that a new one must queue behind them.
   [[nodiscard]] bool has_line(GroupId group) const { return lines_.contains(group); }
-  // A leader was elected or lost: the next tick retries.
+  // Called when a group has elected or lost a leader, so that the next tick retries the waiting
+  // requests.
   void leader_changed() { retry_at_ = Instant(); }
   // Fails all waiting requests with `status`.
   void refuse_all(const Status& status);
@@ -192,7 +194,8 @@ class Forwarder {
     uint64_t probe = 0;  // the id of the probe in flight, or zero
     NodeId guessed;      // the probe's target, if it was not the known leader
     Instant probed_at;
-    // since when the queue has waited because of outcome_open()
+    // When the queue began to wait for the outcome of this node's own proposals; see
+    // outcome_open().
     Instant held_since = Instant::never();
   };
   enum class AttemptResult : uint8_t { kTaken, kSent, kNobody };
@@ -226,7 +229,8 @@ class Forwarder {
   std::map<GroupId, Line> lines_;  // waiting commands, in order, for each group
   size_t in_lines_ = 0;
   uint64_t probes_ = 0;
-  // the ids of probes that timed out and were overtaken by later commands
+  // The ids of commands that were sent to find the leader (probes) and timed out. Later commands
+  // have overtaken them, so they must not be retried.
   std::set<uint64_t> passed_;
   Instant retry_at_;
   uint64_t sent_ = 0;
@@ -268,7 +272,8 @@ class Repeater {
   Repeater& operator=(const Repeater&) = delete;
 
   void start(std::unique_ptr<Forwarded> request);
-  // A leader was elected or lost: the next tick checks all commands.
+  // Called when a group has elected or lost a leader, so that the next tick checks which commands
+  // must be sent again.
   void leader_changed() { next_check_at_ = Instant(); }
   void tick(Instant now);
   // Fails the commands that wait to be sent.
@@ -281,7 +286,7 @@ class Repeater {
     std::unique_ptr<Forwarded> request;  // null: the slot is free
     state::Done done;
     uint64_t generation = 0;
-    uint64_t attempt = 0;  // the id of the attempt in flight; zero while it waits
+    uint64_t attempt = 0;  // the id of the attempt in flight; zero while waiting for a retry
     NodeId target;
     uint32_t leaders_lost = 0;
   };
@@ -300,8 +305,8 @@ class Repeater {
   const Self self_;
   Targets targets_;
   std::vector<Slot> slots_;
-  // Indexes of free slots. The most recently freed one is reused first, so that few slots are ever
-  // used and the groups have to remember few.
+  // Indexes of free slots. The most recently freed slot is reused first. That keeps the number of
+  // slots small, and with it the deduplication state that the groups store for each slot.
   std::vector<uint32_t> free_;
   uint64_t attempts_ = 0;
   Instant next_check_at_;

@@ -85,7 +85,8 @@ void Founding::on_stage(NodeId from, std::string_view bytes) {
   }
   if (!is_pending_) {
     if (has_founded() && (lived || (stage == Stage::kFounded && all_are_ready(from)))) {
-      has_lived_ = site_.join();  // a founder that is no voter of group 0 needs a replica of it too
+      // A founder that does not vote in the meta group still needs a replica of that group.
+      has_lived_ = site_.join();
     }
     return;
   }
@@ -103,7 +104,8 @@ void Founding::on_stage(NodeId from, std::string_view bytes) {
         "the data directory is new, but its cluster has already run: rebuilding from other nodes");
     is_pending_ = false;  // join() cannot create a replica while pending
     storage_.establish_later();
-    has_lived_ = site_.join();  // placement requests the other groups when group 0 lists them
+    // This creates only the replica of the meta group. Placement creates the others later.
+    has_lived_ = site_.join();
     is_pending_ = !has_lived_;
     return;
   }

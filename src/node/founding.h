@@ -67,7 +67,7 @@ class Founding {
   // Identity::established). Fails if log damage may have erased whole groups and there is no other
   // node to ask.
   [[nodiscard]] Status begin(bool groups_unknown, Instant now);
-  // Reads the stage() of another node.
+  // Handles the bytes that stage() has produced on the node `from`.
   void on_stage(NodeId from, std::string_view bytes);
   void tick(Instant now);
   // Called when a local replica has seen an election, which shows that the cluster is in use.
@@ -78,7 +78,8 @@ class Founding {
   // True while the node waits for the other founders. It has no groups until then.
   [[nodiscard]] bool is_pending() const { return is_pending_; }
   [[nodiscard]] bool has_lived() const { return has_lived_; }
-  // While this is true, all local replicas are inactive.
+  // True until all founders of a new cluster have created their groups. The local replicas must not
+  // vote, campaign or serve until then.
   [[nodiscard]] bool awaits_founders() const { return !has_lived_ && options_.initial.size() > 1; }
   // The founders that this node still waits for.
   [[nodiscard]] std::vector<NodeId> awaited() const;
@@ -99,7 +100,7 @@ class Founding {
   Site& site_;
   UniqueFunction<void()> resized_;
   std::vector<NodeId> ready_;   // founders that have reached this node's stage
-  bool is_pending_ = false;     // see is_pending()
+  bool is_pending_ = false;     // this node waits for the other founders and has no groups yet
   bool size_is_final_ = false;  // a node that already has groups has reported how many there are
   bool has_lived_ = false;      // the replicas here may have taken part in elections
   // When a sole founder creates its cluster, unless a node of an existing cluster contacts it

@@ -241,7 +241,8 @@ Instant Group::next_tick(Instant now) const {
   return leads() ? std::min(next, expiry_.next_check(now, kTickEvery)) : next;
 }
 
-// The WAL reports UINT64_MAX bytes for a group that must take a snapshot to free a segment.
+// An idle group needs ticks only for pending background work. That includes a snapshot that must
+// replace an unreadable entry, which the WAL signals by reporting a size of UINT64_MAX.
 bool Group::wants_ticks() const {
   return !raft().quiet() || pending() != 0 || (leads() && expiry_.has_next()) ||
          gate_->wants_ticks() || taker_.is_requested() || taker_.is_behind() ||
@@ -422,7 +423,7 @@ bool Group::apply(Instant now) {
     }
     const raft::Entry* entry = log_.find(applied().next());
     if (entry == nullptr) {
-      has_more = std::exchange(has_read, true);  // at most one disk read per turn
+      has_more = std::exchange(has_read, true);  // at most one disk read per call
       entry = has_more ? nullptr : log_.read_back(applied().next(), now);
       if (entry == nullptr) {
         break;
@@ -436,7 +437,7 @@ bool Group::apply(Instant now) {
     if (!apply_entry(held)) {
       has_more = !state_.is_between_entries();
       if (has_more) {
-        // a paused command points into the payload, so it must stay alive
+        // Keep the entry in memory, because a paused command points into its payload.
         log_.put_back(std::move(held));
       }
       break;

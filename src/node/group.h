@@ -51,7 +51,7 @@ struct GroupView {
   uint64_t digest = 0;  // zero while an entry is partly applied or a command is paused
   bool quiet = false;
   bool holes = false;
-  bool halted = false;  // see GroupState::is_halted()
+  bool halted = false;  // the replica has stopped applying its log because of an error
   size_t pending = 0;
   size_t machine_bytes = 0;
   raft::Config config;
@@ -185,7 +185,8 @@ class Group final : public Ticked, private SnapshotInstaller::Owner {
   // Stops applying the log and serving requests; see GroupState::is_halted(). `why` is a message
   // for the operator.
   void halt(const std::string& why);
-  // Resumes a replica that has halted because of crashes, if its retry is due. Returns true if so.
+  // Resumes a replica that has halted because an entry crashed the node, if its automatic retry is
+  // due. Returns true if the replica was resumed.
   [[nodiscard]] bool retry_after_crashes(Instant now);
   // Takes a snapshot soon, so that the log before it can be dropped.
   void request_snapshot();
@@ -221,7 +222,7 @@ class Group final : public Ticked, private SnapshotInstaller::Owner {
   // with the steps 0 to 6, with other work in between, so that each step can follow pointers that
   // the previous one has fetched.
   static constexpr int kFetchSteps = 7;
-  static constexpr int kFetchToApply = 2;  // steps from here on serve only apply_committed()
+  static constexpr int kFetchToApply = 2;  // the first step that prefetches for apply_committed()
   void fetch_ahead(int step);
   bool waits = false;  // set by Turns while the group's proposals are held back
 
@@ -271,7 +272,9 @@ class Group final : public Ticked, private SnapshotInstaller::Owner {
   Writes writes_;
   StateCheck state_check_;
   Instant ticked_at_;
-  uint64_t wake_count_ = 0;  // the machine's wake_count() when the commit index was last sent early
+  // The last value seen of the machine's wake_count(). A change means that an entry may wake
+  // clients that are blocked on other nodes.
+  uint64_t wake_count_ = 0;
   uint64_t fetch_hint_ = 0;  // passed from one step of fetch_ahead() to the next
   int settle_waits_ = 0;     // how many times in a row apply_committed() has been postponed
 

@@ -13,7 +13,7 @@ namespace {
 
 wal::State state_of(const raft::HardState& state) { return {state.term, state.vote, state.commit}; }
 
-// Takes the payload out of the record.
+// Converts a WAL record to a Raft entry. The payload is moved out of `record`.
 raft::Entry entry_of(wal::Record& record) {
   return {record.index, record.term, static_cast<raft::EntryKind>(record.kind), record.at,
           std::move(record.payload)};
@@ -111,7 +111,7 @@ const raft::Entry* GroupLog::read_back(Index next, Instant now) {
 Result<raft::Entries> GroupLog::read_range(Index first, Index last, Instant now) {
   constexpr size_t kReadBytes = 1024 * 1024;
   raft::Entries entries;
-  // A reader that keeps up finds the entries in Raft's cache.
+  // Try Raft's in-memory cache first. A backup that is not far behind then needs no disk read.
   for (size_t bytes = 0; first + entries.size() <= last;) {
     const raft::Entry* const cached = raft_.entry_at(first + entries.size());
     bytes += cached == nullptr ? 0 : sizeof(*cached) + cached->payload.size();

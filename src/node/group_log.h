@@ -103,7 +103,7 @@ class GroupLog {
   Flushes& flushes_;
   raft::Node raft_;
   Index commit_;
-  // entries read from the WAL and not yet applied; the next is last
+  // Entries that were read from the WAL and are not yet applied, in descending order of index.
   std::vector<raft::Entry> replay_;
   std::vector<raft::LogRead> reads_;  // Raft's requests for old entries; see answer_reads()
 };

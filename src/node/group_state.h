@@ -38,7 +38,7 @@ class GroupTime {
       since_ = now;
     }
   }
-  // REQUIRES: `clock` is this node's time at `now`.
+  // Returns the group's current time. REQUIRES: `clock` is this node's wall time at `now`.
   [[nodiscard]] Stamp at(Stamp clock, Instant now) const { return std::max(clock, least(now)); }
 
  private:
@@ -117,7 +117,7 @@ class GroupState {
   // Must be called before each call of apply(). An entry takes several calls if it does not fit
   // into one time slice.
   void begin_entry(const raft::Entry& entry) {
-    ASSERT(entry.index == applied_.next(), "entries are applied in order, each once");
+    ASSERT(entry.index == applied_.next(), "entries must be applied in order, exactly once");
     stamp_ = std::max(stamp_, entry.at);
     applied_ = entry.index;
   }
@@ -181,14 +181,14 @@ class GroupState {
   // nothing, serves nothing and does not lead. It still votes and stores the log, so the group
   // keeps its majority.
   [[nodiscard]] bool is_halted() const { return is_halted_; }
-  // A snapshot is replacing the machine, which is incomplete meanwhile.
+  // True while a snapshot is being loaded into the state machine, which must not be read meanwhile.
   [[nodiscard]] bool is_rebuilding() const { return is_rebuilding_; }
   [[nodiscard]] bool is_whole() const { return !is_halted_ && !is_rebuilding_; }
   [[nodiscard]] bool is_occupied() const { return slices_.is_paused(); }
   [[nodiscard]] Instant occupied_since() const { return slices_.paused_since(); }
   // The position in the next entry of the command that is paused, or that is applied next.
   [[nodiscard]] uint32_t next_command() const { return in_entry_; }
-  // Some commands of the next entry are applied already.
+  // True if the entry after applied() is partly applied.
   [[nodiscard]] bool is_in_entry() const { return in_entry_ != 0; }
   [[nodiscard]] bool is_between_entries() const { return !is_in_entry() && !is_occupied(); }
   // Gives access to the state machine without any consistency guarantee, for the node's own

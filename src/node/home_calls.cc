@@ -52,9 +52,9 @@ bool HomeCalls::begin(GroupId id, Group& group, Queue& finished) {
   const auto newest = std::prev(group.queue.end());
   const HomeRequest& request = newest->request;
   if (request.changes() && ++group.changes[std::string(request.key)] > 1) {
-    // An earlier write of this key is still queued, so this one waits behind it. But the earlier
-    // one may be waiting for a client's claim (a short lock) on the key to end, and a write with
-    // Condition::kNumber may be the one that ends it. So the queue is scanned in that case.
+    // An earlier write of this key is still queued, so the new write normally just waits. But the
+    // earlier write may be blocked by a client's claim (a short lock) on the key, which a write
+    // with Condition::kNumber can release. In that case the caller must scan the queue.
     return request.condition == HomeRequest::Condition::kNumber;
   }
   return may_serve(id, group, ports_.now()) &&

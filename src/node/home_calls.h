@@ -89,9 +89,9 @@ class HomeCalls {
   struct Waiting {
     HomeCall call;
     coherence::HomeRequest request = {};  // points into call.body
-    bool is_open = false;                 // invalidation has begun, and `ticket` identifies it
+    bool is_open = false;                 // true once cached copies are being invalidated
     coherence::Home::Ticket ticket = 0;
-    Status status = {};  // of the response, once there is one
+    Status status = {};  // the status of the response, once the request has been served
     std::string answer = {};
   };
   using Queue = std::list<Waiting>;

@@ -16,7 +16,7 @@ void LogRetention::release(GroupId group, Index index, Term term) {
 std::vector<GroupId> LogRetention::set_readers(Readers readers, uint64_t bytes_max) {
   readers_ = std::move(readers);
   for (auto at = groups_.begin(); at != groups_.end();) {
-    compact_unneeded((at++)->first);  // it may erase the group
+    compact_unneeded((at++)->first);  // advance first, because the call may erase this element
   }
   while (retained_bytes() > bytes_max) {
     const auto by_bytes = [](const auto& each) { return each.second.bytes; };
@@ -27,8 +27,9 @@ std::vector<GroupId> LogRetention::set_readers(Readers readers, uint64_t bytes_m
   return std::exchange(lost_, {});
 }
 
-// A reader whose next entry is already gone gains nothing from the later ones. So an archiver that
-// has disappeared does not make the log grow to its limit again and again.
+// Returns true if a reader still needs an entry up to `through`. A reader whose next entry is
+// already compacted is ignored, because it cannot use the later entries. Otherwise an archiver that
+// has disappeared would make the log grow to its limit again and again.
 bool LogRetention::is_needed(GroupId group, Index through) const {
   if (!readers_.has_value()) {
     return true;
@@ -39,7 +40,8 @@ bool LogRetention::is_needed(GroupId group, Index through) const {
   });
 }
 
-// The WAL reports UINT64_MAX bytes if an unreadable entry keeps it from freeing any segment.
+// Compacts the entries that no reader needs. If an unreadable entry keeps the WAL from freeing its
+// segments (bytes_of() is then UINT64_MAX), the readers are ignored and all retained entries go.
 void LogRetention::compact_unneeded(GroupId group) {
   while (groups_.contains(group) && (wal_.bytes_of(group) == UINT64_MAX ||
                                      !is_needed(group, groups_[group].points.front().index))) {

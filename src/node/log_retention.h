@@ -25,7 +25,8 @@ class LogRetention {
   // For each group, the index up to which each of its readers has read the log.
   using Readers = std::multimap<GroupId, Index>;
 
-  // With `awaits_readers`, all entries are retained until the first call of set_readers().
+  // If `awaits_readers` is true, no entry is compacted until set_readers() has said which entries
+  // the backups and archivers need.
   LogRetention(wal::Wal& wal, bool awaits_readers)
       : wal_(wal), readers_(awaits_readers ? std::nullopt : std::optional(Readers())) {}
 
@@ -58,8 +59,8 @@ class LogRetention {
   void compact_oldest(GroupId group);
 
   wal::Wal& wal_;
-  std::optional<Readers> readers_;      // empty while they are unknown
-  std::map<GroupId, Retained> groups_;  // only those with at least one point
+  std::optional<Readers> readers_;      // empty until the readers are known
+  std::map<GroupId, Retained> groups_;  // only the groups whose compaction is postponed
   std::vector<GroupId> lost_;
 };
 

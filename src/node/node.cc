@@ -88,8 +88,8 @@ void Node::shut_down() {
   replicas_.for_each([](Group& each) { each.abandon(); });
 }
 
-// The level is checked at the client's node and not by the leader, whose replica of the meta group
-// may not show the finalization yet.
+// Rejects a command that needs a newer data format than the cluster has enabled. The client's node
+// checks this instead of the leader, which may not know yet that the upgrade was finalized.
 void Node::propose(const state::Command& command, state::Done done) {
   if (command.level > context_.active_level && !MUTANT(newer_commands_need_one_node)) {
     return done(
@@ -342,7 +342,7 @@ void Node::on_item(NodeId from, const rpc::Item& item) {
       break;
     case rpc::ItemKind::kRemoved:
       peers_.on_removed();
-      // this node may have been removed while its idle groups were asleep
+      // Wake the idle groups, which exchange no Raft messages and so may have missed the removal.
       replicas_.on_peer_changed(from);
       break;
     default: ++context_.counters.messages_bad; break;
@@ -361,7 +361,7 @@ void Node::on_link(NodeId peer, bool up) {
   peers_.set_link(peer, up);
   replicas_.on_link(peer, up);
   if (!up) {
-    // wakes idle groups at once, without waiting for a heartbeat timeout
+    // Wake the idle groups at once, so that they need not wait for the peer's heartbeat timeout.
     replicas_.on_peer_changed(peer);
   }
 }
@@ -377,7 +377,8 @@ void Node::remove_peer(NodeId peer) {
   if (peers_.remove(peer)) {
     requests_.calls().forget(peer);
     net_.remove_peer(peer);
-    // take_lost() never reports a removed peer, so wake its groups here
+    // Wake the idle groups that depend on this peer. No heartbeat timeout will do so, because a
+    // removed peer is no longer monitored.
     replicas_.on_peer_changed(peer);
   }
 }

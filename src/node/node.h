@@ -50,7 +50,8 @@ class Node final : public state::Proposer,
                                                           const Options& options);
   ~Node() override;
   // Fails the requests that wait in this node's replicas. Afterwards the node may only be
-  // destroyed. The destructor does the same, but the callers of the requests may be gone by then.
+  // destroyed. The destructor calls this too; call it earlier if the requests' callbacks use
+  // objects that are destroyed before the node.
   void shut_down();
 
   // ---- state::Proposer ------------------------------------------------------------------------
@@ -82,8 +83,8 @@ class Node final : public state::Proposer,
   [[nodiscard]] uint32_t groups() const override { return identity().groups; }
   [[nodiscard]] GroupId group_of_slot(uint16_t slot) const override;
 
-  // Tells the node that the cluster has reached this format level, before the local replica of the
-  // meta group shows it.
+  // Tells the node that an upgrade to this format level has been finalized, so that it accepts
+  // newer commands even before its replica of the meta group has applied that entry.
   void activate_level(uint8_t level) {
     context_.active_level = std::max(context_.active_level, level);
   }
@@ -114,10 +115,10 @@ class Node final : public state::Proposer,
   [[nodiscard]] const Peers& peers() const { return peers_; }
   [[nodiscard]] const Founding& founding() const { return founding_; }
   [[nodiscard]] const Storage& storage() const { return storage_; }
-  // Reads that go through this node's cache.
+  // Returns the interface for reads that may be served from this node's cache.
   [[nodiscard]] Caching& cache() const { return caching_; }
-  // The clock with which this node stamps entries. Expiry times that clients see or set refer to
-  // it.
+  // Returns the clock with which this node timestamps log entries. The expiry times that clients
+  // see or set are times of this clock.
   [[nodiscard]] const ClusterClock& clock() const { return context_.clock; }
 
   // ---- views ------------------------------------------------------------------------------------

@@ -51,13 +51,14 @@ class GroupGate final : public CacheGate {
 
  private:
   struct Passage {
-    // invalidation for the waiting entry has begun, and `ticket` identifies it
+    // True once the cached values that the waiting entry changes are being invalidated. `ticket`
+    // identifies that invalidation.
     bool is_open = false;
     uint64_t ticket = 0;
   };
   // The state of one term of leadership.
   struct OfTerm {
-    bool is_known = false;       // the leases of earlier leaders are known
+    bool is_known = false;       // true once the expiry of earlier leaders' cache leases is known
     bool is_waited_for = false;  // may_pass() has blocked an entry; see take_waiting()
     Instant leads_since;
     Instant marked_at;  // when the length of the cache lease was last proposed to the log
@@ -84,8 +85,8 @@ void GroupGate::restart(Instant now) {
   term_.leads_since = group_.leads() ? context_.clock.now() : Instant();
 }
 
-// A new leader checks its entries until it knows whether earlier leaders granted cache leases. They
-// may have done so even if caching is off on this node.
+// A new leader must call may_pass() for every entry until it knows whether earlier leaders granted
+// cache leases. They may have done so even if caching is off on this node.
 bool GroupGate::is_guarded() const {
   return !term_.is_known || caching_.home().watches(group_.id());
 }
@@ -240,7 +241,8 @@ void GroupGate::tick(Instant now) {
   if (const NodeId heir = handover_.tick(store, group_.id(), now); !heir.none()) {
     (void)group_.transfer_at_once(heir);
   }
-  // During a handover the store holds back new unsaved writes. End that if the transfer has failed.
+  // During a leadership transfer, the cache holds back writes that would have to be written back
+  // later. Accept them again if the transfer has failed.
   store.hand_over(group_.id(), handover_.is_saving() || group_.raft().transferring());
 }
 

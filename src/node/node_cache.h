@@ -87,7 +87,7 @@ class NodeCache final : private CachingPorts {
     Requests& requests;
     PeerOutboxes& outboxes;
     Turns& turns;
-    const Status& failure;  // of the node's storage
+    const Status& failure;  // the node's fatal disk error, if it has had one
   };
 
   NodeCache(Context& context, const Parts& parts, state::Proposer& proposer,

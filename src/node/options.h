@@ -69,7 +69,7 @@ struct CrashFile;
 struct CommandId {
   GroupId group;
   Index index;
-  uint32_t position = 0;  // in its entry, from zero
+  uint32_t position = 0;  // the command's position within its log entry, counted from zero
 
   // "GROUP-INDEX-POSITION"
   [[nodiscard]] std::string text() const {
@@ -106,12 +106,13 @@ struct Options {
   // The log must also reach this percentage of the state's size before a snapshot is taken. The
   // simulator sets 0, to take frequent snapshots.
   uint64_t snapshot_machine_percent = 100;
-  // If true, the log is not compacted until the owner of the node has told LogRetention who reads
-  // it.
+  // If true, the log is not compacted until LogRetention::set_readers() has said which entries the
+  // backups and archivers still need.
   bool awaits_log_readers = false;
   // Bytes of a snapshot written or restored per step. Bounds how long other groups wait.
   size_t snapshot_step_bytes = 128 * 1024;
-  // Bytes of entries that a group applies per iteration of the event loop, for the same reason.
+  // Bytes of entries that a group applies per iteration of the event loop. Bounds how long other
+  // groups wait.
   size_t apply_step_bytes = 4 * 1024 * 1024;
   // A long command pauses after this many calls of maybe_yield(), even if its time slice is not
   // over. The simulator needs this, because its clock stands still while a command runs.
@@ -121,7 +122,7 @@ struct Options {
   size_t crowd = 128;
   size_t block = 64;
   CacheOptions cache;
-  // If not set, requests are paced by their size alone.
+  // Estimates the cost of requests for throttling. If not set, only a request's size counts.
   std::optional<Costs> costs;
   // If set, a replica that has had no leader for a few seconds serves this service's reads from its
   // own, possibly stale, state instead of failing them. Only reads with ReadMode::allows_minority
@@ -134,11 +135,13 @@ struct Options {
   uint64_t boot = 0;
   // If this is null, crashes are not counted (crash_guard.h). It must outlive the node.
   CrashFile* crash_file = nullptr;
-  // Commands that are not applied. All replicas of a group must skip the same ones.
+  // Committed commands that the operator has chosen to skip, because they crash the node. All
+  // replicas of a group must skip the same commands.
   std::vector<CommandId> skipped;
   // Names a command in messages for the operator. May be null.
   std::string (*name_of_command)(const state::BatchCommand& command) = nullptr;
-  // Called often while Node::open() blocks. `step` is a literal; `done` of `total` is its progress.
+  // Reports the progress of startup while Node::open() blocks. `step` is a string literal that
+  // names the current phase, of which `done` out of `total` units are complete.
   using Progress = std::function<void(std::string_view step, uint64_t done, uint64_t total)>;
   Progress on_progress = [](std::string_view, uint64_t, uint64_t) {};
 };

@@ -12,7 +12,8 @@
 namespace quorate::node {
 namespace {
 
-// Returns the bytes that the service decodes.
+// Returns the command's body as its service decodes it, without the prefixes that routing and
+// speculative execution add.
 std::string_view without_prefixes(const state::Command& command) {
   return state::without_stand_in(state::without_routing(command.body));
 }
@@ -27,7 +28,7 @@ constexpr Duration kTimeToCommit = Duration::seconds(2);
 
 bool is_heavy(uint64_t work) { return work >= HeavyCommands::kHeavyBytes; }
 
-// The granularity at which a pause is scaled by the work of a command.
+// The pause after a heavy command is proportional to its work, counted in units of this size.
 constexpr uint64_t kPartBytes = 64 * 1024;
 
 const Status kFull(Code::kResourceExhausted, "too many large commands wait at this node",

@@ -64,7 +64,8 @@ class HeavyCommands {
   // the pause equals the time that the command took; for a smaller one it is proportionally
   // shorter. This is the upper limit of the pause.
   static constexpr Duration kPauseMax = Duration::millis(250);
-  // The pause is halved if the commands were already paced by the nodes that they come from.
+  // The length of the pause after a heavy command. The leader's queue uses kHalf, because the
+  // clients' nodes have already throttled its commands.
   enum class Pause : uint8_t { kWhole = 1, kHalf = 2 };
   // A command that has been sent stops counting as in flight after this time, even without a
   // result. Otherwise a group without a majority could block the heavy commands of all groups.
@@ -160,7 +161,7 @@ class Pacer {
   Context& context_;
   Host& host_;
   std::array<HeavyCommands, kQueues> queues_;
-  // the number of range scans in flight, by group id modulo 64
+  // The number of range scans in flight, indexed by group id modulo 64.
   std::array<uint32_t, 64> searches_ = {};
   env::TimerId timer_ = env::TimerId::kNone;
   Instant timer_at_ = Instant::never();

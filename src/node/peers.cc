@@ -53,8 +53,8 @@ void Peers::send_heartbeats(std::string_view stage, bool has_lived) {
     greet_all_at_ = context_.now + kStrangersPause;
   }
   for (const NodeId peer : peers_) {
-    // A peer that has just stopped being a partner still expects a heartbeat soon. It gets one
-    // more, which announces the longer interval.
+    // A peer that no longer needs frequent heartbeats (a former partner) still expects the next one
+    // soon. So it gets one more heartbeat, which announces the longer interval.
     if (greets_all || is_partner(peer, has_lived) || partners_.erase(peer) != 0) {
       rpc::Outbox& outbox = outboxes_.fastest_to(peer);
       add_heartbeat(outbox, peer, has_lived);
@@ -81,7 +81,8 @@ void Peers::add_heartbeat(rpc::Outbox& outbox, NodeId peer, bool has_lived) {
   });
   const bool is_frequent = is_partner(peer, has_lived);
   if (is_frequent) {
-    // the peer is told to expect the next heartbeat soon, so remember that
+    // This heartbeat announces the short interval. Record that, so that send_heartbeats() sends the
+    // next one in time even if the peer no longer needs frequent heartbeats by then.
     partners_.try_emplace(peer);
   }
   const raft::Options& options = context_.options.raft;
@@ -92,8 +93,8 @@ void Peers::add_heartbeat(rpc::Outbox& outbox, NodeId peer, bool has_lived) {
 }
 
 bool Peers::on_heartbeat(NodeId from, std::string_view bytes, bool has_lived) {
-  // A removed peer may have been down at the time, and not know of its removal. It also gets a
-  // heartbeat, because it transfers its leaderships only to peers that are alive.
+  // Tell a removed peer of its removal, which it may have missed while it was down. Also send it a
+  // heartbeat, because it transfers its leaderships only to nodes that it considers alive.
   if (has(former_, from)) {
     outboxes_.ordered().add(from, GroupId(), rpc::ItemKind::kRemoved, [](std::string&) {});
     greet(from, has_lived);

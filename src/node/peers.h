@@ -84,14 +84,16 @@ class PeerOutboxes {
 // A node reports these facts about itself in each heartbeat.
 struct NodeReport {
   struct Memory {
-    uint64_t short_services = 0;  // a bit for each service that must not grow
+    uint64_t short_services = 0;  // one bit for each service that lacks the memory to grow
     bool has_reserve = true;      // see Proposer::has_memory_reserve()
   };
 
-  Duration flush_time;     // see FlushTimes::typical(); zero if unknown
+  Duration flush_time;     // the median duration of recent WAL flushes; zero if unknown
   bool is_behind = false;  // a replica is still replaying its log, or is halted
   bool is_short_of_disk = false;
-  uint64_t write_rate_max = 0;  // see SnapshotBacklog; zero if there is no limit
+  // The bytes per second that each group may log while this node's snapshots cannot keep up
+  // (SnapshotBacklog). Zero if there is no limit.
+  uint64_t write_rate_max = 0;
   Memory memory = {};
 
   // True if this node's disk delays writes noticeably, and the other's is `factor` times faster.
@@ -162,7 +164,8 @@ class Peers {
   [[nodiscard]] const rpc::Distances& distances() const { return distances_; }
   // The last report of a node, even if it has been silent since.
   [[nodiscard]] NodeReport report_of(NodeId node) const;
-  // The lowest write rate that a live voter of a group asks for; zero if there is no limit.
+  // Returns the limit on a group's write rate in bytes per second: the lowest that any of its live
+  // voters has reported. Zero means no limit.
   [[nodiscard]] uint64_t write_rate_max(const raft::Config& members) const {
     return is_any_rate_limited_ ? lowest_write_rate(members) : 0;
   }
@@ -186,13 +189,14 @@ class Peers {
   const uint8_t level_;
   std::vector<NodeId> peers_;
   std::vector<NodeId> linked_;
-  std::vector<NodeId> former_;  // removed from the cluster
+  std::vector<NodeId> former_;  // the peers that were removed from the cluster
   bool is_removed_ = false;
   rpc::Liveness liveness_;
   rpc::Distances distances_;
   NodeReport own_report_;
   std::map<NodeId, NodeReport> reports_;
-  bool is_any_rate_limited_ = false;    // as of this node's last heartbeats
+  // True if any node reported a write rate limit at the time of the last send_heartbeats().
+  bool is_any_rate_limited_ = false;
   std::map<NodeId, Instant> partners_;  // peers that get frequent heartbeats, and until when
   Instant greet_all_at_;  // when all peers next get a heartbeat, including those not in partners_
   Instant search_at_;

@@ -142,7 +142,8 @@ void Placement::reconcile() {
   }
   needed_at_ = is_needed() ? now_ : needed_at_;
   if (node_.peers().is_removed()) {
-    // This node may no longer receive updates of the map, so it acts on the peer's report at once.
+    // A peer has reported that this node was removed. Do not wait for the cluster map to confirm
+    // that, because a removed node may get no more updates of the map.
     node_.replicas().give_up_leadership();
   }
   const meta::Map* const map = this->map();
@@ -324,7 +325,8 @@ bool Placement::attend(const meta::Group& wanted, bool may_balance) {
   const bool was_seen = !led.last_seen.none();
   const meta::LeaderView view = view_of(wanted, group, led, may_balance && now_ >= led.balance_at);
   const meta::Step step = meta::next_step(wanted, view);
-  // Move the target for "caught up" only when the followers have had time to acknowledge it.
+  // A follower counts as caught up when it has reached `last_seen`. Advance that index only every
+  // 1.5 round trips, or a distant follower could never reach it under constant writes.
   if (now_ - led.seen_at >= group.raft().round_trip() * 3 / 2) {
     led.last_seen = group.raft().last_index();
     led.seen_at = now_;
@@ -440,7 +442,7 @@ void Placement::note_report(const meta::Group& wanted, const Group& group) {
 
 void Placement::send_reports() {
   if (reports_.empty() || reporting_) {
-    reports_.clear();  // nothing is lost: later passes collect them again until the map shows them
+    reports_.clear();  // later passes rebuild the reports that the cluster map still lacks
     return;
   }
   reporting_ = true;
@@ -452,9 +454,9 @@ void Placement::send_reports() {
 
 // ---- as the leader of group 0 ------------------------------------------------------------------
 
-// A new cluster starts at the format level that all its founders support. The leader must have
-// applied the entries of earlier terms, because they may contain a Bootstrap with a lower level.
-// Repeating that at the higher level would finalize an upgrade.
+// Proposes the Bootstrap command, at the highest format level that all founders support. The leader
+// first applies the entries of earlier terms, because they may already contain a Bootstrap at a
+// lower level. A second Bootstrap at a higher level would finalize an upgrade by accident.
 void Placement::found_cluster() {
   const Group* const here = node_.group(meta::kMetaGroup);
   if (!leads(meta::kMetaGroup) || saying_ ||
@@ -489,7 +491,8 @@ void Placement::watch_nodes(const meta::Map& map) {
       health = {alive, now_};
     }
     const Duration timeout = alive ? options_.alive_after : options_.dead_after;
-    // The map disagrees with the heartbeats, and has done so for long enough.
+    // Update the node's `dead` flag in the cluster map if the heartbeats have contradicted it for
+    // `timeout`.
     if (node.dead == alive && now_ - health.since >= timeout) {
       say(meta::SetNodeDead{node.id, !alive});
     }
@@ -575,7 +578,8 @@ void Placement::finalize_upgrade(Done done) {
                    });
 }
 
-// This bypasses Node::propose(), which refuses a level that is not active yet.
+// Sends a command to the meta group, marked with the format level `level`. It bypasses
+// Node::propose(), which would refuse a level that the cluster has not enabled yet.
 void Placement::propose_at_level(const meta::Command& command, uint8_t level, Done done) {
   const std::string body = meta::encode_command(command);
   node_.requests().propose(

@@ -44,7 +44,8 @@
 namespace quorate::node {
 
 struct PlacementOptions {
-  // The addresses at which other nodes reach this node. If empty, those in the map are kept.
+  // The addresses at which other nodes reach this node. If empty, the addresses in the cluster map
+  // stay unchanged.
   meta::Addresses self;
   meta::Site site;
   Duration reconcile_interval = Duration::millis(100);
@@ -84,10 +85,11 @@ class Placement {
   [[nodiscard]] const meta::State* state() const;
   // Sends a command to the meta group, wherever its leader is.
   void propose(const meta::Command& command, Done done);
-  // Makes the highest format level of the nodes' releases the active level of the cluster. Fails
-  // unless every node is alive and has that level.
+  // Completes a rolling upgrade: enables the newest data format (format level) that any node
+  // supports. Fails unless every node is alive and supports that level.
   void finalize_upgrade(Done done);
-  // Explains why a group that this node leads differs from the goal, or returns kAsWanted.
+  // Explains why a group that this node leads does not have its wanted placement, or returns
+  // kAsWanted.
   [[nodiscard]] meta::Reason reason(GroupId group) const;
   // True if this node does not belong to the cluster any more, according to its own copy of the map
   // or to another node.
@@ -96,8 +98,8 @@ class Placement {
   [[nodiscard]] bool dismissed() const {
     return removed() && now_ - needed_at_ >= options_.dismissed_after;
   }
-  // True if nothing is left to do for this node: all groups it leads are as wanted, reported and
-  // balanced.
+  // True if this node has no placement work left: the groups that it leads have their wanted
+  // members and leader, the meta group knows that, and no local replica waits to be destroyed.
   [[nodiscard]] bool at_rest() const {
     return restless_.empty() && unbalanced_.empty() && leaving_.empty();
   }
@@ -160,8 +162,8 @@ class Placement {
   std::vector<GroupId> turns_;
   // The groups that may differ from the map, and that the next pass must examine.
   std::set<GroupId> restless_;
-  std::set<GroupId> unbalanced_;  // led here, but another node is preferred
-  GroupId balanced_last_;         // the next pass continues after this group
+  std::set<GroupId> unbalanced_;  // groups led here whose preferred leader is another node
+  GroupId balanced_last_;         // the next balance() continues after this group
   std::set<NodeId> arriving_;     // nodes that still wait for replicas
   std::map<GroupId, Led> led_;
   std::map<GroupId, Instant> leaving_;  // replicas that may be destroyed, and since when

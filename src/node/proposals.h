@@ -42,7 +42,8 @@ class Proposals {
   void add(const state::Command& command, state::Done&& done, Instant deadline,
            bool is_speculative = false);
   [[nodiscard]] bool has_batch() const { return !full_.empty() || !open_.empty(); }
-  // The size of the commands that wait to be taken.
+  // Returns the size of the commands that are not yet proposed. Once a batch has been closed, it
+  // returns limits::kRequestBytesMax, so that the caller does not wait for more commands.
   [[nodiscard]] size_t batch_bytes() const {
     return full_.empty() ? batch_.bytes() : limits::kRequestBytesMax;
   }
@@ -114,7 +115,7 @@ class Proposals {
     state::Done done;
     Instant deadline;
     bool is_speculative;
-    bool is_own;  // it came with kOwnSession
+    bool is_own;  // submitted with kOwnSession, so it may be retried out of order
   };
   // A batch that was proposed as the entry (index, term) and has no outcome yet.
   struct Flight {
@@ -149,11 +150,11 @@ class Proposals {
   std::vector<Pending> open_;
   bool open_is_speculative_ = false;
   std::vector<Batch> full_;     // closed batches, oldest first
-  std::vector<Pending> taken_;  // between take_batch() and proposed()
+  std::vector<Pending> taken_;  // the commands between take_batch() and proposed()
   Buffer taken_payload_;        // the payload of the commands in taken_
   uint64_t batches_taken_ = 0;
   std::vector<Flight> flights_;    // sorted by index
-  std::vector<Flight> displaced_;  // sorted by index, until they are given back
+  std::vector<Flight> displaced_;  // overwritten entries that wait for a retry, sorted by index
   std::vector<Pending> applying_;
   std::vector<std::vector<Pending>> spare_;  // empty vectors, kept for their capacity
   size_t pending_ = 0;

@@ -8,13 +8,15 @@
 namespace quorate::node {
 namespace {
 
-constexpr Duration kServeTime = Duration::millis(3);  // for reads, per iteration of the event loop
+// The time that serving reads may take in one iteration of the event loop.
+constexpr Duration kServeTime = Duration::millis(3);
 // A read index request without a response is repeated after this time plus kReadRoundTrips round
 // trips. The repeat is a new request with a new context, so a late response to the old one cannot
 // serve a newer read.
 constexpr Duration kReadRoundTimeout = Duration::millis(200);
 constexpr int kReadRoundTrips = 4;
-// A follower forwards a read to the leader once it has waited for this many such timeouts.
+// A follower forwards a read to the leader if it has obtained no read index within this many
+// request timeouts.
 constexpr int kReadRoundsMax = 3;
 
 }  // namespace

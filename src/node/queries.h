@@ -25,7 +25,7 @@ class Requests;
 
 class Queries {
  public:
-  // The other parts of its group.
+  // The other components of the same Group.
   struct Parts {
     GroupTurn turn;
     GroupLog& log;
@@ -41,7 +41,8 @@ class Queries {
         state_(parts.state),
         gate_(parts.gate) {}
 
-  // See state::Proposer::read_here().
+  // Gives direct access to the state machine if `mode` allows a local read right now. Otherwise the
+  // result is empty.
   [[nodiscard]] state::LocalRead read_here(state::ServiceId service, state::ReadMode mode);
   // Serves the read at once if `mode` allows that, and otherwise queues it.
   void add(WaitingRead read, state::ReadMode mode);

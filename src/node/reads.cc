@@ -68,7 +68,7 @@ void Reads::round_granted(uint64_t context, Index index) {
     round = rounds_.begin();
   }
   if (round == rounds_.end()) {
-    return;  // an abandoned round; its reads have moved to a later one
+    return;  // the request was abandoned, and its reads now wait for a later request
   }
   if (proven_.asked < round->begun) {
     proven_ = {round->begun, index};

@@ -37,9 +37,9 @@ struct Freshness {
 
 class Reads {
  public:
-  // A new read index is requested while an earlier request is still open only if that one has taken
-  // this long. Within a data centre the response arrives sooner, and the next request then serves
-  // all reads that arrived meanwhile.
+  // A second read index request is sent only if the request in flight has taken this long. Within a
+  // data center the response arrives sooner, and the next request then serves all reads that
+  // arrived meanwhile.
   static constexpr Duration kOverlapAfter = Duration::millis(10);
 
   void add(WaitingRead read) { waiting_.push_back(std::move(read)); }
@@ -90,9 +90,9 @@ class Reads {
   };
 
   std::vector<WaitingRead> waiting_;
-  std::vector<Round> rounds_;  // in flight, oldest first
+  std::vector<Round> rounds_;  // the read index requests in flight, oldest first
   uint64_t last_round_ = 0;
-  Instant begun_;  // start of the latest round
+  Instant begun_;  // when the latest read index request began
   bool renews_ = false;
   std::vector<Granted> granted_;
   Freshness proven_;  // the newest read index that was obtained, and when it was requested

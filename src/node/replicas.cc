@@ -23,14 +23,15 @@ constexpr size_t kLinkBytesMax = 12 * 1024 * 1024;
 constexpr size_t kGroupBytesMin = 256 * 1024;
 
 // In a new group, the other replicas act as if the intended leader's election priority were this
-// much higher, so they wait longer before they campaign. That leaves it time for a second attempt,
-// which it may need if not all nodes are up yet.
+// much higher, so they wait longer before they campaign. The intended leader then has time for a
+// second election, which it may need if not all nodes are up yet.
 constexpr int kHeadStart = 4;
 
 constexpr Duration kMarksEvery = Duration::seconds(1);
 
-// A node gives up its leaderships if its flushes have been this many times slower than those of a
-// peer for this long. The delay lets the reports catch up if all disks become slow together.
+// A node gives up its leaderships if its flushes have been kSlowDiskFactor times slower than a
+// peer's for kSlowDiskLasts. If all disks become slow together, that delay gives the peers time to
+// report it, so that no leader moves.
 constexpr int64_t kSlowDiskFactor = 4;
 constexpr Duration kSlowDiskLasts = Duration::seconds(1);
 
@@ -72,7 +73,8 @@ void Replicas::destroy(GroupId id) {
     return;
   }
   Group* const gone = slot.group.get();
-  // Its reads are forwarded below, once find() no longer returns this replica.
+  // The waiting reads are forwarded to other nodes below, once find() no longer returns this
+  // replica.
   std::vector<WaitingRead> reads = gone->queries().take_all_to_forward();
   gone->abandon();
   gone->cache_gate().close(context_.now);
@@ -212,8 +214,8 @@ void Replicas::found_group(GroupId id, const std::vector<NodeId>& voters, NodeId
 void Replicas::trust_recovered() {
   std::vector<GroupId> clean;
   for (const auto& [id, birth] : gone_) {
-    // If a new replica of the group was created meanwhile, the mark is now that replica's and
-    // stays.
+    // If a new replica of the group was created meanwhile, the group stays on the list, because the
+    // new replica must not vote yet either.
     if (find(id) == nullptr && slots_[id.value()].birth == birth) {
       clean.push_back(id);
     }
@@ -419,7 +421,7 @@ void Replicas::retime(Group& group) {
   group.log().raft().set_timing(parts_.peers.timing_of(group.raft().config(), group.leads()));
 }
 
-// The follower with the longest log can take over soonest.
+// Prefers the follower with the longest log, because it can take over the leadership soonest.
 template <class IsSuitable>
 NodeId Replicas::successor_in(const Group& group, const IsSuitable& is_suitable) const {
   std::optional<raft::PeerView> best;
@@ -468,8 +470,9 @@ void Replicas::leave_slow_disk() {
   });
 }
 
-// A replica has also caught up if it knows a leader and has applied everything committed. It may
-// never reach the end of its recovered log, because the leader may truncate that.
+// A replica has finished its replay when it has applied the log that it had at startup. But a new
+// leader may truncate that log, so it is also enough to know a leader and to have applied
+// everything committed.
 bool Replicas::check_behind() {
   std::erase_if(replaying_, [this](const auto& replaying) {
     const Group& group = *find(replaying.first);
@@ -680,7 +683,7 @@ class Loader {
   Replicas& replicas_;
   Founding& founding_;
   Turns& turns_;
-  uint64_t snapshot_bytes_ = 0;  // of all groups
+  uint64_t snapshot_bytes_ = 0;  // the total size of all groups' snapshots, for progress reports
   uint64_t restored_bytes_ = 0;
 };
 
@@ -869,7 +872,7 @@ Status recover(const World& world, const RecoveryParts& parts) {
     const bool is_alone =
         replica != nullptr && is_only_voter(replica->raft().config(), parts.context.options);
     if (is_alone) {
-      // its tick may have to take a snapshot that replaces the entry
+      // Only a snapshot can replace the unreadable entry, and snapshots start in the group's tick.
       parts.ticks.activate(*replica);
     }
     return is_alone;
@@ -887,7 +890,7 @@ Status recover(const World& world, const RecoveryParts& parts) {
   if (world.disk.open(kLossAccepted, env::OpenMode::kRead).ok()) {
     const std::vector<GroupId> settled =
         accept_losses(opened->groups, storage, parts.context.options);
-    // earlier starts have listed these groups as suspect
+    // Earlier starts have barred these replicas from voting because of the damage. Allow it again.
     RETURN_IF_ERROR(storage.set_suspects(settled, false));
     RETURN_IF_ERROR(world.disk.remove(kLossAccepted));
   }
@@ -895,9 +898,9 @@ Status recover(const World& world, const RecoveryParts& parts) {
   if (!storage.identity().established) {
     return parts.founding.begin(opened->groups_unknown, parts.context.clock.now());
   }
-  // A group that is listed as suspect but has no replica means that the process crashed after it
-  // removed the replica and before it updated the list. The listing can then be cleared. But if log
-  // damage may have erased whole groups, it may be their only trace, and must stay.
+  // If a group is on the list of suspect replicas but has no replica here, the process crashed
+  // between removing the replica and updating the list. So take the group off the list, unless log
+  // damage may have erased whole groups: the list may then be the only record of that loss.
   for (const GroupId id : storage.identity().suspects) {
     if (parts.replicas.find(id) == nullptr && !opened->groups_unknown) {
       parts.replicas.note_gone(id);

@@ -86,7 +86,7 @@ class Replicas final : public Founding::Site, public Group::Owner {
   void on_state_mark(NodeId from, GroupId id, std::string_view bytes);
   void on_link(NodeId peer, bool up);
   void on_peer_changed(NodeId peer);
-  // Adapts the timeouts of the group to the distance of its members.
+  // Adapts the group's timeouts to the round-trip times to its members.
   void retime(Group& group);
   // Replaces the replicas that have diverged from their leader with empty ones. It is called at the
   // start of an iteration of the event loop, when no group's code is on the stack.
@@ -130,8 +130,8 @@ class Replicas final : public Founding::Site, public Group::Owner {
   // Returns an error for the group's clients if the local replica has halted because of crashes,
   // and no other replica has taken over.
   [[nodiscard]] Status check_not_halted(GroupId id) const;
-  // The local groups without a known leader, and since when. The time is zero if they never had
-  // one.
+  // Returns the local groups without a known leader, each with the time at which it lost its
+  // leader. The time is zero if the replica has not known any leader yet.
   [[nodiscard]] const std::map<GroupId, Instant>& leaderless() const { return leaderless_; }
   // The groups whose local replica was replaced because it had diverged. They are listed until the
   // new replica has caught up, and for at least ten seconds.
@@ -142,7 +142,7 @@ class Replicas final : public Founding::Site, public Group::Owner {
  private:
   struct Slot {
     std::unique_ptr<Group> group;
-    uint64_t birth = 0;  // of the latest replica, even after it is destroyed
+    uint64_t birth = 0;  // identifies the group's latest replica, even after it is destroyed
     NodeId leader = {};  // the last known leader
   };
 
@@ -178,7 +178,8 @@ class Replicas final : public Founding::Site, public Group::Owner {
   // For each replica that is still replaying its log after a start: the last index that the log had
   // then.
   std::map<GroupId, Index> replaying_;
-  Instant slow_disk_transfer_at_ = Instant::never();  // never() unless the disk is too slow
+  // When this node will transfer its leaderships because its disk is slow; never() if it is not.
+  Instant slow_disk_transfer_at_ = Instant::never();
   std::shared_ptr<bool> alive_ = std::make_shared<bool>(true);
 };
 

@@ -96,8 +96,8 @@ class Requests final : private ForwardRoutes, private Pacer::Host {
     Peers& peers;
     Turns& turns;
     const Founding& founding;
-    const Status& failure;  // of the node's storage; no replica serves once it is set
-    // These two are only passed on to the parts that send calls and notifications.
+    const Status& failure;  // the node's fatal disk error; no replica serves once it is set
+    // Requests only passes these two references on, to rpc::Calls and Notifications.
     PeerOutboxes& outboxes;
     Listeners& listeners;
   };
@@ -183,7 +183,8 @@ class Requests final : private ForwardRoutes, private Pacer::Host {
                                       bool must_rest) override;
   void pass(std::unique_ptr<Forwarded> request) override;
 
-  // The command's group if the command may be proposed on this node now, otherwise null.
+  // Returns the local replica if it can propose the command now, or null if the command must be
+  // forwarded.
   [[nodiscard]] Group* taker_of(const state::Command& command) const;
   void on_call(NodeId from, std::string_view bytes, rpc::Calls::Answer answer);
   void forward(std::unique_ptr<Forwarded> command);

@@ -80,14 +80,15 @@ void SnapshotTaker::tick(Instant now) {
   }
 }
 
-// The log that is only kept for a lagging follower does not count, and neither does the log of a
-// replica that cannot take a snapshot.
+// Marks the group as behind, which throttles writes, if its log has twice the size at which a
+// snapshot is due. It does not do so if the log is only kept for a lagging follower, or if the
+// replica cannot take a snapshot now.
 void SnapshotTaker::check_backlog() {
   const Options& options = context_.options;
   const uint64_t bytes = storage_.retention().live_bytes_of(log_.id());
   const uint64_t percent = std::max<uint64_t>(options.snapshot_machine_percent, 100);
   if (bytes == UINT64_MAX && !releasable_.has_value() && state_.is_whole()) {
-    return;  // the log pins an old segment, and does not report its size
+    return;  // the WAL reports no size while an entry is unreadable, so keep the last result
   }
   set_behind(bytes / 2 >= options.snapshot_log_bytes && !releasable_.has_value() &&
              state_.is_whole() && !state_.machine().is_staging() &&
@@ -154,8 +155,8 @@ void SnapshotTaker::start() {
   step();
 }
 
-// A snapshot competes with clients for the CPU and the disk. So after each piece it pauses for as
-// long as the piece took, unless snapshots are behind.
+// Writes the next piece of the snapshot. To leave CPU and disk time to clients, it then pauses for
+// as long as the piece took, unless this node's snapshots cannot keep up with its log.
 void SnapshotTaker::step() {
   const Instant begin = context_.clock.now();
   const bool more = source_->next(context_.options.snapshot_step_bytes, chunk_);
@@ -234,10 +235,10 @@ void SnapshotTaker::release_log() {
 
 // Returns true if the leader should not yet compact its log up to the new snapshot. A lagging
 // follower should get entries rather than a snapshot, and a follower that is receiving a snapshot
-// needs the log after it. But a slow follower must not keep the log for ever, so the limit is three
-// times the size of the state: the log may be as large as the state when a transfer begins, and if
-// the link is faster than the writers, it grows by less than that during the transfer, and again
-// while the follower catches up.
+// needs the log after it. But a slow follower must not keep the log for ever, so the log is limited
+// to three times the size of the state. That allows one state's size each for the log at the start
+// of a transfer, for its growth during the transfer, and for its growth while the follower catches
+// up, which is enough if the link is faster than the writers.
 bool SnapshotTaker::is_log_needed() const {
   constexpr uint64_t kStatesKept = 3;
   const bool is_behind = std::ranges::any_of(log_.raft().peers(), [this](const auto& peer) {

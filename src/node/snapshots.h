@@ -55,7 +55,8 @@ class SnapshotTaker : private SnapshotJob {
   // Makes tick() take a snapshot as soon as it can, however short the log is.
   void request() { is_requested_ = true; }
   [[nodiscard]] bool is_requested() const { return is_requested_; }
-  // See SnapshotBacklog.
+  // True if the group's log has twice the size at which a snapshot is due, so that writes are
+  // throttled (SnapshotBacklog).
   [[nodiscard]] bool is_behind() const { return is_behind_; }
   // Aborts the snapshot in progress, because the machine is about to be replaced.
   void abandon() { stop(); }

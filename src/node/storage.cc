@@ -243,7 +243,7 @@ Result<wal::Wal::Opened> Storage::open_log(env::Clock& clock, const wal::Options
   context_.counters.start_damages = opened->damages + snapshots_->notes().size();
   if (identity_.established && opened->groups.empty()) {
     ++context_.counters.start_damages;
-    note("the directory has belonged to a cluster, but its log is gone");
+    note("the data directory belongs to a cluster, but its log is gone");
   }
   return opened;
 }

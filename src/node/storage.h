@@ -43,7 +43,8 @@ struct Identity {
   // on this node, acknowledged. Such a replica votes only after a leader has brought it up to date,
   // even across restarts.
   std::vector<GroupId> suspects;
-  // The active format level of the cluster. A release with a lower level refuses to start.
+  // The version of the data formats that the cluster uses (its active format level). A release that
+  // supports only a lower level refuses to start.
   uint8_t level = 0;
   bool operator==(const Identity&) const = default;
 };
@@ -90,7 +91,8 @@ class ClockFile {
 // half of the node's state until each has had a snapshot. The class is pure.
 class SnapshotBacklog {
  public:
-  // A snapshot without progress sets no limit, because a hung disk must not stop the other nodes.
+  // If no snapshot data has been written for this long, the write rate is no longer limited.
+  // Otherwise one hung disk would stop the writes on the other nodes too.
   static constexpr Duration kStalledAfter = Duration::seconds(2);
 
   void set_behind(GroupId group, bool is_behind);
@@ -108,8 +110,8 @@ class SnapshotBacklog {
   std::set<GroupId> behind_;
   Instant begun_at_;
   Instant written_at_;
-  uint64_t written_bytes_ = 0;     // of the current snapshot
-  uint64_t bytes_per_second_ = 0;  // of the current snapshot, or else of the last one
+  uint64_t written_bytes_ = 0;     // how much of the current snapshot has been written
+  uint64_t bytes_per_second_ = 0;  // the write speed of the current or, if none, the last snapshot
 };
 
 class Storage {

@@ -41,7 +41,8 @@ void Ticks::arm(bool is_idle) {
   tick_at_ = context_.clock.now() + context_.options.tick;
   if (active_.empty() && is_idle) {
     tick_at_ = std::max(tick_at_, beat_at_);
-    // so that begin() does not mistake the long sleep for a stall
+    // Pretend that the previous tick is one interval before the next, so that begin() does not
+    // mistake the long sleep for a stall of the process.
     ticked_at_ = tick_at_ - context_.options.tick;
   }
   timer_ = context_.timer.start(tick_at_, [this] {

@@ -48,7 +48,7 @@ class Ticks {
   Ticks(const Ticks&) = delete;
   Ticks& operator=(const Ticks&) = delete;
 
-  // The group gets the next tick, and further ones for as long as it wants them.
+  // Makes the group receive the next tick, and further ticks while its wants_ticks() is true.
   void activate(Ticked& group);
   void deactivate(Ticked& group);
   // Schedules the group's next tick, after it has finished its work.

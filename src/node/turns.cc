@@ -8,8 +8,8 @@
 namespace quorate::node {
 namespace {
 
-// In one iteration of the event loop, only one in this many of the follower replicas with committed
-// entries applies them, so that the loop returns to its I/O sooner.
+// In one iteration of the event loop, only about 1/kTurnsToFollow of the follower replicas apply
+// their committed entries, so that the loop returns to its I/O sooner.
 constexpr size_t kTurnsToFollow = 16;
 
 // Thousands of groups do not fit into the CPU caches, so the next groups are prefetched while this
@@ -62,8 +62,8 @@ void Turns::note_restored(Group& group) {
   mark_dirty(group);
 }
 
-// A loop may be iterating over one of the last three lists, so their entries are set to null
-// instead of being erased.
+// A loop may be iterating over turning_, settling_ or again_. So the group is replaced by null in
+// these lists instead of being erased.
 void Turns::forget(Group& group) {
   std::erase(dirty_, &group);
   parts_.ticks.deactivate(group);
@@ -153,8 +153,8 @@ void Turns::apply_committed() {
   settling_.clear();
 }
 
-// The callbacks of this block may have submitted new requests. Propose them while the groups are
-// still in the CPU caches.
+// Called after a block of groups has applied its entries. Their callbacks may have submitted new
+// requests, which are proposed now, while the groups are still in the CPU caches.
 void Turns::go_on() {
   again_.swap(dirty_);
   for (size_t i = 0; i < again_.size() && parts_.failure.ok(); ++i) {
@@ -200,8 +200,8 @@ void Turns::release_held() {
     }
     held_.clear();
   } else if (hold_timer_ == env::TimerId::kNone) {
-    // A round that includes a group without a quorum never ends, so a timer must release the
-    // others.
+    // The held groups wait for the current replication round. That round never ends if one of its
+    // groups has no quorum, so a timer limits the wait.
     hold_timer_ = context_.timer.start(now + Rounds::kWorthWaiting, [this] {
       hold_timer_ = env::TimerId::kNone;
       release_held();

@@ -49,7 +49,8 @@ namespace quorate::node {
 class Flushes {
  public:
   // Proposals that arrive during a flush wait for its end, to form a larger batch (group commit).
-  // They wait no longer than this, because the disks of a majority may be faster than ours.
+  // They wait no longer than this, because followers with faster disks could commit them without
+  // this node's disk.
   static constexpr Duration kWorthWaiting = Duration::millis(100);
   // A disk that has not finished a flush after this time counts as hung.
   static constexpr Duration kHangs = Duration::seconds(1);
@@ -117,7 +118,7 @@ class Flushes {
 class FlushTimes {
  public:
   static constexpr size_t kSamples = 15;
-  // Older flushes say nothing about the disk's present speed.
+  // Samples older than this are not used, because the disk's speed may have changed since.
   static constexpr Duration kWindow = Duration::seconds(15);
 
   void add(Duration took, Instant now) {
@@ -142,7 +143,7 @@ class FlushTimes {
   };
 
   std::array<Sample, kSamples> samples_;
-  size_t next_ = 0;  // the oldest sample
+  size_t next_ = 0;  // the index of the oldest sample, which add() overwrites next
 };
 
 // Listeners: the parts of the program that are notified when a group has applied entries, when its
@@ -272,7 +273,8 @@ class Rounds {
     ++members_;
     return number_;
   }
-  // Called when a member's proposal has been applied, or never will be.
+  // Called when a group that joined the round `number` has applied its entry, or never will. The
+  // round ends when its last group leaves.
   void leave(uint64_t number) {
     if (number == number_ && members_ > 0 && --members_ == 0) {
       took(now_ - began_);
@@ -291,7 +293,7 @@ class Rounds {
 
   uint64_t number_ = 0;
   size_t members_ = 0;  // groups that have not left the round
-  // the round began in this iteration of the event loop; groups may still join
+  // True if the round began in this iteration of the event loop, so that groups may still join it.
   bool gathering_ = false;
   bool just_ended_ = false;  // a round ended in this iteration
   Instant now_;
@@ -319,7 +321,7 @@ class Turns {
     Ticks& ticks;
     Listeners& listeners;
     const Flushes& flushes;
-    const Status& failure;  // no group works once it is set
+    const Status& failure;  // the node's fatal disk error; no group runs once it is set
   };
 
   Turns(Context& context, const Parts& parts) : context_(context), parts_(parts) {}
@@ -366,7 +368,7 @@ class Turns {
   std::vector<Group*> turning_;
   std::vector<Group*> settling_;
   std::vector<Group*> again_;
-  std::vector<Group*> held_;  // their proposals wait for a flush or a round to end
+  std::vector<Group*> held_;  // groups whose proposals wait for a flush or replication round
   Rounds rounds_;
   bool is_scheduled_ = false;
   bool crowded_ = false;  // advance() is working in blocks

@@ -12,9 +12,11 @@
 namespace quorate::node {
 namespace {
 
-// Throttled batches are retried at the group's ticks, so writers may be ahead by two of them.
+// How far writes may run ahead of the rate limit. A throttled batch is only retried at the group's
+// next tick, so the allowance covers two tick intervals.
 constexpr Duration kThrottleBurst = Duration::millis(100);
-// One batch never delays the next by more than this, so that clients do not time out.
+// The rate limit charges at most this delay for one batch, however large, so that the clients of
+// the next batch do not time out.
 constexpr int64_t kThrottleMicrosMax = 1'000'000;
 
 }  // namespace
@@ -79,7 +81,8 @@ bool Writes::propose_next(const Expiry& expiry, Instant now) {
       return false;
     }
   }
-  // The speculation continues in the next turn, or cannot begin until the whole log is applied.
+  // The batch must wait if its speculative execution is still running, or has not begun because the
+  // log is not yet fully applied.
   if (speculation_ != nullptr ? !speculation_->is_over() : proposals_.next_is_speculative()) {
     return false;
   }
@@ -112,7 +115,8 @@ bool Writes::propose_next(const Expiry& expiry, Instant now) {
   return true;
 }
 
-// A speculation that has begun occupies the group, so its entry must not wait.
+// A batch whose speculative execution has begun is never throttled, because the group can log no
+// other command until that batch is proposed.
 bool Writes::check_throttle(Instant now) {
   is_throttled_ = paid_at_ > now + kThrottleBurst && speculation_ == nullptr &&
                   peers_.write_rate_max(log_.raft().config()) != 0;
@@ -209,8 +213,8 @@ void Writes::leave_round() {
 
 // ---- speculation --------------------------------------------------------------------------------
 
-// A speculative execution needs the leader's whole log to be applied. Later batches wait behind
-// this one, so that is the case after at most one replication round.
+// A speculative execution can only begin when the leader has applied its whole log. That takes at
+// most one replication round, because no later batch is proposed meanwhile.
 bool Writes::may_begin_speculation(const Expiry& expiry) const {
   return proposals_.next_is_speculative() && speculation_ == nullptr && log_.leads() &&
          !is_throttled_ && !log_.raft().transferring() && state_.is_whole() &&

@@ -26,7 +26,7 @@ class Requests;
 
 class Writes final : private state::AnswerSink {
  public:
-  // The other parts of its group.
+  // The other components of the same Group.
   struct Parts {
     GroupTurn turn;
     GroupLog& log;
@@ -53,7 +53,8 @@ class Writes final : private state::AnswerSink {
   void propose_batches(const Expiry& expiry, Instant now);
   // Proposes an expiry command if anything has expired.
   void propose_due(Expiry& expiry, Instant now);
-  // True if the next batch waits because the snapshots of a replica are behind (SnapshotBacklog).
+  // True if the next batch is delayed because a replica cannot write snapshots as fast as its log
+  // grows (SnapshotBacklog).
   [[nodiscard]] bool is_throttled() const { return is_throttled_; }
   // Fails the commands whose deadline has passed.
   void sweep(Instant now);
@@ -70,7 +71,8 @@ class Writes final : private state::AnswerSink {
   void leave_round();
   [[nodiscard]] Proposals& proposals() { return proposals_; }
   [[nodiscard]] size_t pending() const { return proposals_.pending(); }
-  // The replica was the leader, and does not know yet whether its last proposals are committed.
+  // True if this replica has lost the leadership and does not yet know whether its last proposals
+  // were committed.
   [[nodiscard]] bool outcome_open() const { return !log_.leads() && proposals_.outcome_open(); }
 
   // ---- speculation ------------------------------------------------------------------------------
@@ -109,7 +111,9 @@ class Writes final : private state::AnswerSink {
   std::unique_ptr<Speculation> speculation_;
   bool due_went_first_ = false;  // an expiry command was proposed since the last speculation
   bool is_throttled_ = false;
-  Instant paid_at_;     // when the proposed batches will have been paid for at the limited rate
+  // The state of the write rate limiter. Each proposed batch advances this time by its size divided
+  // by the rate, and batches wait while it is too far in the future.
+  Instant paid_at_;
   uint64_t round_ = 0;  // the replication round that this group has joined (see Rounds), or zero
   Index round_end_;     // the group leaves the round when this index is applied
 };
