@@ -23,8 +23,8 @@ constexpr uint64_t kLargeBytes = 512 * 1024;
 // freeing blocks stalls the device: for 30 ms if a snapshot of 150 MB is freed at once, but only
 // for 0.25 ms per piece.
 constexpr uint64_t kLeavingPieceBytes = 512 * 1024;
-// The pause between two such pieces. It leaves the disk to other I/O most of the time, yet frees
-// space faster than new data is written.
+// The pause between two truncations of a removed file. It is long enough not to slow down other I/O
+// much, and short enough to free space faster than new data is written.
 constexpr Duration kLeavingPause = Duration::millis(2);
 
 constexpr char kLockName[] = "lock";

@@ -63,7 +63,8 @@ class Disk final : public env::Disk {
   };
 
   Disk(Loop& loop, int root, int lock);
-  // Truncates the first file in `leaving_` by one piece, and schedules the next call after a pause.
+  // Frees one more piece of the oldest removed file by truncating it, and schedules the next call
+  // after a pause.
   void give_back();
 
   Loop& loop_;

@@ -37,7 +37,8 @@ Code code_of(int error) {
     case ENOTDIR:
     case EISDIR:
       return Code::kInvalidArgument;
-      // Readers retry on kUnavailable. A failed sync breaks the file, whatever the code is.
+      // These errors may be temporary, so they become kUnavailable, after which reads are retried.
+      // A sync is never retried, whatever its error code.
     case EIO:
     case ETIMEDOUT: return Code::kUnavailable;
     default: return Code::kInternal;
@@ -160,7 +161,7 @@ class PlainEngine final : public Engine {
   Loop& loop_;
   std::vector<std::shared_ptr<FileState>> files_;
   bool deferred_ = false;
-  std::shared_ptr<bool> alive_ = std::make_shared<bool>(true);  // until close
+  std::shared_ptr<bool> alive_ = std::make_shared<bool>(true);  // reset by close()
 };
 
 }  // namespace
@@ -225,7 +226,7 @@ bool FileState::write_batch() {
     write.status = broken.ok() ? write_all(descriptor, write.offset, write.pieces) : broken;
     sync = sync || (write.status.ok() && write.sync == env::Sync::kData);
   }
-  unsynced = !sync;  // if the sync fails, the file is broken
+  unsynced = !sync;  // may be cleared before the sync: if that fails, all later writes fail
   return sync;
 }
 
@@ -523,7 +524,7 @@ void File::write_aside(uint64_t offset, std::string bytes, env::Sync sync, Write
       },
       [state = state_, sync, done = std::move(done)](Status status) mutable {
         if (sync == env::Sync::kData && state->broken.ok()) {
-          state->broken = status;  // the error may be that of a failed sync, which breaks the file
+          state->broken = status;  // after a failed sync, all later writes must fail
         }
         if (state->open) {
           done(std::move(status));

@@ -103,7 +103,7 @@ class Direct {
   Memory buffer_;
   uint64_t capacity_ = 0;
   uint64_t offset_ = 0;
-  size_t size_ = 0;         // size of the last write laid out; whole blocks
+  size_t size_ = 0;         // the size of the write that lay() last prepared; whole blocks
   bool knows_end_ = false;  // the buffer's last block matches the file
 };
 
@@ -150,10 +150,10 @@ struct FileState {
   std::vector<Write> running;
   // The buffer for direct writes, which bypass the page cache.
   Direct past;
-  bool laid = false;     // `running` is a direct write, held in `past` until it ends
+  bool laid = false;     // true while `running` is a direct write from the buffer `past`
   bool unsynced = true;  // earlier writes, even of another process, may be unsynced
   Status broken;
-  bool open = true;        // the File exists
+  bool open = true;        // false once the File is destroyed; callbacks no longer run then
   bool scheduled = false;  // the engine will start the queued writes in this iteration of the loop
   bool syncing = false;    // a sync of `running` is in flight
   bool small = false;      // the running batch is small, so its sync time is reported to SyncPace
@@ -209,7 +209,8 @@ class Side {
   Side(const Side&) = delete;
   Side& operator=(const Side&) = delete;
 
-  // Called on the loop's thread; so is `done`.
+  // Queues `job` for the background thread. Must be called on the event loop's thread, where `done`
+  // later runs with the job's result.
   void run(Job job, Done done);
 
  private:

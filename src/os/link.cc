@@ -40,9 +40,9 @@ constexpr size_t kPartBytes = 256 * 1024;
 // One asynchronous TLS write takes at most this many bytes from the queue, but at least one frame
 // or part.
 constexpr size_t kTlsWriteBytes = 256 * 1024;
-// The TLS handshake and the hello together get this multiple of the timeout. Each of their steps
-// waits in the event loop behind all ready clients. On an overloaded node, every attempt would time
-// out otherwise, although an established link works there.
+// With TLS, the timeout for setting up a link is multiplied by this factor. Each step of the
+// handshake waits in the event loop behind all ready clients, so with the normal timeout an
+// overloaded node could never establish a link.
 constexpr int kTlsTimeoutFactor = 10;
 
 }  // namespace
@@ -61,7 +61,7 @@ Link::~Link() = default;
 void Link::dial(const std::string& host, uint16_t port, NodeId peer) {
   peer_ = peer;
   start_deadline(setup_.timeout);
-  // A name needs a thread and a DNS query; a numeric address needs neither.
+  // Skip the resolver for a numeric address, because resolving needs a thread and a DNS query.
   error_code not_numeric;
   const asio::ip::address address = asio::ip::make_address(host, not_numeric);
   if (!not_numeric) {
@@ -276,7 +276,8 @@ void Link::queue(Outgoing outgoing) {
   queued_bytes_ += outgoing.size();
   auto place = outgoing_.end();
   if (outgoing.order == Order::kFirst) {
-    // The place must be after the hello, and not inside a frame that is partly sent.
+    // Insert the urgent frame before the first ordinary frame, but never before the hello or before
+    // a frame that is partly sent.
     place = std::find_if(outgoing_.begin(), outgoing_.end(), [this](const Outgoing& other) {
       const bool begun = &other == &outgoing_.front() && sent_of_first_ > 0;
       return other.order == Order::kInTurn && other.header_bytes > 0 && !begun;

@@ -38,7 +38,7 @@ namespace quorate::os {
 class Link;
 
 enum class LinkEnd : uint8_t {
-  kBroken,     // by the other side or the network
+  kBroken,     // the peer or the network closed the connection
   kRefused,    // the hello was not acceptable
   kDuplicate,  // another connection to the same node is kept
   kTwin,       // two processes claim the same node number
@@ -75,12 +75,12 @@ class Link final : public std::enable_shared_from_this<Link> {
   Link(Setup setup, Socket socket, bool dialled);
   ~Link();
 
-  // `peer` is the node that we expect there.
+  // Connects to host:port. The link is refused unless the node there identifies itself as `peer`.
   void dial(const std::string& host, uint16_t port, NodeId peer);
   void accept();
   // Closes the link without notifying the owner.
   void close();
-  // Ends the link as if it had failed by itself: on_closed follows.
+  // Closes the link and reports `reason` to the owner's on_closed().
   void end(LinkEnd reason);
 
   // Sends the hello, the identifying message that precedes all frames. If `other` is not empty, the
@@ -113,7 +113,7 @@ class Link final : public std::enable_shared_from_this<Link> {
   enum class State : uint8_t { kConnecting, kGreeting, kUp, kClosed };
   struct Outgoing {
     FrameHeader header;
-    size_t header_bytes;  // 0 for the hello
+    size_t header_bytes;  // 0 for the initial hello message, which has no frame header
     Buffer body;
     Order order = Order::kInTurn;
     [[nodiscard]] size_t size() const { return header_bytes + body.size(); }
@@ -151,7 +151,7 @@ class Link final : public std::enable_shared_from_this<Link> {
   size_t sent_of_first_ = 0;
   size_t queued_bytes_ = 0;
   std::string tls_record_;  // the bytes of the TLS write in progress
-  bool writing_ = false;    // waits for the socket, or for TLS
+  bool writing_ = false;    // true while the socket is full or a TLS write is in progress
   bool spoke_ = false;      // something was queued since the last tick
   bool heard_ = false;
   bool proven_ = false;

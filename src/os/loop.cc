@@ -40,8 +40,8 @@ constexpr uint32_t kSpinRetryWaits = 64;
 // completes a sync, or another node on a small machine. If it takes longer than this, a CPU-bound
 // thread shares the processor, and every further yield would cost as much.
 constexpr Duration kShortYield = Duration::millis(1);
-// After such a long yield, the loop skips this many opportunities to yield or busy-poll, because
-// next to a CPU-bound thread each yield costs a whole time slice.
+// After a yield that took longer than kShortYield, the loop skips this many opportunities to yield
+// or busy-poll, because next to a CPU-bound thread each yield costs a whole time slice.
 constexpr uint32_t kYieldsToSkip = 1024;
 
 // A spinning thread uses a processor that others may need, so only one spins at a time per process.
@@ -251,7 +251,7 @@ bool Loop::spin() {
   } while (!found && yield() && clock_.now() < end);
   spin_permit().clear(std::memory_order_release);
   spin_luck_ = found ? std::min(spin_luck_ + 1, kSpinLuckMax) : std::max(spin_luck_ - 1, 0);
-  // a due timer ends the wait too, but does not count as success
+  // A timer that is due also ends the wait, although it does not raise the polling score above.
   return found || timers_.next() <= end;
 }
 
@@ -290,7 +290,7 @@ void Loop::arm_alarm() {
     return;
   }
   alarm_ = next;
-  const int64_t nanos = std::max<int64_t>(next.nanos(), 1);  // zero would disarm
+  const int64_t nanos = std::max<int64_t>(next.nanos(), 1);  // zero would disable the timer
   itimerspec setting{};
   setting.it_value.tv_sec = nanos / 1'000'000'000;
   setting.it_value.tv_nsec = nanos % 1'000'000'000;

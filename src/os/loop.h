@@ -63,7 +63,7 @@ class TimerQueue {
     return env::TimerId{uint64_t{slots_[slot].generation} << 32 | slot};
   }
 
-  // False if the timer has been taken or was cancelled before.
+  // Removes a timer. Returns false if it has already fired or was cancelled before.
   bool cancel(env::TimerId id) {
     const auto slot = static_cast<uint32_t>(static_cast<uint64_t>(id));
     const auto generation = static_cast<uint32_t>(static_cast<uint64_t>(id) >> 32);
@@ -76,7 +76,7 @@ class TimerQueue {
     return true;
   }
 
-  // Empty if nothing is due.
+  // Removes the earliest timer and returns its callback, or an empty callback if no timer is due.
   [[nodiscard]] Callback take_due(Instant now) {
     if (heap_.empty() || heap_.front().when > now) {
       return {};
@@ -195,9 +195,9 @@ class Loop final : public env::Timer {
     uint64_t waits = 0;     // turns that ended asleep in the kernel
     uint64_t spins = 0;     // turns that ended by polling
     uint64_t yields = 0;    // CPU yields requested by give_way()
-    uint64_t handlers = 0;  // of sockets and descriptors
+    uint64_t handlers = 0;  // handlers run for sockets and other descriptors
     uint64_t timers = 0;
-    uint64_t wakes = 0;  // system calls by posts to wake a sleeping loop
+    uint64_t wakes = 0;  // how often post() had to wake the sleeping loop
     // The time spent working, excluding the phase of blocking disk writes, whose duration does not
     // grow with the load.
     Duration busy;
@@ -251,7 +251,7 @@ class Loop final : public env::Timer {
   void run_posts();
   void run_phase(Phase phase);
   [[nodiscard]] bool idle() const;
-  // Waits for any event; returns when there is a reason for a turn.
+  // Blocks until there is input, a timer is due or a callback is posted.
   void wait();
   [[nodiscard]] bool spin();
   void yield_if_asked();
@@ -284,7 +284,7 @@ class Loop final : public env::Timer {
   std::mutex mutex_;  // guards the members below, which other threads access
   std::vector<Callback> posts_;
   uint64_t wakes_ = 0;
-  bool asleep_ = false;  // a post must wake the loop, once
+  bool asleep_ = false;  // true if the next post() must wake the loop
 };
 
 // Signals: delivers POSIX signals as callbacks on a loop, where they need not be async-signal-safe.

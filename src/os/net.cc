@@ -131,7 +131,7 @@ class Net::Core final : public LinkOwner {
   void flush();
   void tick();
 
-  // accepted connections whose peer has not yet identified itself
+  // Accepted connections whose peer has not yet identified itself.
   std::vector<std::shared_ptr<Link>> greeting_;
   bool accepting_ = false;
   // True once this process has had a working link and no peer has rejected it for a while. It then

@@ -42,12 +42,15 @@ class Net final : public env::Net {
  public:
   struct Options {
     NodeId self;
-    uint64_t cluster = 0;  // 0: not known yet; such a node talks to any cluster
-    std::string listen;    // "host:port"; port 0 takes a free one; empty: only dial
+    uint64_t cluster = 0;  // the cluster id; 0 if not known yet, which accepts any cluster
+    // The address to listen on, as "host:port". Port 0 picks a free port. If it is empty, the node
+    // only makes outgoing connections.
+    std::string listen;
     std::optional<TlsFiles> tls;
     Duration keepalive = Duration::millis(250);
     Duration dead_after = Duration::millis(1'000);
-    Duration connect_timeout = Duration::millis(1'000);  // for TCP, and again for the hello
+    // The time limit for the TCP connect, and then again for the peer to identify itself.
+    Duration connect_timeout = Duration::millis(1'000);
     Duration redial_min = Duration::millis(10);
     Duration redial_max = Duration::millis(500);
   };
@@ -56,18 +59,18 @@ class Net final : public env::Net {
     uint64_t bytes_sent = 0;
     uint64_t bytes_received = 0;
     uint64_t writes = 0;           // system calls or TLS writes
-    uint64_t dropped_no_link = 0;  // frames
+    uint64_t dropped_no_link = 0;  // frames dropped because the peer was not connected
     uint64_t dropped_full = 0;
     uint64_t dropped_size = 0;  // empty or oversized frames
     uint64_t links_up = 0;
     uint64_t links_down = 0;
     uint64_t links_replaced = 0;  // duplicate connections that were closed
-    uint64_t refused_hello = 0;   // another cluster, node or version
+    uint64_t refused_hello = 0;   // links refused for a wrong cluster, node or version
     uint64_t refused_twins = 0;   // rejections, by either side, of a duplicate node number
-    uint64_t refused_tls = 0;     // no or a wrong certificate
+    uint64_t refused_tls = 0;     // links refused for a missing or wrong certificate
     uint64_t corrupt = 0;         // links closed for a bad checksum
-    uint64_t oversized = 0;       // links closed for a frame above the bound
-    uint64_t silent = 0;          // links closed by dead_after
+    uint64_t oversized = 0;       // links closed for a frame above the size limit
+    uint64_t silent = 0;          // links closed after Options::dead_after without data
   };
 
   [[nodiscard]] static Result<std::unique_ptr<Net>> open(Loop& loop, Options options);
@@ -85,7 +88,7 @@ class Net final : public env::Net {
   // If a peer rejects this process because another one has the same node number, returns the
   // address of that other process. Otherwise returns "".
   [[nodiscard]] std::string other_process() const;
-  // The port on which it listens; 0 if it does not.
+  // Returns the listening port, or 0 if this node does not listen.
   [[nodiscard]] uint16_t port() const;
   [[nodiscard]] const Counters& counters() const;
   // Sets Options::cluster, once a joining node has learned the id of its cluster.

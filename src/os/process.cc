@@ -30,7 +30,7 @@ namespace {
 uint64_t cgroup_limit(const std::string& mount, std::string group, const std::string& file) {
   uint64_t lowest = UINT64_MAX;
   while (true) {
-    // The file of version 2 contains "max" if there is no limit.
+    // Without a limit, the file of cgroup v2 contains "max", which fails to parse and is skipped.
     if (uint64_t limit = 0; std::ifstream(mount + group + "/" + file) >> limit && limit > 0) {
       lowest = std::min(lowest, limit);
     }
@@ -83,7 +83,8 @@ HeapSweep::~HeapSweep() {
 
 bool HeapSweep::step() {
   constexpr size_t kStepBytes = 8 * 1024 * 1024;
-  // small enough to fit into a freed 64 KiB chunk of a Slab
+  // The block size of the second pass. It is small enough to fit into a freed 64 KiB chunk of a
+  // Slab.
   constexpr size_t kSmallBlockBytes = 60 * 1024;
   const auto page = static_cast<uintptr_t>(::sysconf(_SC_PAGESIZE));
   for (size_t bytes = 0; bytes < kStepBytes; bytes += block_bytes_) {
@@ -91,8 +92,8 @@ bool HeapSweep::step() {
     const auto begin = reinterpret_cast<uintptr_t>(
         blocks_.emplace_back(std::make_unique_for_overwrite<char[]>(block_bytes_)).get());
     const uintptr_t end = begin + block_bytes_;
-    // The heap grew, so no free block of this size is left. Continue with the small size, or stop
-    // if that is already in use.
+    // The heap grew, so no free block of this size is left. Continue with kSmallBlockBytes, or end
+    // the sweep if this already was the pass with that size.
     if (end > heap_end) {
       return std::exchange(block_bytes_, kSmallBlockBytes) != kSmallBlockBytes;
     }
@@ -109,7 +110,8 @@ Result<std::unique_ptr<MappedFile>> MappedFile::open(const std::string& path, si
   if (descriptor < 0) {
     return failure_of("open " + path, errno);
   }
-  // Without allocated blocks, a store would raise SIGBUS on a full disk.
+  // Allocate the disk blocks now. Otherwise a write to the mapping would raise SIGBUS on a full
+  // disk.
   int error = ::posix_fallocate(descriptor, 0, static_cast<off_t>(bytes));
   void* data = MAP_FAILED;
   if (error == 0) {

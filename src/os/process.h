@@ -94,7 +94,7 @@ struct DiskSpace {
 // The space of the file system that has the directory.
 [[nodiscard]] Result<DiskSpace> disk_space(const std::string& directory);
 
-// Values that cannot be read are zero.
+// Returns the resource usage of this process. Values that cannot be read are zero.
 [[nodiscard]] ProcessUsage process_usage();
 
 }  // namespace quorate::os

@@ -20,7 +20,7 @@ namespace quorate::os {
 
 class SyncPace {
  public:
-  // Up to this size, a batch takes about as long to write as an empty one.
+  // A batch up to this size counts as small: its sync time hardly depends on its size.
   static constexpr size_t kSmallBytesMax = 32 * 1024;
   // A sync counts as fast up to this duration, which is about the time that handling a few hundred
   // requests takes.
@@ -28,12 +28,12 @@ class SyncPace {
   // A sync that takes this long counts as a stall of the disk, and resets the score. Ordinary
   // queueing behind other syncs takes less.
   static constexpr Duration kStallMin = Duration::millis(2);
-  // The score from which a sync may block the loop. Each fast sync adds one, so this many are
-  // needed at first and after a stall.
+  // A sync may block the loop only if the disk's score is at least this. Each fast sync adds one
+  // point, so this many fast syncs are needed after startup and after a stall.
   static constexpr int kProofs = 32;
   // The upper limit of the score.
   static constexpr int kProofsMax = 64;
-  // One slow sync cancels this many fast ones.
+  // A slow sync subtracts this many points from the score.
   static constexpr int kProofsPerSlow = 8;
 
   [[nodiscard]] static constexpr bool small(size_t batch_bytes) {
@@ -42,8 +42,8 @@ class SyncPace {
   [[nodiscard]] bool may_block(size_t batch_bytes) const {
     return proofs_ >= kProofs && small(batch_bytes);
   }
-  // Records how long the sync of a small batch took. The time of a large one says nothing about the
-  // next small one.
+  // Records how long the sync of a small batch took. Large batches must not be reported, because
+  // they are slow even on a fast disk.
   void took(Duration duration) {
     if (duration >= kStallMin) {
       proofs_ = 0;

@@ -31,13 +31,13 @@ namespace quorate::os {
 
 inline constexpr uint32_t kHelloMagic = 0x45545251;  // "QRTE"
 inline constexpr uint16_t kWireVersion = 5;
-inline constexpr size_t kHelloBytes = 36;          // without `other`
+inline constexpr size_t kHelloBytes = 36;          // the size of a hello without Hello::other
 inline constexpr size_t kHelloOtherBytesMax = 80;  // fits an IPv6 address with its zone and port
 inline constexpr size_t kFrameHeaderBytes = 8;
 
 struct Hello {
   uint16_t version = kWireVersion;
-  uint64_t cluster = 0;  // 0: the sender is new and does not know it yet
+  uint64_t cluster = 0;  // the cluster id; 0 if the sender is joining and does not know it yet
   uint64_t process = 0;  // random for each start; tells two processes with one node number apart
   NodeId from;
   NodeId to;
