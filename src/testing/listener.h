@@ -11,7 +11,8 @@
 
 namespace quorate::testing {
 
-// The kernel completes connections even if nobody accepts them, as for a suspended process.
+// The kernel completes connections even if the test never accepts them. So an unused Listener looks
+// to a client like a suspended server.
 struct Listener {
   Listener() {
     sockaddr_in name = {};

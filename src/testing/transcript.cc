@@ -81,13 +81,13 @@ class Words {
         value += c;
       }
     }
-    if (in_quotes) fail("a quote does not end");
+    if (in_quotes) fail("the closing quote is missing");
     return value;
   }
 
   // Starts at the backslash, and leaves the position on the last character of the escape.
   char take_escape() {
-    if (++position_ == text_.size()) fail("a quote does not end");
+    if (++position_ == text_.size()) fail("the closing quote is missing");
     switch (text_[position_]) {
       case 'n': return '\n';
       case 'r': return '\r';
@@ -180,7 +180,7 @@ int64_t parse_duration_micros(std::string_view word) {
   const uint64_t count = parse_number(word.substr(0, digits));
   const int64_t unit = unit_micros(word.substr(digits));
   if (count > static_cast<uint64_t>(std::numeric_limits<int64_t>::max() / unit)) {
-    fail("too long a time: " + quoted(word));
+    fail("the duration is too long: " + quoted(word));
   }
   return static_cast<int64_t>(count) * unit;
 }
@@ -352,7 +352,7 @@ void append_lines(const std::vector<std::string>& lines, std::string& out) {
   for (const std::string& line : lines) out += line + '\n';
 }
 
-// Lengths of the longest common subsequences of the two tails that start at (i, j).
+// Element [i][j] is the length of the longest common subsequence of left[i..] and right[j..].
 using Table = std::vector<std::vector<size_t>>;
 
 Table common_lengths(const std::vector<std::string>& left, const std::vector<std::string>& right) {

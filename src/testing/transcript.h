@@ -51,7 +51,7 @@ class ScriptError : public std::runtime_error {
 
 struct Line {
   std::string raw;                             // the unparsed line
-  int number = 0;                              // in the file, from 1
+  int number = 0;                              // the line number in the file, counted from 1
   std::string verb;                            // the first word
   std::vector<std::string> args;               // the other words, in order
   std::map<std::string, std::string> options;  // the key=value words
@@ -74,7 +74,8 @@ struct Line {
 // The whole word as a decimal number; throws ScriptError otherwise.
 [[nodiscard]] uint64_t parse_number(std::string_view word);
 
-// A count with unit (us, ms, s, m, h) in microseconds: "10s" is 10'000'000. Throws ScriptError.
+// Parses a number with a unit (us, ms, s, m, h) into microseconds: "10s" is 10'000'000. Throws
+// ScriptError if the word has another form.
 [[nodiscard]] int64_t parse_duration_micros(std::string_view word);
 
 // Interprets the lines of a transcript. Each file gets a new instance, so no state leaks.
@@ -105,7 +106,7 @@ struct Block {
   std::vector<std::string> prelude;  // comments and empty lines before the input
   std::vector<std::string> input;    // verbatim, including comments
   std::vector<std::string> expected;
-  int input_line = 0;  // number in the file of the first input line
+  int input_line = 0;  // the line number of the first input line
 };
 
 struct Transcript {
@@ -117,7 +118,7 @@ struct Transcript {
 [[nodiscard]] Transcript parse_transcript(std::string_view text);
 [[nodiscard]] std::string render_transcript(const Transcript& transcript);
 
-// The output of a block, line by line, as a transcript shows it.
+// Runs the block's input lines, and returns their output in the form that a transcript stores.
 [[nodiscard]] std::vector<std::string> run_block(const Block& block, Script& script);
 
 // Returns a diff with "- expected" and "+ actual" lines, or an empty string if they are equal.

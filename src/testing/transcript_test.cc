@@ -206,8 +206,8 @@ TEST(line, a_bad_line_says_why) {
   const Row rows[] = {
       {"", "the line is empty"},
       {"a=b", "the line starts with an option"},
-      {"x \"open", "a quote does not end"},
-      {"x \"open\\", "a quote does not end"},
+      {"x \"open", "the closing quote is missing"},
+      {"x \"open\\", "the closing quote is missing"},
       {"x \"\\q\"", "no such escape: \\q"},
       {"x \"\\x4", "\\x needs two hexadecimal digits"},
       {"x \"\\xzz\"", "\\x needs two hexadecimal digits"},
