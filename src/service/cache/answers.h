@@ -114,7 +114,7 @@ struct Loaded {
 
 struct Swapped {
   bool swapped = false;
-  uint64_t version = 0;  // of the new value; 0 if nothing was written
+  uint64_t version = 0;  // the version of the new value; 0 if nothing was written
   static void fields(auto& self, auto& io) {
     io("swapped", self.swapped);
     io("version", self.version);

@@ -31,7 +31,8 @@ void KeyspaceBacking::load(const Access& access, Loaded done) {
     read(access.region.keyspace, access.key, std::move(done));
     return;
   }
-  // Raise the fence with a delete whose condition can never hold, so that nothing else changes.
+  // Make the keyspace record this leader's fencing token, so that it rejects late saves of earlier
+  // leaders. The token travels with a delete whose condition never holds, so no key changes.
   keys_.write(kv::Delete{.keyspace = access.region.keyspace,
                          .key = access.key,
                          .condition = {kv::Condition::Kind::kVersion, UINT64_MAX}},

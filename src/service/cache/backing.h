@@ -69,7 +69,7 @@ class KeyspaceBacking final : public Backing {
 
   kv::Api& keys_;
   const Regions& regions_;
-  // The largest token that this node has sent to each partition of a keyspace.
+  // The largest fencing token that this node has sent to each partition of a keyspace.
   std::map<std::pair<kv::KeyspaceId, GroupId>, uint64_t> raised_;
 };
 

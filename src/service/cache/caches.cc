@@ -47,8 +47,9 @@ Entry entry_of(std::string_view key, const kv::Item& item) {
              : Entry{key, item.value, item.modified.value(), item.expires};
 }
 
-// Derives the idempotency key for item `at` of a batch from the key of the whole call. It keeps the
-// key's age, so that each item of a retried call also counts as a retry.
+// Derives the idempotency key for item `at` of a batch from the key of the whole call. A key also
+// says how long ago its request was first sent. That age is copied, so that each item of a retried
+// call counts as a retry.
 CommandKey key_of_item(const CommandKey& key, size_t at) {
   if (key.none()) {
     return key;
@@ -479,7 +480,7 @@ uint64_t Caches::run(const Info&, const Region& region, const CallOptions&, Done
   return 0;
 }
 
-// ---- regions with unlogged values ---------------------------------------------------------------
+// ---- regions whose values are not in the Raft log -----------------------------------------------
 namespace {
 
 using coherence::HomeAnswer;
@@ -505,7 +506,8 @@ coherence::WriteId write_id_of(const V& verb, const CallOptions& options) {
   }
   std::string bytes;
   write_verb<Command>(verb, bytes);
-  // name() is the key without its age, which differs between retries.
+  // Use only the name of the idempotency key. The full key also contains the time since the first
+  // attempt, which differs between retries.
   return {.key = CommandKey::of(options.key.name()), .fingerprint = hash64(bytes, 0)};
 }
 

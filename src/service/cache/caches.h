@@ -151,7 +151,8 @@ class Caches final : public AnyCalls {
     }
   }
 
-  // Without a Gather function, a node reports only its own usage.
+  // Sets the function that collects cache statistics from all nodes. Without it, a node reports
+  // only its own statistics.
   void set_gather(Gather gather) { gather_ = std::move(gather); }
   // Makes write-back regions save their values without the usual delay, because the node is
   // stopping.
@@ -164,7 +165,7 @@ class Caches final : public AnyCalls {
   // A key-value API whose reads go through this node's cache.
   [[nodiscard]] kv::Api& keys() { return keys_; }
 
-  // The members that every Api has.
+  // The protocol frontends expect the following members in the API of every service (verb/api.h).
   template <class V>
   static constexpr bool kIsQuery = kIsAlternative<V, Verbs::Query>;
   template <class V>
@@ -266,7 +267,7 @@ class Caches final : public AnyCalls {
   void run_at_home(const Invalidate& verb, const Region& region, const CallOptions& options,
                    Done<Invalidate> done);
 
-  // These return the call's id for give_up(), or 0 if it does not wait.
+  // Each run() returns the call's id for give_up(), or 0 if the call does not block.
   uint64_t run(const Put& verb, const Region& region, const CallOptions& options, Done<Put> done);
   uint64_t run(const Delete& verb, const Region& region, const CallOptions& options,
                Done<Delete> done);

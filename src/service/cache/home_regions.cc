@@ -109,7 +109,8 @@ void HomeRegions::load(const PlaceRef& place, int overtaken, Done done) {
           return;
         }
         const uint64_t claim = answer.number;
-        // The key was deleted; the store still has the old value.
+        // The key was deleted, but the backing store may still have the old value, so it must not
+        // be read.
         if (answer.state == Known::kAbsent) {
           release(place, claim);
           done(status, {.state = Known::kAbsent}, origin);
@@ -145,9 +146,9 @@ void HomeRegions::load(const PlaceRef& place, int overtaken, Done done) {
       });
 }
 
-// Puts a value that the backing store already has into the leader's memory, which ends the claim.
-// The call succeeds even if the leader rejects the value. The exception is that the region's
-// settings have changed, because readers may then no longer use this store.
+// Caches a value that the backing store already has in the leader's memory, and so releases this
+// node's lock (claim) on the key. If the leader rejects the value, the call still succeeds, unless
+// the region's settings have changed: readers may then no longer use this store.
 void HomeRegions::keep(const PlaceRef& place, const Write& write, uint64_t claim, Done done) {
   ask(place,
       {.verb = Step::kPut,

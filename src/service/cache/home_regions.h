@@ -31,7 +31,8 @@ class HomeRegions {
  public:
   using HomeAnswer = coherence::HomeAnswer;
   using HomeRequest = coherence::HomeRequest;
-  // `answer` is the home's response. After a read, its state is kValue if the key has a value.
+  // `answer` is the response of the key's group leader. After a read, its state is kValue if the
+  // key has a value.
   using Done = UniqueFunction<void(const Status&, const HomeAnswer& answer, const Origin&)>;
 
   // A key with its region and group, shared by the steps of one call.

@@ -86,7 +86,7 @@ class Reader final : public Proposer {
  public:
   explicit Reader(Proposer& cluster) : cluster_(cluster) {}
 
-  // Without a Front, every read goes to the cluster.
+  // Sets this node's cache. Without a cache, every read goes to the cluster.
   void set_front(coherence::Front& front) { front_ = &front; }
 
   void propose(const state::Command& command, Done done) override {
@@ -128,7 +128,8 @@ enum class Peeked : uint8_t {
   kFound,
 };
 
-// `scratch` is a buffer for the request, so that a hit needs no allocation.
+// Looks the key up in this node's cache, and sets `value` if it is found. `scratch` is a buffer for
+// the request, so that a hit needs no allocation.
 [[nodiscard]] Peeked peek(coherence::Front& front, const Region& region, std::string_view key,
                           std::string& scratch, std::string& value);
 

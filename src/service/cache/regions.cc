@@ -246,7 +246,7 @@ void Regions::configure(const Configure& verb, Configured done) {
     keyspaces_.create({.name = name, .partitions = cluster_.groups()},
                       [this, wishes, done = std::move(done)](const Status& created,
                                                              const kv::Keyspace& made) mutable {
-                        // Another client created it first.
+                        // Another client has just created the keyspace, so start again and use it.
                         if (created.code() == Code::kAlreadyExists) {
                           return configure(**wishes, std::move(done));
                         }
@@ -369,7 +369,8 @@ void Regions::remove(const Region& region, bool force, Configured done) {
     meta_.apply(change,
                 [is_leaving = region.settings.is_leaving, alive = alive_, done = std::move(done)](
                     const meta::Answer& answer, const Origin&) mutable {
-                  // Any node may finish the removal, and another one may have been faster.
+                  // Any node may finish the removal. If another node was faster, that counts as
+                  // success.
                   const Code code = answer.status().code();
                   const bool is_gone =
                       is_leaving && (code == Code::kNotFound || code == Code::kPreconditionFailed);

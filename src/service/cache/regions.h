@@ -93,7 +93,8 @@ class Regions {
   // Calls `found` with the region, at once if it is already known, or with kNotFound if there is no
   // such keyspace.
   void find(std::string_view name, Found found);
-  // Returns the region at once, or null if only find() can get it.
+  // Returns the region if this node has cached the settings for it. Otherwise returns null, and
+  // the caller must use the asynchronous find().
   [[nodiscard]] const Region* find_here(std::string_view name);
   // Finds the region with settings that are at least as new as `epoch` (see Region::epoch()).
   // Unlike find(), it also returns settings that are being removed.
@@ -110,7 +111,8 @@ class Regions {
   // The current time on the clock that this node uses for timestamps.
   [[nodiscard]] Stamp now() const { return catalogue().now; }
 
-  // Also creates the keyspace if there is none, with a partition in each group.
+  // Creates or changes the region's settings. If its keyspace does not exist, it is created with a
+  // partition in each group.
   void configure(const Configure& verb, Configured done);
   // Returns the regions that have settings. The page is valid while `listed` runs.
   using Listed = UniqueFunction<void(const Result<SettingsPage>&, const Origin&)>;

@@ -36,8 +36,9 @@ inline constexpr Rule kTtl = {
     .text = "How long the value is valid. Default: the TTL of the region.", .example = R"("10m")"};
 
 // The rights to a value are those to its key in the region's keyspace, which is known only after
-// the region has been looked up. So need() is called twice. The first `needs` has no key() or
-// prefix(), and these functions do nothing. The second is a KeyNeeds, which does the check.
+// the region has been looked up. So a request's need() is called twice. Before the lookup, `needs`
+// has no key() or prefix(), and these functions do nothing. Afterwards `needs` is a KeyNeeds, which
+// checks the rights.
 inline void need_key(auto& needs, int wanted, std::string_view key) {
   if constexpr (requires { needs.key(wanted, key); }) {
     needs.key(wanted, key);
@@ -202,7 +203,7 @@ struct Load {
       .name = "load",
       .text =
           "Return the value. On a miss, return a load token, with which only the caller may store "
-          "a value. Other callers wait until it has done so or its lease has expired.",
+          "a value. Other callers wait until the value is stored or the token's lease has expired.",
       .http = "POST /v1/caches/{region}/load"};
   static constexpr Rule kLease = {.min = 1,
                                   .max = limits::kSessionTtlMillisMax,
@@ -396,7 +397,8 @@ struct Drop {
       .http = "DELETE /v1/caches/{region}",
       .reply = "ok",
       .said = "removed"};
-  static constexpr Rule kForce = {.text = "Discard values that write_back cannot save."};
+  static constexpr Rule kForce = {
+      .text = "Discard the values that have not been saved to the backing store yet."};
   std::string_view region = {};
   bool force = false;
   static void fields(auto& self, auto& io) {

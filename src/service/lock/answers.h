@@ -31,7 +31,7 @@ enum class WaitState : uint8_t {
   kCancelled = 4,
   // An operator broke (force-released) a lock that the owner held and was also waiting for.
   kBroken = 5,
-  kDeadlock = 6,  // chosen as the victim of a deadlock across domains
+  kDeadlock = 6,  // aborted to resolve a deadlock that spans several lock domains (namespaces)
 };
 
 // These rules add a field with the remaining time to each lease expiry and deadline that a client
@@ -163,7 +163,9 @@ struct Alive {  // the result of Heartbeat
   struct Life {
     OwnerNumber number = {};  // none if the owner does not exist or has expired
     Stamp lease_end = {};     // expiry time if no further heartbeat arrives
-    uint64_t broken = 0;      // locks lost to Break; if it grows, the client must check its locks
+    // Number of locks that an operator has force-released from this owner; if it grows, the client
+    // must check which locks it still holds.
+    uint64_t broken = 0;
     static void fields(auto& self, auto& io) {
       io("number", self.number);
       io("lease_end", self.lease_end);
@@ -318,8 +320,8 @@ struct OwnerDetails {  // the result of the query OwnerOf
   bool operator==(const OwnerDetails&) const = default;
 };
 
-// The form that clients see: the lease expiry is a field of the owner, and the awaited locks are a
-// field of the wait.
+// The layout of OwnerDetails in responses to clients. It moves the lease expiry from the wait to
+// the owner, and the names of the awaited locks into the wait.
 struct OwnerDetails::Shown {
   struct Name {
     std::string_view name = {};
@@ -363,13 +365,16 @@ struct Usage {  // the result of the query Stats
   static constexpr Rule kWaits = {.text = "Owners that wait.", .metric = "waits"};
   static constexpr Rule kOwners = {.text = "Owners of locks.", .metric = "owners"};
   static constexpr Rule kGrants = {.text = "Grants.", .metric = "grants", .counter = true};
-  static constexpr Rule kQueued = {.text = "Waits begun.", .metric = "queued", .counter = true};
+  static constexpr Rule kQueued = {
+      .text = "Lock requests that had to wait.", .metric = "queued", .counter = true};
   static constexpr Rule kTimedOut = {
       .text = "Waits that timed out.", .metric = "timed_out", .counter = true};
   static constexpr Rule kLeasesLost = {
       .text = "Owners whose lease expired.", .metric = "leases_lost", .counter = true};
   static constexpr Rule kBroken = {
-      .text = "Lock holds that were revoked by break.", .metric = "broken", .counter = true};
+      .text = "Lock holds that were force-released with the command break.",
+      .metric = "broken",
+      .counter = true};
   static constexpr Rule kDetected = {
       .text = "Deadlocks.", .metric = "deadlocks_detected", .counter = true};
   static constexpr Rule kResolved = {.text = "Deadlocks ended by refusing a wait.",

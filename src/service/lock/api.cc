@@ -67,8 +67,8 @@ uint64_t Api::wait(const Acquire& acquire, const CallOptions& options, WaitDone 
   waiting->owner = acquire.who.owner;
   waiting->done = std::move(done);
   waiting->timeout = options.timeout + acquire.wait;
-  // Only a call that cannot be retried needs its grant undone if the client leaves. A retry with
-  // the same idempotency key would get the stored result, so the lock must still be held.
+  // Remember what to release if the client disconnects after the grant. A call with an idempotency
+  // key must keep its locks, because a retry would get the stored result "granted".
   if (options.key.none()) {
     for (const Acquire::Item& item : acquire.items) {
       waiting->takes.emplace(item.name, std::max<uint64_t>(item.permits, 1));
@@ -373,7 +373,8 @@ void Api::ask_leader(GroupWaits& waits) {
 void Api::on_leader(uint64_t id, const Result<WaitStatus>& answer, const Origin& origin) {
   waits_.at(id)->asked = false;
   if (answer.ok()) {
-    // The status comes straight from the leader, so pass no time and skip the lease check.
+    // A status from the leader is fresh, so there is no need to check whether the lease has expired
+    // since. Passing a zero time skips that check.
     handle_status(id, *answer, origin, {});
   } else if (answer.status().code() == Code::kLeaseLost) {
     end(id, lost_while_waiting(), origin);

@@ -56,7 +56,8 @@ class Api final : public verb::Api<State>, private AppliedListener {
   [[nodiscard]] size_t waiting() const override { return waits_.size(); }
 
   using verb::Api<State>::proposer;
-  // Returns the Raft group that stores a lock domain. Domain 7 is placed like the key "7".
+  // Returns the Raft group that stores a domain (a namespace of locks). The domain's number is
+  // hashed as a decimal string, so domain 7 is in the same group as the key "7".
   [[nodiscard]] GroupId group_of(DomainId domain) const {
     return verb::Api<State>::group_of(std::to_string(domain.value()));
   }
@@ -148,7 +149,8 @@ class Api final : public verb::Api<State>, private AppliedListener {
   std::map<GroupId, GroupWaits> groups_;
   std::map<GroupId, Beats> beats_;
   std::shared_ptr<bool> alive_ = std::make_shared<bool>(true);
-  uint64_t last_id_ = 0;   // zero until the first wait, which registers the listener
+  // The id of the newest wait; zero means that the AppliedListener is not registered yet.
+  uint64_t last_id_ = 0;
   Instant now_ = {};       // time of the last poll
   Instant check_at_ = {};  // time of the next periodic check of all waits
 };

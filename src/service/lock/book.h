@@ -62,7 +62,8 @@ struct Lock {
   std::map<OwnerNumber, Hold> holds = {};
   std::map<QueueKey, Queued> queue = {};
   std::set<QueueKey> exclusives = {};  // the exclusive waiters in `queue`, for fast lookup
-  bool is_touched = false;             // true while the lock is in State::touched_
+  // True while the lock is in State::touched_, so that it is not added twice.
+  bool is_touched = false;
 };
 
 struct WaitItem {
@@ -98,9 +99,9 @@ struct Owner {
   Wait wait = {};
   std::map<std::string_view, Lock*> held = {};
 
-  // Scratch marks of the deadlock search (WaitGraph), so that no visited set has to be cleared: the
-  // number of the last search that visited this owner, and of the last search that found the owner
-  // not to be deadlocked.
+  // The deadlock search (WaitGraph) marks owners with its sequence number, so that no visited set
+  // has to be cleared. `seen_in` is the last search that visited this owner, and `finished_in` the
+  // last search that found it not to be deadlocked.
   mutable uint64_t seen_in = 0;
   mutable uint64_t finished_in = 0;
 };
@@ -135,8 +136,9 @@ class HoldTimes {
   [[nodiscard]] Typical typical(DomainId domain, std::string_view name) const;
 
  private:
-  static constexpr size_t kKindsMax = 256;  // the least recently updated kind is evicted
-  static constexpr size_t kHoldsMax = 128;  // number of recent samples per kind
+  // The maximum number of name prefixes; the least recently updated one is evicted.
+  static constexpr size_t kKindsMax = 256;
+  static constexpr size_t kHoldsMax = 128;  // number of recent samples per name prefix
   struct Kind {
     std::vector<uint32_t> millis = {};
     uint64_t count = 0;
@@ -146,8 +148,8 @@ class HoldTimes {
   uint64_t added_ = 0;
 };
 
-// Returns true if the owner already holds the lock and only wants to acquire it again
-// (re-entrance). Such a request never has to wait. Semaphores and upgrades do not count.
+// Returns true if the request is re-entrant: the owner already holds the lock, so it never has to
+// wait. Always returns false for semaphores and upgrades.
 [[nodiscard]] inline bool is_entered(const Owner& owner, const Lock& lock, bool is_upgrade) {
   return lock.limit == 0 && !is_upgrade && lock.holds.contains(owner.number);
 }

@@ -88,9 +88,10 @@ inline constexpr Rule kWaitLimit = {
     .max = limits::kSessionTtlMillisMax,
     .text = "How long to wait until the lock is free (default: do not wait).",
     .example = R"("5s")"};
-inline constexpr Rule kInBackground = {
-    .text = "Respond at once and keep waiting. The owner's 'wait' route reports the outcome.",
-    .is_local = true};
+inline constexpr Rule kInBackground = {.text =
+                                           "Respond at once, and leave the request in the lock's "
+                                           "queue. Poll the owner's 'wait' route for the outcome.",
+                                       .is_local = true};
 
 struct OwnerRef {
   DomainId domain = {};
@@ -135,8 +136,8 @@ struct Renew {
       .http = "POST /v1/lock-owners/{owner...}/renew",
       .said = "renewed",
       .details =
-          "The response is lease_lost if the owner has expired. `broken` counts the locks that "
-          "others have taken from it by `break`."};
+          "The response is lease_lost if the owner has expired. `broken` counts the locks that the "
+          "owner has lost through a forced release (`break`)."};
   OwnerRef who = {};
   static constexpr void fields(auto& self, auto& io) { io("", self.who); }
   bool operator==(const Renew&) const = default;
@@ -251,8 +252,8 @@ struct Acquire {
   std::vector<Item> items = {};
   Duration wait = {};  // zero: do not wait
   // If the owner does not exist, it is created with this lease and removed when it releases its
-  // last lock. With zero, a missing owner is a lease_lost error. An owner that an earlier acquire
-  // created keeps the longer of the two leases.
+  // last lock. With zero, a missing owner is a lease_lost error. If an earlier Acquire created the
+  // owner, this field can lengthen its lease but not shorten it.
   Duration lease = {};
   bool background = false;
   // Set by a client that repeats its request after a lost connection: the ticket of its earlier
@@ -345,7 +346,8 @@ struct Downgrade {
   bool operator==(const Downgrade&) const = default;
 };
 
-// The error message for an explicit token of 0, which would otherwise release any hold.
+// Internally, token 0 means "do not check the token". A client that passes 0 explicitly gets this
+// error, so that it cannot skip the check by accident.
 inline constexpr std::string_view kNoToken =
     "the token must not be 0; omit it to release the lock regardless of its token";
 
@@ -389,9 +391,11 @@ struct Break {
       .said = "taken from {count} holder(s)",
       .details =
           "Use this only if you know that the holders are gone. A holder that still runs may "
-          "continue to write: only tokens prevent that. Needs the right to administer the name."};
-  static constexpr Rule kAnyOwner = {
-      .max = limits::kNameBytesMax, .text = "Only from this holder.", .example = R"("worker-7")"};
+          "continue to write: only fencing tokens prevent that. Needs the right to administer the "
+          "name."};
+  static constexpr Rule kAnyOwner = {.max = limits::kNameBytesMax,
+                                     .text = "Revoke the lock only from this holder.",
+                                     .example = R"("worker-7")"};
   DomainId domain = {};
   std::string_view name = {};
   std::string_view owner = {};  // the holder to remove; empty: all holders

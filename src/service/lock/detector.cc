@@ -261,7 +261,8 @@ Instant Detector::next_poll() const {
   return std::max(next, now_ + kDetectorStep);
 }
 
-// A search may start from stale local data, because the second pass confirms every wait.
+// A search may start from stale local data: before it aborts a wait, it reads all waits of the
+// cycle again.
 void Detector::poll(Instant now) {
   now_ = now;
   has_changes_ = false;
@@ -540,8 +541,8 @@ void Detector::search_again(const Begun& origin) {
   }
 }
 
-// A wait lists only its nearest blockers. Further blockers appear when those are gone, and may
-// close another cycle. So the origin is searched again after the victim has been aborted.
+// Aborts the youngest wait of the cycle, and then searches again from `origin`. A wait lists only
+// its nearest blockers, so removing the victim may reveal further blockers and another cycle.
 void Detector::refuse(const std::vector<Knot::Link>& cycle, const Begun& origin) {
   ++counts_.found;
   const KnotWait& victim = victim_of(cycle);

@@ -115,7 +115,7 @@ class Knot {
   // result is empty if the owner is not in a cycle, even if it is stuck behind one.
   [[nodiscard]] std::vector<Link> cycle_through(std::string_view owner,
                                                 const std::set<std::string>& stuck) const;
-  // Returns the waits that are identical in both knots.
+  // Returns the intersection of the two graphs: the waits that are identical in both.
   [[nodiscard]] Knot both(const Knot& other) const;
 
  private:
@@ -129,7 +129,7 @@ class Knot {
   size_t edges_ = 0;
 };
 
-// Returns the wait to abort: the youngest of the cycle, by the timestamps of the groups.
+// Returns the wait to abort: the one in the cycle that began last, by its log timestamp.
 [[nodiscard]] const KnotWait& victim_of(const std::vector<Knot::Link>& cycle);
 // Formats a cycle as "a waits for x of b, b waits for y of a". If the cycle spans several domains,
 // each lock is followed by its domain.
@@ -167,7 +167,8 @@ class Detector final : public Companion, private AppliedListener {
     uint64_t found = 0;        // confirmed cycles
     uint64_t resolved = 0;     // confirmed cycles that this detector was the first to resolve
     uint64_t unconfirmed = 0;  // searches in which the second pass confirmed no cycle
-    uint64_t given_up = 0;     // incomplete searches: a group was silent or a limit was reached
+    // Incomplete searches: a group did not respond, or a limit was reached.
+    uint64_t given_up = 0;
     static void fields(auto& self, auto& io) {
       io("searches", self.searches, kSearches);
       io("given_up", self.given_up, kGivenUp);
@@ -221,7 +222,7 @@ class Detector final : public Companion, private AppliedListener {
     std::set<GroupId> awaited;  // groups that have not responded in this round
     size_t edges = 0;           // edges received in this pass
     size_t rounds = 0;          // query rounds since the last poll; see kRoundsAtOnce
-    bool is_late = false;       // `enough` has passed: follow no more edges
+    bool is_late = false;       // the deadline `enough` has passed: follow no more edges
     bool is_cut = false;        // a group was skipped or a limit was reached
   };
 

@@ -98,7 +98,8 @@ Answer State::run(const Close& command, const ApplyContext& context) {
 
 Answer State::run(const Acquire& command, const ApplyContext& context) {
   Owner* owner = find_owner(command.who);
-  // A client that reconnects may have missed its grant. Report the grant instead of re-entering.
+  // A client that reconnects may have missed its grant. Report that grant instead of acquiring the
+  // locks a second time.
   if (owner != nullptr && is_granted_since(command, *owner)) {
     renew(*owner, context.at);
     save(*owner);
@@ -279,7 +280,7 @@ Answer State::ask_again(Owner& owner, Duration wait, Duration lease, Stamp at) {
   owner.wait.ticket = Ticket(++numbers_.last_number);
   owner.wait.deadline = at + wait;
   if (owner.is_transient) {
-    begin_lease(owner, at);  // drop the extension that covered the old deadline
+    begin_lease(owner, at);  // the lease was extended to outlast the old deadline; reset it
   }
   return go_on_waiting(owner, lease, at);
 }
@@ -496,8 +497,8 @@ const Hold* State::find_hold(const Owner* owner, const Lock* lock) {
   return found == lock->holds.end() ? nullptr : &found->second;
 }
 
-// Returns true if the owner's pending wait includes this lock. Changing its hold on such a lock
-// would add edges to the wait-for graph without a deadlock check.
+// Returns true if the owner's pending request includes this lock. The owner must then not release
+// or downgrade the lock: that would add edges to the wait-for graph without a deadlock check.
 bool State::is_waited_with(const Owner& owner, const Lock& lock) {
   return owner.wait.is_waiting() &&
          std::any_of(owner.wait.items.begin(), owner.wait.items.end(),
@@ -716,7 +717,7 @@ void HoldTimes::add(DomainId domain, std::string_view name, Duration held) {
     found = kinds_.emplace(NameKey(key), Kind()).first;
   }
   Kind& kind = found->second;
-  // A hold that was shorter than a millisecond counts as one, because zero means unknown.
+  // Durations are rounded up to at least 1 ms, because zero means unknown.
   const auto millis = static_cast<uint32_t>(std::clamp<int64_t>(held.millis(), 1, UINT32_MAX));
   if (kind.millis.size() < kHoldsMax) {
     kind.millis.push_back(millis);
@@ -808,8 +809,8 @@ void State::close_if_idle(Owner& owner, Stamp at) {
   }
 }
 
-// Lets an acquire increase the lease of an owner that an acquire created. An owner created by Open
-// keeps the lease that Open gave it.
+// Raises the lease duration of an owner that was created implicitly by Acquire. An owner that was
+// created explicitly by Open keeps its lease.
 void State::lengthen(Owner& owner, Duration lease) {
   if (owner.is_transient) {
     owner.lease = std::max(owner.lease, lease);
@@ -823,14 +824,15 @@ void State::renew(Owner& owner, Stamp at) {
   }
 }
 
-// The new end may be earlier than the old one: an owner that was opened again with a shorter lease,
-// or whose client died while it waited, must not block others for the rest of the old lease.
+// Restarts the lease at `at`, even if it then expires earlier than before. An owner that was opened
+// again with a shorter lease, or whose client died while it waited, must not block others for the
+// rest of the old lease.
 void State::begin_lease(Owner& owner, Stamp at) {
   move_lease_end(owner, end_with_slack(owner, at));
 }
 
-// Extends the lease beyond the deadline of a wait, because a transient owner sends no heartbeats
-// while it waits.
+// Extends the lease beyond the deadline of a wait. An owner that was created implicitly by Acquire
+// sends no heartbeats while it waits, and would otherwise expire.
 void State::cover(Owner& owner, Stamp deadline) {
   if (owner.lease_end < deadline + lease_at_least(owner)) {
     move_lease_end(owner, deadline + lease_at_least(owner));
@@ -869,7 +871,8 @@ DueStep State::due_step(Stamp now, const Heard& heard) const {
   size_t seen = 0;
   Stamp last;
   const Stamp next = due_.walk(now, [&](Stamp end, std::string_view item) {
-    // `through` is inclusive, so the scan can only stop between two different times.
+    // The command handles all timers up to and including `through`, so the scan must not stop
+    // between two timers with the same time.
     if (is_enough && end != last) {
       command.through = last;
       return false;

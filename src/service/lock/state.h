@@ -54,14 +54,15 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   [[nodiscard]] Answer apply(const Command& command, const ApplyContext& context);
   // REQUIRES: the query passed check(). Views in the result are valid until the next apply().
   [[nodiscard]] Answer query(const Query& query, Stamp now) const;
-  // Does the same as the query WaitOf, but faster: it builds no Answer variant and leaves `ahead`
-  // at 0. Returns false if there is no such owner.
+  // A faster form of the query WaitOf: reads the state of the owner's most recent wait, but does
+  // not compute its queue position (`ahead` stays 0). Returns false if there is no such owner.
   [[nodiscard]] bool wait_of(const OwnerRef& who, WaitStatus& status) const;
   // A counter that increases whenever a wait ends. Callers need not call wait_of() while it is
   // unchanged. It is local to this process and not replicated.
   [[nodiscard]] uint64_t wake_count() const { return wake_count_; }
-  // Returns the tickets of the waits that have ended since wake_count() had the given value, oldest
-  // first. Returns false if the history is too short; any wait may have ended then.
+  // Fills `tickets` with the waits that have ended since wake_count() had the given value, oldest
+  // first. Returns false if they are no longer all remembered; the caller must then check every
+  // wait.
   [[nodiscard]] bool ended_since(uint64_t wake_count, std::vector<Ticket>& tickets) const;
 
   // Describes the most recent deadlock, for diagnostics. It is not replicated.

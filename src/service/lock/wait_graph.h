@@ -49,7 +49,8 @@ class WaitGraph {
   // Returns the owners that `owner` waits for directly, possibly with duplicates. They include
   // `owner` itself if its own permits block its request.
   [[nodiscard]] static std::vector<const Owner*> blockers_of(const Owner& owner);
-  // Returns the blockers of one item of the wait, in the form that is sent to the detector.
+  // Returns the owners that keep `owner` from getting one of its requested locks, in the form that
+  // is sent to the deadlock detector.
   [[nodiscard]] static WaitEdges::Item edges_of(const Owner& owner, const WaitItem& item);
   // Returns the lock on which `blocker` blocks `owner`. REQUIRES: there is such a lock.
   [[nodiscard]] static const Lock& lock_between(const Owner& owner, const Owner& blocker);

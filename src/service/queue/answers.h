@@ -215,7 +215,9 @@ struct Settled {
 struct Moved {
   uint64_t count = 0;
   bool more = false;
-  MessageId through = {};  // the id limit of the operation; pass it to the next Purge or Redrive
+  // The largest message id that the operation covers; the next batch of the Purge or Redrive must
+  // pass it on.
+  MessageId through = {};
   static void fields(auto& self, auto& io) {
     io("count", self.count);
     io("more", self.more, kInternal);

@@ -35,7 +35,8 @@ struct Copy {
   static constexpr Rule kAfterId = {.max = limits::kNameBytesMax,
                                     .text = "Continue after this deduplication id."};
   static constexpr Rule kThrough = {
-      .text = "The value from the previous page; 0 while more messages follow."};
+      .text =
+          "The field `through` of the previous page. It is 0 until all messages have been read."};
   static constexpr Rule kPartition = {.text =
                                           "The partition to read. Each is copied separately (0)."};
 
@@ -69,8 +70,9 @@ struct Restore {
                                    .text = "Number of the message in the backup."};
 
   struct Message {
-    static constexpr Rule kDeliveries = {.text = "How often it was delivered."};
-    static constexpr Rule kAge = {.text = "How long ago it was sent.", .example = R"("1h")"};
+    static constexpr Rule kDeliveries = {.text = "How often the message was delivered."};
+    static constexpr Rule kAge = {.text = "How long ago the message was sent.",
+                                  .example = R"("1h")"};
     static constexpr Rule kDeadFor = {.text = "For a dead message, how long it has been dead.",
                                       .example = R"("10m")"};
 
@@ -121,8 +123,10 @@ struct Restore {
   static constexpr Rule kMessages = {.max = limits::kBatchItemsMax,
                                      .text = "The messages, in the order of their numbers."};
   static constexpr Rule kIds = {.max = limits::kBatchItemsMax, .text = "The deduplication ids."};
-  static constexpr Rule kThrough = {.max = INT64_MAX,
-                                    .text = "Messages that are sent later have larger numbers."};
+  static constexpr Rule kThrough = {
+      .max = INT64_MAX,
+      .text =
+          "The newest message number at the time of the backup. New messages get larger numbers."};
 
   std::string_view queue = {};
   std::vector<Message> messages = {};

@@ -66,7 +66,7 @@ struct MessageView {
   DeliveryNumber delivery = {};  // the latest delivery; none if never delivered, or nacked
   uint64_t deliveries = 0;
   Stamp produced_at = {};
-  Stamp until = {};  // the end of the delay or lease, or when the message died
+  Stamp until = {};  // when the delay or lease ends, or when the message became a dead letter
   uint64_t priority = 0;
   std::string_view key = {};
   std::vector<Header> headers = {};

@@ -89,7 +89,7 @@ struct Produce {
     static constexpr Rule kPriority = {.max = limits::kQueuePriorityMax,
                                        .text = "0 (default) to 9; larger ones are delivered first.",
                                        .example = "0"};
-    static constexpr Rule kDelay = {.text = "Deliver it only after this time.",
+    static constexpr Rule kDelay = {.text = "Deliver the message only after this delay.",
                                     .example = R"("5s")"};
     static constexpr Rule kTtl = {.text = "TTL of the message; 0: the default of the queue.",
                                   .example = R"("1h")"};
@@ -150,7 +150,9 @@ struct Append {
                                    .text = "Name of the writer, which sends one batch at a time.",
                                    .example = R"("import-4711")"};
   static constexpr Rule kFirst = {
-      .min = 1, .text = "Number of the first message; the others follow.", .example = "1"};
+      .min = 1,
+      .text = "Sequence number of the first message. The others are numbered consecutively.",
+      .example = "1"};
   static constexpr Rule kBody = {.max = limits::kValueBytesMax, .example = R"("resize 4711")"};
   static constexpr Rule kBodies = {.min = 1,
                                    .max = limits::kBatchItemsMax,
@@ -256,7 +258,7 @@ struct Nack {
       .reply = "done",
       .said = "returned {done}",
       .undone = "stale"};
-  static constexpr Rule kDelay = {.text = "Deliver them again after this time (at once).",
+  static constexpr Rule kDelay = {.text = "Deliver the messages again after this delay (at once).",
                                   .example = R"("10s")"};
   static constexpr Rule kUnheard = {.internal = true};
 
@@ -285,12 +287,13 @@ inline Nack Consume::undo(const Delivered& answer) const {
 
 struct Extend {
   using Answer = Settled;
-  static constexpr Verb kVerb = {.name = "extend",
-                                 .text = "Extend the lease of delivered messages, from now on.",
-                                 .rights = kToConsume,
-                                 .reply = "done",
-                                 .said = "extended {done}",
-                                 .undone = "stale"};
+  static constexpr Verb kVerb = {
+      .name = "extend",
+      .text = "Extend the lease of delivered messages. The new lease starts now.",
+      .rights = kToConsume,
+      .reply = "done",
+      .said = "extended {done}",
+      .undone = "stale"};
 
   std::string_view queue = {};
   std::vector<Receipt> receipts = {};

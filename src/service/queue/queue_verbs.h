@@ -42,7 +42,7 @@ struct Configure {
   static constexpr Rule kTtl = {.text = "Default TTL of messages; 0: no expiry (0).",
                                 .example = R"("1d")"};
   static constexpr Rule kWindow = {.max = limits::kQueueDedupMillisMax,
-                                   .text = "How long the ids of messages are remembered (5m).",
+                                   .text = "How long deduplication ids are remembered (5m).",
                                    .example = R"("10m")",
                                    .word = "remember"};
   static constexpr Rule kMessages = {.text = "Maximum number of messages; 0: no limit (0).",

@@ -59,7 +59,8 @@ enum class Kind : char {
 [[nodiscard]] std::string queue_key(std::string_view name);
 // Returns the table key of a message, of its delivery state (kCourse), or of a dead message.
 [[nodiscard]] std::string key_of(Kind kind, QueueNumber queue, MessageId id);
-// Returns the table key of a deduplication id, a fence mark or a writer's sequence number.
+// Returns the table key of a deduplication id, a lock's largest fencing token or a writer's
+// sequence number.
 [[nodiscard]] std::string key_of(Kind kind, QueueNumber queue, std::string_view name);
 // Returns the common prefix of the table keys of one kind of record in one queue.
 [[nodiscard]] std::string prefix_of(Kind kind, QueueNumber queue);
@@ -80,11 +81,12 @@ inline constexpr size_t kInlineBytesMax = 64;
 // The immutable part of a message.
 struct Stored {
   uint64_t priority = 0;
-  Stamp produced_at = {};  // for a spilled message, unset until the body is loaded
+  // If the body is stored outside the table, unset until the body is loaded.
+  Stamp produced_at = {};
   Stamp expires_at = Stamp::never();
   std::string_view key = {};
   std::string_view headers = {};  // an encoded list (verb/bytes.h); empty if there are none
-  std::string_view body = {};     // empty if the body is in the Spill
+  std::string_view body = {};     // empty if the body is stored outside the table, at `spilled`
   Spilled spilled = {};
   [[nodiscard]] size_t body_bytes() const { return body.size() + spilled.bytes; }
 };

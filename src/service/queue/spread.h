@@ -188,9 +188,9 @@ bool Spread<Api>::try_route(Checked<V> checked, const CallOptions& options, Done
     }
     const std::optional<uint64_t> partitions =
         may_spread ? known_partitions(verb.queue) : std::optional<uint64_t>(1);
-    // A group rejects a command that assumes the wrong number of partitions, but not a query. So a
-    // query always asks for the number first. If it trusted the local replica, which may lag, it
-    // could report one partition as the whole queue.
+    // Groups check the assumed number of partitions only for commands. So a query always asks for
+    // the number first. If it trusted the local replica, which may lag, it could report one
+    // partition as the whole queue.
     const bool asks_first =
         Api::template kIsQuery<V> && may_spread && !MUTANT(queue_queries_trust_the_copy);
     if (!partitions.has_value() || asks_first) {
@@ -360,8 +360,8 @@ void Spread<Api>::go_round(std::shared_ptr<Round<V>> round) {
   const uint64_t partition = round->partition();
   bool has_key = std::exchange(round->is_first_step, false);
   if constexpr (std::same_as<V, Drop>) {
-    // Only the first phase has the idempotency key. With it, the second would get the stored result
-    // of the first.
+    // Only the first phase of a drop carries the idempotency key. If the second phase had the same
+    // key, the group would treat it as a retry and not execute it.
     has_key = round->verb->prepares;
   }
   const CommandKey key = has_key ? round->key : CommandKey();
@@ -519,7 +519,7 @@ void Spread<Api>::read(const V& verb, uint64_t partitions, const CallOptions& op
   }
 }
 
-// ---- messages: a share for each partition -------------------------------------------------------
+// ---- batches of messages, split by partition ----------------------------------------------------
 
 template <class Api>
 template <class V>
@@ -542,7 +542,8 @@ std::vector<Share<V>> Spread<Api>::shares_of(const V& verb, uint64_t partitions,
           return message.key.empty() ? partition_of(message.number, partitions)
                                      : partition_of(message.key, partitions);
         });
-    // A deduplication id goes to the partition of its message. `through` is a message id, too.
+    // Each deduplication id goes to the partition of its message. `through` is a message id, so it
+    // goes only to the partition that this id belongs to.
     for (uint64_t partition = 0; partition < partitions; ++partition) {
       V rest{.queue = verb.queue};
       std::copy_if(
@@ -599,8 +600,8 @@ struct Spread<Api>::Gathered {
   }
   void merge_part(const Part& part, Moved& total) const { total.count += part.answer->count; }
 
-  // Merges the results of all shares. The outcome is unknown if only some partitions succeeded, or
-  // if the outcome of any share is unknown.
+  // Merges the results of all partitions. The outcome is unknown if only some partitions succeeded,
+  // or if the outcome in any partition is unknown.
   [[nodiscard]] Result<typename V::Answer> joined() const {
     typename V::Answer total = {};
     Status stale;

@@ -15,11 +15,12 @@
 namespace quorate::service::queue {
 namespace {
 
-// The number of messages that a full queue scans for ones to evict. If it cannot evict enough of
-// them, for example because they are in flight, it rejects the new messages.
+// The maximum number of messages that a full queue examines for eviction. If too few of them can be
+// evicted, for example because they are in flight, the new messages are rejected.
 constexpr size_t kDropScanMax = limits::kBatchItemsMax;
 
-// The limit for the table plus all spilled bodies, which must fit into a snapshot.
+// The size limit for the table plus the long bodies stored outside it. Both must fit into a
+// snapshot.
 constexpr uint64_t kStoredBytesMax = 16 * limits::kQueueBytesMax;
 
 Status no_such_queue() { return Status(Code::kNotFound, "there is no such queue"); }
@@ -226,7 +227,7 @@ Answer State::run(const Drop& command, const ApplyContext&) {
   table_.erase(queue_key(queue->name));
   numbers_.erase(queue->record.number);
   queues_.erase(queues_.find(command.queue));
-  return Dropped{};  // the queue's deduplication ids and fence marks expire by their timers
+  return Dropped{};  // the queue's deduplication ids and fencing tokens expire on their own
 }
 
 // ---- sending ------------------------------------------------------------------------------------
@@ -387,7 +388,8 @@ Answer State::run(const Consume& command, const ApplyContext& context) {
     const Course before = course_of(*queue, id);
     ++queue->counts().delivered;
     queue->counts().redelivered += before.deliveries == 0 ? 0 : 1;
-    // After a restore, no receipt of the old cluster may match a new delivery.
+    // A cluster restored from a backup numbers deliveries from token_floor on, so that a receipt
+    // from the old cluster cannot match a new delivery.
     queue->record.last_delivery =
         std::max(queue->record.last_delivery, DeliveryNumber(context.token_floor));
     const Course course = {.state = MessageState::kInFlight,
@@ -821,7 +823,7 @@ std::optional<Course> State::course_by(const Queue* queue, const Receipt& receip
   return is_good ? std::optional(course) : std::nullopt;
 }
 
-// ---- marks of fences and writers ----------------------------------------------------------------
+// ---- fencing tokens of locks, and sequence numbers of writers -----------------------------------
 
 // Checks that there is room for a fence mark, the record of a lock's largest token, which is kept
 // for days. Marks may exceed the size limit by an eighth, so that consumers with a new lock can
@@ -992,7 +994,7 @@ Answer State::answer(const Peek& query) const {
   return page;
 }
 
-// Reports only the partition in this group; Spread merges the results.
+// Reports only the partition in this group. The caller (spread.h) merges the results of all groups.
 Answer State::answer(const Partitions& query) const {
   const Queue* const queue = find_staying(query.queue);
   if (queue == nullptr) {
@@ -1134,7 +1136,8 @@ Answer State::run(const Restore& command, const ApplyContext& context) {
 
 void State::put_back(Queue& queue, const Restore::Message& message, Stamp at) {
   const uint64_t partitions = queue.record.settings.partitions;
-  // Keep the id from the backup if the queue has not passed it: take_number() returns it next.
+  // If the id from the backup is larger than all ids so far, keep it: set the counter so that
+  // take_number() returns this id next.
   if (message.number > queue.record.last_message &&
       partition_of(message.number, partitions) == queue.record.partition) {
     queue.record.last_message = message.number - partitions;

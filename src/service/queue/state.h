@@ -152,17 +152,18 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   void remove(Queue& queue, MessageId id, const Course& course) {
     remove_body(take_out(queue, id, course));
   }
-  // Removes the message, but leaves a long body in the spill, and returns the location of that
-  // body.
+  // Removes the message from the table. A long body, which is stored separately in spill_, is kept,
+  // and its location is returned.
   Spilled take_out(Queue& queue, MessageId id, const Course& course);
   // Removes a dead message from the table and returns its record.
   [[nodiscard]] std::string take_out_dead(Queue& queue, MessageId id);
-  // Moves a long body to the spill, and stores its location in the message.
+  // Moves a long body to spill_, the storage outside the table, and records its location in the
+  // message.
   void store_body(Stored& message);
   void remove_body(const Spilled& body);
   // Loads the message body from spill_, if it is too long to be stored in the table.
   void fetch(Stored& message) const;
-  // Like view_of(), but loads a spilled body first.
+  // Like view_of(), but first loads the body if it is stored outside the table.
   [[nodiscard]] MessageView view(MessageId id, Stored message, const Course& course) const;
   [[nodiscard]] Status check_room(size_t bytes) const;
   void bury(Queue& queue, MessageId id, Stamp at);
@@ -188,7 +189,7 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   [[nodiscard]] Status pass_fence(const Queue& queue, const Fence& fence, Stamp at);
   // Backup and restore.
   void put_back(Queue& queue, const Restore::Message& message, Stamp at);
-  // These add items to a page of a backup. They return false if the page is full and more follow.
+  // Both functions add items to a page of a backup, and return false if not all of them fit.
   [[nodiscard]] bool copy_messages(const Queue& queue, MessageId after, Copied& page) const;
   [[nodiscard]] bool copy_ids(const Queue& queue, std::string_view after, Copied& page) const;
   // Returns the next batch for Purge or Redrive: up to kExpireItemsMax ids of live or dead messages

@@ -79,13 +79,14 @@ struct Load {
       .max = 100,
       .text = "Percent of the time in which the job waited for its sinks and checkpoints.",
       .example = "2"};
-  static constexpr Rule kTook = {.text = "How long the checkpoint before this one took.",
+  static constexpr Rule kTook = {.text = "Duration of the previous checkpoint.",
                                  .example = R"("12ms")"};
-  static constexpr Rule kSlowest = {
-      .max = limits::kStreamScriptBytesMax,
-      .text = "The table whose event time is furthest behind. Windows wait for it.",
-      .example = R"("visits")",
-      .omit_default = true};
+  static constexpr Rule kSlowest = {.max = limits::kStreamScriptBytesMax,
+                                    .text =
+                                        "The table whose event time is furthest behind. It holds "
+                                        "back the watermark, and so delays the closing of windows.",
+                                    .example = R"("visits")",
+                                    .omit_default = true};
   static constexpr Rule kSources = {.max = limits::kStreamSourcesMax,
                                     .text =
                                         "The tables that the job reads, and how many rows of "
@@ -343,7 +344,7 @@ struct WorkerPage {
     std::string_view name = {};
     std::string_view pool = {};
     uint64_t slots = 0;
-    uint64_t jobs = 0;  // number of jobs that it runs
+    uint64_t jobs = 0;  // number of jobs that the worker is running
     Stamp joined_at = {};
     static void fields(auto& self, auto& io) {
       io("name", self.name);

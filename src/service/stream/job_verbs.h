@@ -25,7 +25,7 @@ inline constexpr Rule kJobName = {.min = 1,
                                   .resource = Resource::kName};
 inline constexpr Rule kPool = {.min = 1,
                                .max = limits::kNameBytesMax,
-                               .text = "The pool whose workers run it (default).",
+                               .text = "The worker pool that runs the job (default).",
                                .example = R"("default")"};
 
 inline constexpr Rule kParallel = {.min = 1,
@@ -69,10 +69,12 @@ struct Submit {
       .word = "failures"};
   static constexpr Rule kFrom = {
       .max = limits::kNameBytesMax,
-      .text = "Begin with the state of this job, which may be an earlier one of the same name.",
+      .text =
+          "Name of a job whose state the new job starts with. The two jobs may have the same name.",
       .example = R"("clicks")"};
   static constexpr Rule kSavepoint = {
-      .text = "Which savepoint of `from`; 0: its last checkpoint (0).", .example = "3"};
+      .text = "Savepoint of the job `from` to start with; 0: its last checkpoint (0).",
+      .example = "3"};
 
   static constexpr Rule kRunner = {
       .max = limits::kStreamPlaceBytesMax,
@@ -185,7 +187,8 @@ struct Savepoint {
       .rights = rights::kWrite,
       .reply = "savepoint",
       .said = "savepoint {savepoint}"};
-  static constexpr Rule kDrop = {.text = "Drop this savepoint instead (0).", .example = "3"};
+  static constexpr Rule kDrop = {
+      .text = "Delete the savepoint with this number instead of creating one (0).", .example = "3"};
   std::string_view job = {};
   std::string_view pool = kDefaultPool;
   uint64_t drop = 0;

@@ -24,8 +24,8 @@ inline constexpr size_t kStreamSlotsMax = 1'024;
 // The maximum number of threads that read the sources of one job. It is more than the number of
 // cores of a large machine.
 inline constexpr size_t kStreamParallelMax = 256;
-// The maximum number of tables that one job reads. The largest allowed script cannot declare so
-// many.
+// The maximum number of tables that one job reads. No real job reaches it, because a script that
+// declares so many tables would exceed kStreamScriptBytesMax.
 inline constexpr size_t kStreamSourcesMax = 10'000;
 // The maximum length of the name of an operator, a partition or a hot key in the metrics that a
 // worker reports.

@@ -12,7 +12,7 @@ namespace {
 
 // The backoff doubles with each consecutive failure.
 constexpr Duration kFirstPause = Duration::millis(250);
-constexpr uint64_t kDoublingsMax = 8;  // 64 s
+constexpr uint64_t kDoublingsMax = 8;  // caps the backoff at 64 s
 // A job may lose its worker this many times between checkpoints before it backs off as after a
 // failure.
 constexpr uint64_t kInterruptionsFree = 2;
@@ -37,7 +37,7 @@ Stamp event_stamp(uint64_t micros) {
   return Stamp::from_micros(static_cast<int64_t>(std::min<uint64_t>(micros, INT64_MAX)));
 }
 
-// Clamps invalid metrics, which are no reason to reject the checkpoint that they come with.
+// Clamps invalid metrics instead of failing, so that they cannot cause a checkpoint to be rejected.
 std::vector<Report::Step> plausible(std::vector<Report::Step> steps) {
   for (Report::Step& step : steps) {
     std::erase_if(step.inputs, [&steps](uint64_t input) { return input >= steps.size(); });
@@ -408,8 +408,8 @@ Answer State::run(const Complete& command, const ApplyContext& context) {
       rate_of(command.rows - std::min(command.rows, progress.rows), context.at - since);
   progress.load = command.load;
   job.interruptions = 0;
-  // Forget old failures once the attempt has run for a while. An error without a failure says that
-  // a sink was full, and this checkpoint shows that it has room again.
+  // Clear old failures once the attempt has run for a while. If `failures` is zero, any stored
+  // error is about a full sink. Clear it too: this checkpoint shows that the sink has room again.
   if (job.course.failures == 0 || context.at - job.course.started_at > kRanWell) {
     job.course.failures = 0;
     job.course.error = {};

@@ -27,12 +27,14 @@ namespace quorate::service::stream {
 inline constexpr Rule kWorkerName = {
     .min = 1,
     .max = limits::kNameBytesMax,
-    .text = "Name of the worker: another one for each process, such as host-pid.",
+    .text = "Name of the worker. It must be unique for each process, such as host-pid.",
     .example = R"("host-4711")"};
 inline constexpr Rule kTakenJob = {
     .min = 1, .max = limits::kNameBytesMax, .text = "Name of the job.", .example = R"("clicks")"};
 inline constexpr Rule kToken = {
-    .min = 1, .text = "Token of the assignment, as take returned it.", .example = "4711"};
+    .min = 1,
+    .text = "Fencing token of the assignment, from the response to `take`.",
+    .example = "4711"};
 
 struct End;
 
@@ -45,7 +47,7 @@ struct Take {
                                  .reply = "jobs"};
   static constexpr Rule kSlots = {.min = 1,
                                   .max = limits::kStreamSlotsMax,
-                                  .text = "How many jobs it runs at a time (1).",
+                                  .text = "How many jobs the worker runs at a time (1).",
                                   .example = "2"};
   static constexpr Rule kLease = {
       .min = 100,
@@ -85,21 +87,22 @@ struct Complete {
   static constexpr Rule kPlace = {.max = limits::kStreamPlaceBytesMax,
                                   .text = "Location of the state file, if `state` is not given."};
   static constexpr Rule kState = {.max = limits::kStreamStateBytesMax, .text = "The state."};
-  static constexpr Rule kBytes = {.text = "How large the state is."};
+  static constexpr Rule kBytes = {.text = "Size of the state in bytes."};
   static constexpr Rule kRows = {.text = "Rows read so far."};
   static constexpr Rule kEventTime = {.text = "Event time so far, in microseconds since 1970."};
   static constexpr Rule kSteps = {
       .max = limits::kStreamMetricsMax,
       .text =
           "The operators of the job. inputs: indexes in this list; busy: percent, by thread; "
-          "hot_share: percent of the rows that have the key hot_key. Left out: as reported before.",
+          "hot_share: percent of the rows that have the key hot_key. If the list is omitted, the "
+          "previous one is kept.",
       .example = R"([{"name":"group by page","inputs":[0],"rows_per_second":37105,)"
                  R"("busy":[40,38],"hot_key":"home","hot_share":31}])",
       .word = "step"};
   static constexpr Rule kPartitions = {
       .max = limits::kStreamMetricsMax,
       .text =
-          "The partitions that it reads, the slowest first. event_time: in microseconds since "
+          "The partitions that the job reads, the slowest first. event_time: in microseconds since "
           "1970; lag: rows not read yet.",
       .example = R"([{"name":"visits/3","event_time":1766431906000000,"lag":120}])",
       .word = "partition"};
@@ -183,12 +186,14 @@ struct End {
       .rights = kToWork,
       .http = "POST /v1/stream-workers/{worker...}/end",
       .reply = "state"};
-  static constexpr Rule kOutcome = {.text =
-                                        "finished, broken (try again), hopeless (do not), "
-                                        "returned (it had not begun) or full (a sink has no "
-                                        "room: try again until it has).",
-                                    .example = R"("finished")"};
-  static constexpr Rule kError = {.max = limits::kStreamErrorBytesMax, .text = "What was wrong."};
+  static constexpr Rule kOutcome = {
+      .text =
+          "How the attempt ended: finished, broken (transient error; the job is retried), hopeless "
+          "(permanent error), returned (the worker hands the job back) or full (a sink is full; "
+          "the job is retried until there is room).",
+      .example = R"("finished")"};
+  static constexpr Rule kError = {.max = limits::kStreamErrorBytesMax,
+                                  .text = "The error message."};
   std::string_view worker = {};
   std::string_view pool = kDefaultPool;
   std::string_view job = {};

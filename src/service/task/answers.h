@@ -61,9 +61,9 @@ struct Lease {
   bool operator==(const Lease&) const = default;
 };
 
-// The result of Take and Next: the tasks that were leased to a worker. Tasks whose attempts have
-// the same run and token form a batch, which the worker may execute one after the other in one
-// process.
+// The result of the requests Take and Next: the tasks that were leased to a worker. Tasks of one
+// run that were leased together have the same token. They form a batch, which the worker may
+// execute one after the other in one process.
 struct Taken {
   struct Run {
     RunNumber run = {};  // matches Attempt::run
@@ -77,8 +77,9 @@ struct Taken {
     bool operator==(const Run&) const = default;
   };
   std::vector<Lease> tasks = {};
-  std::vector<Run> runs = {};  // each run (job) that these tasks belong to, once
-  // In push mode (Take::push), the number of the newest lease. The worker passes it to Next.
+  std::vector<Run> runs = {};  // the runs that these tasks belong to, without duplicates
+  // Set if the cluster assigns tasks without being polled (Take::push): the number of the worker's
+  // newest lease. The worker passes it as the cursor of the query Next, to fetch only later leases.
   Sequence last = {};
   static void fields(auto& self, auto& io) {
     io("tasks", self.tasks);
@@ -96,34 +97,36 @@ struct Returned {
 
 // The outcome of an attempt, as a worker reports it and as queries show it.
 struct TaskResult {
-  static constexpr Rule kAttempt = {.text = "The attempt, as take returned it.",
+  static constexpr Rule kAttempt = {.text = "Id of the attempt, from the response to `take`.",
                                     .example = R"("3-17-4711")",
                                     .omit_default = true};
   static constexpr Rule kVerdict = {
       .text =
-          "passed, skipped, expected_failure, unexpected_pass, failed, crashed, timed_out, "
-          "or lost if the worker could not run it to its end.",
+          "passed, skipped, expected_failure, unexpected_pass, failed, crashed, timed_out, or lost "
+          "if the worker could not finish the task.",
       .example = R"("passed")"};
   static constexpr Rule kDuration = {
-      .text = "How long it ran.", .example = R"("12ms")", .omit_default = true};
-  static constexpr Rule kCode = {.max = 255,
-                                 .text = "Its exit code, or 128 plus the number of a signal.",
-                                 .example = "0",
-                                 .omit_default = true};
+      .text = "How long the task ran.", .example = R"("12ms")", .omit_default = true};
+  static constexpr Rule kCode = {
+      .max = 255,
+      .text = "Exit code of the task's process, or 128 plus the number of a signal.",
+      .example = "0",
+      .omit_default = true};
   static constexpr Rule kMessage = {.max = limits::kTaskMessageBytesMax,
-                                    .text = "Why it failed or was skipped.",
+                                    .text = "Why the task failed or was skipped.",
                                     .example = R"("expected 1 leader, found 2")",
                                     .omit_default = true};
   static constexpr Rule kOutput = {
       .max = limits::kTaskOutputBytesMax,
-      .text = "Head and tail of its output. The worker and its clients choose the encoding.",
+      .text = "Head and tail of the task's output. The worker and its clients choose the encoding.",
       .omit_default = true};
   static constexpr Rule kOutputSize = {.text = "Bytes of the whole output, which the worker keeps.",
                                        .example = "0",
                                        .omit_default = true};
   static constexpr Rule kValue = {
       .max = limits::kTaskValueBytesMax,
-      .text = "Its return value or exception. The worker and its clients choose the encoding.",
+      .text =
+          "The task's return value or exception. The worker and its clients choose the encoding.",
       .omit_default = true};
   static constexpr Rule kFinal = {.text = "The failure is permanent: do not retry (no).",
                                   .example = "false",
@@ -177,6 +180,7 @@ struct Left {
   bool operator==(const Left&) const = default;
 };
 
+// The response to a heartbeat. `stop` lists the attempts whose processes the worker must end.
 struct Beaten {
   std::vector<Attempt> stop = {};
   bool draining = false;
@@ -210,7 +214,9 @@ struct Counts {
   static constexpr Rule kFlaky = {.text = "Tasks that passed after they had failed.",
                                   .metric = "flaky_tasks"};
   static constexpr Rule kAttempts = {
-      .text = "Leases of tasks.", .metric = "attempts", .counter = true};
+      .text = "Attempts started: each assignment of a task to a worker counts as one.",
+      .metric = "attempts",
+      .counter = true};
   static constexpr Rule kExpired = {
       .text = "Attempts that lost their workers.", .metric = "attempts_lost", .counter = true};
   static constexpr Rule kSuperseded = {
@@ -279,7 +285,8 @@ struct Holdup {
 };
 
 inline constexpr Rule kCreated = {.age = "age"};
-inline constexpr Rule kWhenEnded = {.omit_default = true};  // omits a time that is not set yet
+// A timestamp is omitted until it is set.
+inline constexpr Rule kWhenEnded = {.omit_default = true};
 struct RunView {
   std::string_view name = {};
   std::string_view pool = {};
@@ -358,8 +365,8 @@ struct AttemptView {
 
 struct TaskView {
   static constexpr Rule kSequence = {
-      .text = "Sequence number of its last change, for events. It increases with every change."};
-  static constexpr Rule kWhy = {.text = "Why it waits.", .omit_default = true};
+      .text = "Increasing sequence number of the task's last change; the cursor for `events`."};
+  static constexpr Rule kWhy = {.text = "Why the task has not started.", .omit_default = true};
   static constexpr Rule kRetryAt = {.left = "retry_in", .omit_default = true};
   TaskNumber task = {};
   std::string_view name = {};
@@ -399,9 +406,10 @@ struct TaskView {
 };
 
 struct TaskPage {
-  static constexpr Rule kNext = {
-      .text = "If there is more: continue after this position. The page may be empty.",
-      .omit_default = true};
+  static constexpr Rule kNext = {.text =
+                                     "If `more` is true, pass this position as `after` to get the "
+                                     "next page, even if this page is empty.",
+                                 .omit_default = true};
   std::vector<TaskView> tasks = {};
   bool more = false;
   uint64_t next = 0;
@@ -428,7 +436,7 @@ struct Submitted {
   static constexpr Rule kFirst = {.text = "The position of the first of these tasks in the run."};
   uint64_t first = 0;
   uint64_t added = 0;
-  uint64_t known = 0;  // tasks skipped as duplicates: the run already had their positions
+  uint64_t known = 0;  // tasks that were skipped because an earlier request had added them
   static void fields(auto& self, auto& io) {
     io("first", self.first, kFirst);
     io("added", self.added);
@@ -566,9 +574,10 @@ struct HistoryView {
 };
 
 struct HistoryPage {
-  static constexpr Rule kNext = {
-      .text = "If there is more: continue after this name. The page may be empty.",
-      .omit_default = true};
+  static constexpr Rule kNext = {.text =
+                                     "If `more` is true, pass this name as `after` to get the next "
+                                     "page, even if this page is empty.",
+                                 .omit_default = true};
   std::vector<HistoryView> tests = {};
   bool more = false;
   std::string_view next = {};

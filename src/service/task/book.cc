@@ -108,9 +108,9 @@ void Run::stand_down() {
   }
 }
 
-// A run is charged a task's expected duration as soon as the task is leased, so that the next
-// scheduling decision already reflects it. When the result arrives, the actual duration replaces
-// it.
+// For fair scheduling, a task's expected duration is added to the run's usage as soon as the task
+// is leased, so that the next decision already reflects it. When the result arrives, the actual
+// duration replaces the estimate.
 void Run::charge(const Submit::Task& task, Duration worked, Duration before) {
   const uint64_t share = std::max<uint64_t>(task.cpu, 1);
   const auto units = [&](Duration time) {
@@ -154,7 +154,8 @@ void Run::vacate(TaskNumber task, const Try& attempt) {
   worker.batches.erase(batch);
 }
 
-// The record is replaced as a whole, because OwnedVerb must copy the new string.
+// The record is replaced as a whole, because only then does OwnedVerb copy `reason`. Assigning just
+// the field would leave a dangling view.
 void Run::stop(RunOutcome outcome, std::string_view reason) {
   if (record->outcome != RunOutcome::kNone) {
     return;

@@ -66,7 +66,8 @@ struct Task {
 struct Shape {
   std::string_view key = {};  // the encoded needs; `needs` points into it
   Needs needs = {};
-  uint64_t tasks = 0;  // reference count: unfinished tasks, and attempts in Run::stopping
+  // Reference count: unfinished tasks, and aborted attempts whose processes have not exited yet.
+  uint64_t tasks = 0;
   uint64_t waiting = 0;
 };
 
@@ -107,36 +108,38 @@ struct Run {
   std::set<TaskNumber> delayed = {};
   // For each blocked task, the number of its dependencies that have not ended.
   std::map<TaskNumber, uint64_t> blocked = {};
-  // For each unfinished task, the tasks that depend on it. Those may have been cancelled since.
+  // For each unfinished task, the tasks that depend on it, including any cancelled since.
   std::map<TaskNumber, std::vector<Follower>> followers = {};
   // Tasks that will not run, because a required dependency has failed.
   std::set<TaskNumber> doomed = {};
   // Ended tasks, by the sequence number of their last change. The query Events reads this.
   std::map<Sequence, TaskNumber> ended = {};
-  std::map<Sequence, TaskNumber> changed = {};  // the same for tasks that have not ended
+  std::map<Sequence, TaskNumber> changed = {};  // like `ended`, for unfinished tasks
   // Attempts (task and token) that were cancelled or timed out, but whose processes may still be
   // running. They keep their resources and locks until the worker confirms the exit.
   std::set<std::pair<TaskNumber, Sequence>> stopping = {};
-  // The workers that have refused this run, by name, with the registration (instance) that did so.
+  // The workers that have reported that they cannot execute this run's tasks. Maps the worker's
+  // name to the id of the process that reported it.
   std::map<std::string, Sequence, std::less<>> unfit = {};
-  // `deadline` and `has_work` record which timers of this run are in Due; see Runs::schedule().
+  // The run's two entries in the timer queue (Due), kept here so that Runs::schedule() can remove
+  // them: its next deadline, and whether cleanup work is pending.
   Stamp deadline = Stamp::never();
   bool has_work = false;
-  bool stands = false;  // true while the run is in Pool::order
+  bool stands = false;  // true while the run is in the scheduling queue (Pool::order)
   bool is_touched = false;
 
-  // These add a waiting task to `lines` and remove it. Like all methods of Run, they do not change
-  // the table, so views into it stay valid.
+  // stand_in_line() adds a waiting task to `lines`, and leave_line() removes it. No method of Run
+  // changes the table, so views into the table stay valid.
   void stand_in_line(const Task& task, Shape& shape);
   void leave_line(const Task& task, Shape& shape);
-  // These add the run to Pool::order and remove it. The run must be removed while its priority or
-  // its `served` value changes, because they are its sort key.
+  // stand() adds the run to the scheduling queue (Pool::order), and stand_down() removes it. The
+  // run must be removed while its priority or `served` changes, because they are its sort key.
   void stand();
   void stand_down();
   // Adds `worked` to the worker time that the run has used (RunRecord::served), which determines
   // its fair share. `before` is an earlier charge for the same task, and is subtracted.
   void charge(const Submit::Task& task, Duration worked, Duration before);
-  // These reserve and release the worker resources and the locks of an attempt.
+  // occupy() reserves the worker resources and the locks of an attempt; vacate() releases them.
   void occupy(TaskNumber task, const Try& attempt, const Shape& shape);
   void vacate(TaskNumber task, const Try& attempt);
   // Ends the run early with this outcome, unless it has an outcome already. Runs::work() then
@@ -164,14 +167,15 @@ struct Run {
 // resources of one task.
 struct Batch {
   const Shape* shape = nullptr;
-  uint64_t lease = 0;  // the worker's lease number; see Try::lease
+  uint64_t lease = 0;  // counts the leases granted to this worker; see Try::lease
   std::set<TaskNumber> tasks = {};
 };
 
 // Room: the order in which tasks are pushed to workers. The worker with the most free processors
 // comes first.
 struct Room {
-  uint64_t busy = 0;  // bitwise NOT of the free processors, so that more sort first
+  // Bitwise NOT of the number of free processors, so that the idlest worker sorts first.
+  uint64_t busy = 0;
   std::string_view worker = {};
   auto operator<=>(const Room&) const = default;
 };
@@ -188,7 +192,8 @@ struct Worker {
   bool is_touched = false;
   mutable uint64_t idle_at = 0;  // value of Pool::changes when has_work() last found nothing
 
-  // These account for memory and slots. Pool::use() accounts for processors.
+  // reserve() and release() track the use of memory and named resources. Pool::use() tracks
+  // processors.
   void reserve(const Needs& needs) {
     memory_used += needs.memory;
     for (const Slots& slots : needs.slots) {
@@ -244,8 +249,8 @@ struct Pool {
   uint64_t runs = 0;  // includes dropped runs that are not yet purged
   uint64_t cpu = 0;   // processors of all workers together
 
-  // Finds or adds the shape of a task. release() decrements Shape::tasks and removes an unused
-  // shape.
+  // shape_of() finds or adds the entry of `shapes` with the task's resource requirements. release()
+  // drops one reference to the entry, and removes it after the last.
   [[nodiscard]] Shape& shape_of(const Submit::Task& task);
   void release(Shape& shape);
   // Sets how many processors the tasks of a worker use.
@@ -275,10 +280,11 @@ class Book {
                                           const ApplyContext& context);
   // Finds or adds a worker. The caller must fill in the record of a new one.
   [[nodiscard]] Worker& find_or_make_worker(std::string_view pool, std::string_view name);
-  // Both erase the record, and the pool if it becomes empty. REQUIRES: the run or worker has no
-  // tasks.
+  // Erases the run or worker, and also its pool if that becomes empty. REQUIRES: the run or worker
+  // has no tasks.
   void forget(Run& run);
   void forget(Worker& worker);
+  // Marks a record as dirty, so that save() writes it to the table.
   void touch(Run& run);
   void touch(Worker& worker);
   [[nodiscard]] Totals& touch_totals() {

@@ -15,15 +15,15 @@ namespace {
 // The maximum expected duration of a batch of tasks. With longer batches, one worker could still be
 // busy long after the others have finished the run.
 constexpr Duration kBatchDurationMax = Duration::seconds(1);
-// A batch may always be this long, so that starting its process is a small part of the cost.
+// The duration limit of a batch is at least this long, to amortize the start of its process.
 constexpr Duration kBatchLeast = Duration::millis(20);
 // The duration limit of a batch is the run's remaining work divided by this many batches per
 // processor. Batches thus get shorter towards the end of a run.
 constexpr uint64_t kShares = 4;
 // The maximum number of tasks of unknown duration in one batch. It is low because they may be slow.
 constexpr uint64_t kUnknownMax = 64;
-// A random 64-bit number is below this one time in sixteen. The lease then goes to a random run,
-// regardless of priority, so that no run starves.
+// A random 64-bit number is below this threshold with probability 1/16. In that case the scheduler
+// picks a random run, regardless of priority, so that no run starves.
 constexpr uint64_t kRandomPickThreshold = UINT64_MAX / 16;
 // A batch takes its tasks from at most this many positions after its first task.
 constexpr uint64_t kNeighboursMax = 256;
@@ -69,7 +69,7 @@ std::optional<Choice> choose(const Book& book, const Worker& worker) {
         continue;
       }
       for (const auto& [avoided, turns] : line->second) {
-        // A task does not return to the worker on which it failed while another one could run it.
+        // A failed task is retried on the same worker only if no other worker could run it.
         const bool may_try =
             avoided != worker.name || !others_could_run(pool, run, worker, shape->needs);
         if (may_try && (!first.has_value() || *turns.begin() < *first)) {

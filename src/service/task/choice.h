@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// The scheduling policy: which task a worker gets next, and which other tasks join its batch. Also
-// builds the response that carries them. These functions only read the book.
+// The scheduling policy: which task a worker gets next, and which other tasks join its batch. This
+// file also builds the response that hands the tasks to the worker. None of these functions changes
+// any state.
 #pragma once
 
 #include <cstdint>

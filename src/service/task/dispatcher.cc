@@ -10,7 +10,7 @@
 namespace quorate::service::task {
 
 // A process that registers under an existing name inherits the attempts of the previous process.
-// Its first Take lists those that it really holds, and the others are requeued then.
+// Its first Take lists the attempts that it really holds, and all others are then requeued.
 Answer Dispatcher::run(const Register& command, const ApplyContext& context) {
   const Worker* const before = book_.find_worker(command.pool, command.worker);
   if (before == nullptr && book_.workers() >= limits::kTaskWorkersMax) {
@@ -50,7 +50,7 @@ void Dispatcher::extend(Worker& worker, Stamp lease_end) {
   book_.touch(worker);
 }
 
-// ---- taking -------------------------------------------------------------------------------------
+// ---- leasing tasks to workers -------------------------------------------------------------------
 
 Result<NewLeases> Dispatcher::lease_tasks(const Take& command, const ApplyContext& context) {
   RETURN_IF_ERROR(book_.find_instance(command.pool, command.worker, command.instance));
@@ -158,7 +158,7 @@ void Dispatcher::compare_held(const Take& command, Worker& worker, const ApplyCo
   }
 }
 
-// ---- giving back, reporting, leaving ------------------------------------------------------------
+// ---- returning tasks, reporting results, removing workers ---------------------------------------
 
 Answer Dispatcher::run(const Return& command, const ApplyContext& context) {
   Returned returned;

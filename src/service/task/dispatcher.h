@@ -2,7 +2,7 @@
 // Dispatcher: handles the commands of workers. It registers workers, leases tasks to them, accepts
 // their results, and requeues the tasks of a lost worker.
 //
-// Invariant: Due contains the end of each worker's lease.
+// Invariant: the timer queue (Due) contains the expiry time of each worker's lease.
 #pragma once
 
 #include <cstdint>
@@ -37,8 +37,8 @@ class Dispatcher {
   Answer run(const Report& command, const ApplyContext& context);
   Answer run(const Drain& command, const ApplyContext& context);
   Answer run(const Leave& command, const ApplyContext& context);
-  // Executes a Take: leases tasks to the worker, and then to the workers in push mode. Returns the
-  // attempts of this worker; taken_of() turns them into the response.
+  // Leases tasks to the requesting worker, and then to the workers that receive tasks without
+  // polling. Returns only the requester's attempts; taken_of() turns them into the response.
   [[nodiscard]] Result<NewLeases> lease_tasks(const Take& command, const ApplyContext& context);
   // Leases waiting tasks to the workers that have asked to receive tasks without polling
   // (Take::push).
@@ -52,7 +52,7 @@ class Dispatcher {
   [[nodiscard]] const LostWorkers& lost_workers() const { return lost_workers_; }
 
  private:
-  // Moves the end of the worker's lease.
+  // Sets the expiry time of the worker's lease, and reschedules its timer.
   void extend(Worker& worker, Stamp lease_end);
   // Leases at most `max` tasks that share a process, and returns their attempts.
   std::vector<Attempt> lease_batch(const Choice& choice, Worker& worker, size_t max,
@@ -60,8 +60,8 @@ class Dispatcher {
   void compare_held(const Take& command, Worker& worker, const ApplyContext& context);
   [[nodiscard]] Fate report(std::string_view pool, const TaskResult& result,
                             const ApplyContext& context);
-  // Releases the resources of a cancelled or timed-out attempt whose process has now exited. If a
-  // dropped run was only waiting for that, the run may be deleted.
+  // Releases the resources of a cancelled or timed-out attempt whose process has now exited. If it
+  // was the last such attempt of a dropped run, this may delete the Run object.
   void end_stopping(const Attempt& attempt, const ApplyContext& context);
   uint64_t remove(Worker& worker, const ApplyContext& context);
 

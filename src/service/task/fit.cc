@@ -153,7 +153,7 @@ std::string readable(std::string_view name) {
 }
 
 std::vector<Holdup> Holdups::of(const Run& run) {
-  // The key is (not stuck, text), so that the stuck reasons sort first.
+  // The key is (!is_stuck, text), so that reasons that waiting cannot resolve sort first.
   std::map<std::pair<bool, std::string>, uint64_t> counts;
   for (auto at = run.lines.begin(); at != run.lines.end() && seen_ < limits::kTaskWhySeenMax;
        ++at) {

@@ -43,8 +43,8 @@ inline constexpr size_t kTaskWorkersMax = 10'000;
 // Beyond this, new tasks and shared data are rejected, and results are stored without their
 // message, output and value.
 inline constexpr uint64_t kTaskBytesMax = uint64_t{4} * 1024 * 1024 * 1024;
-// The maximum number of task batches that one command leases to workers in push mode. The remaining
-// tasks are leased by later commands.
+// The maximum number of task batches that one command assigns to workers that do not poll
+// (Take::push). Later commands assign the remaining tasks.
 inline constexpr uint64_t kTaskPushMax = 1'000;
 // The maximum number of tasks that one worker may hold at a time.
 inline constexpr size_t kTaskHeldMax = 4'096;

@@ -18,8 +18,8 @@ namespace quorate::service::task {
 using RunNumber = Strong<struct RunNumberTag>;
 // The position of a task in its run, starting at 1.
 using TaskNumber = Strong<struct TaskNumberTag, uint32_t>;
-// An increasing number for attempt tokens and events. It is the index of the log entry that created
-// it, or the next unused number if one entry needs several.
+// An increasing number that identifies a lease (as its fencing token) or an event. It is the index
+// of the current log entry, or the next unused number if one entry needs several.
 using Sequence = Strong<struct SequenceTag>;
 
 // One attempt to run a task: a lease that was granted to a worker by the log entry `token`. A
@@ -72,7 +72,7 @@ enum class Verdict : uint8_t {
   kFailed = 5,
   kCrashed = 6,  // the process ended before the test did
   kTimedOut = 7,
-  kLost = 8,       // the attempt's worker was lost; a task ends so after kTaskLossesMax losses
+  kLost = 8,       // the worker was lost; a task gets this verdict after kTaskLossesMax losses
   kCancelled = 9,  // the task or its run was cancelled
   kNotRun = 10,    // a required dependency did not succeed
 };

@@ -81,7 +81,8 @@ struct List {
       .text = "Only runs created before this time, in milliseconds (created_at_ms)."};
   static constexpr Rule kWhich = {
       .text =
-          "all, running, failed (also if it still runs, or timed out), passed or cancelled (all)."};
+          "Which runs to list: all, running, failed, passed or cancelled (all). `failed` includes "
+          "runs that timed out, and unfinished runs with a failed task."};
 
   std::string_view prefix = {};
   std::string_view pool = {};
@@ -112,11 +113,12 @@ struct Results {
                                  .rights = rights::kRead,
                                  .http = "GET /v1/runs/{run...}/tasks",
                                  .reply = "tasks"};
-  static constexpr Rule kWhich = {.text =
-                                      "all, failed (not passed, skipped or cancelled), flaky, "
-                                      "waiting, running or ended (all)."};
+  static constexpr Rule kWhich = {
+      .text =
+          "Which tasks to list: all, failed, flaky, waiting, running or ended (all). `failed` "
+          "includes tasks that crashed, timed out, were lost, or had a failed dependency."};
   static constexpr Rule kDetails = {
-      .text = "Also return output, value, and attempts that do not count (no)."};
+      .text = "Also return each task's output, return value and earlier attempts (no)."};
   static constexpr Rule kPayloads = {.text = "Also return the payload of each task (no)."};
 
   std::string_view run = {};
@@ -211,17 +213,18 @@ struct Workers {
 };
 
 // Lists for each task of a run which attempt decided its verdict (Proof). The list is built from
-// the task records, not from the run's counters, so a client can check one against the other. A run
-// is consistent if it has ended, every task has a verdict, and both `submitted` and `ended` equal
-// the number of proofs.
+// the task records, so a client can use it to verify the run's counters. A run is consistent if it
+// has ended, every task has a verdict, and both `submitted` and `ended` equal the number of listed
+// tasks.
 struct Audit {
   using Answer = ProofPage;
-  static constexpr Verb kVerb = {
-      .name = "audit",
-      .text = "Show for each task which attempt counts, and the log entries that prove it.",
-      .rights = rights::kRead,
-      .http = "GET /v1/runs/{run...}/audit",
-      .reply = "tasks"};
+  static constexpr Verb kVerb = {.name = "audit",
+                                 .text =
+                                     "Show for each task which attempt decided its verdict, and "
+                                     "the log entries that recorded this.",
+                                 .rights = rights::kRead,
+                                 .http = "GET /v1/runs/{run...}/audit",
+                                 .reply = "tasks"};
 
   std::string_view run = {};
   std::string_view pool = kDefaultPool;

@@ -199,7 +199,7 @@ struct UnfitRecord {
 struct Try {
   Sequence token = {};
   std::string_view worker = {};
-  uint64_t lease = 0;     // which of the worker's leases this was; the cursor of Next
+  uint64_t lease = 0;     // sequence number among the worker's leases; the query Next pages by it
   bool stopping = false;  // cancelled or timed out, but the process may still be running
   Stamp started_at = {};
   Verdict verdict = Verdict::kNone;

@@ -68,7 +68,8 @@ struct Plan {
       .text = "Data that all tasks share; workers receive it with each task.",
       .example = R"("{\"folder\":\"/src\"}")"};
   static constexpr Rule kSealAfter = {
-      .text = "An open run ends when it has had no task to run for this long; 0: never (0).",
+      .text =
+          "End a run that still accepts tasks after it has been idle for this long; 0: never (0).",
       .example = R"("1m")"};
 
   std::optional<uint64_t> priority = {};
@@ -123,27 +124,31 @@ struct Submit {
     static constexpr Rule kFamily = {
         .max = limits::kNameBytesMax,
         .text =
-            "A worker may get several short tasks of one family at a time, with one token: "
-            "together they use the resources of one task.",
+            "Short tasks with the same family name may be sent to a worker as one batch, which "
+            "reserves the resources of a single task.",
         .example = R"("")"};
     static constexpr Rule kCpu = {
-        .max = 100'000, .text = "Processors that it needs (1).", .example = "1"};
-    static constexpr Rule kMemory = {.text = "Bytes of memory that it needs (0).", .example = "0"};
-    static constexpr Rule kSlots = {
-        .max = limits::kTaskNeedsMax,
-        .text = "Other resources that it needs, by the names that workers register."};
+        .max = 100'000, .text = "Processors that the task needs (1).", .example = "1"};
+    static constexpr Rule kMemory = {.text = "Bytes of memory that the task needs (0).",
+                                     .example = "0"};
+    static constexpr Rule kSlots = {.max = limits::kTaskNeedsMax,
+                                    .text =
+                                        "Other resources that the task needs, such as GPUs, by the "
+                                        "names that workers register."};
     static constexpr Rule kLocks = {
         .max = limits::kTaskNeedsMax,
         .text = "No two tasks of the pool with the same lock run at a time.",
         .each = &kNeedName};
-    static constexpr Rule kLabels = {.max = limits::kTaskNeedsMax,
-                                     .text = "Only a worker that has all of these labels runs it.",
-                                     .each = &kNeedName};
-    static constexpr Rule kAlone = {.text = "Its worker runs nothing else meanwhile (no).",
-                                    .example = "false"};
-    static constexpr Rule kAfter = {.max = limits::kTaskAfterMax,
-                                    .text = "Earlier tasks of the run that must have ended.",
-                                    .each = &kPosition};
+    static constexpr Rule kLabels = {
+        .max = limits::kTaskNeedsMax,
+        .text = "Only a worker that has all of these labels may run the task.",
+        .each = &kNeedName};
+    static constexpr Rule kAlone = {
+        .text = "Run no other task on the same worker at the same time (no).", .example = "false"};
+    static constexpr Rule kAfter = {
+        .max = limits::kTaskAfterMax,
+        .text = "Positions of earlier tasks that must end before this task starts.",
+        .each = &kPosition};
     static constexpr Rule kNeeds = {
         .max = limits::kTaskAfterMax,
         .text = "Earlier tasks that must have succeeded: otherwise this one is not run.",
@@ -156,11 +161,11 @@ struct Submit {
         .example = R"("5m")"};
     static constexpr Rule kOwnRetries = {
         .max = limits::kTaskRetriesMax,
-        .text = "Retry it this many times (the setting of the run).",
+        .text = "Retry the task this many times if it fails (the setting of the run).",
         .example = "0"};
     static constexpr Rule kArguments = {
         .max = limits::kTaskArgumentsBytesMax,
-        .text = "Display text that distinguishes it from other tasks with the same name.",
+        .text = "Display text that distinguishes the task from others with the same name.",
         .example = R"("a.png, 100")"};
 
     std::string_view name = {};
@@ -279,7 +284,8 @@ struct Cancel {
                                    .text = "Reason to show in the status of the run.",
                                    .example = R"("a newer commit")"};
   static constexpr Rule kUnstarted = {
-      .text = "Of these tasks, only those that no worker has got yet (no).", .example = "false"};
+      .text = "Cancel a task in `tasks` only if no worker has received it yet (no).",
+      .example = "false"};
 
   std::string_view run = {};
   std::string_view pool = kDefaultPool;

@@ -400,7 +400,7 @@ bool Runs::purge(Run& run) {
   return true;
 }
 
-// Updates the run's two timers in Due: its deadline, and the marker for pending work.
+// Updates the run's two timers: its deadline, and the timer that resumes unfinished cleanup.
 void Runs::schedule(Run& run) {
   const std::string key = run_key(Kind::kRun, run.number);
   const Stamp deadline = deadline_of(*run.record);

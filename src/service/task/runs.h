@@ -38,7 +38,7 @@ class Runs {
   // Handles the expired timer of a run. An idle run is sealed (closed to new tasks), a run over its
   // time limit is stopped, and an ended run is dropped, which may delete the Run object.
   void pass_deadline(Run& run, const ApplyContext& context);
-  // Adds the timers of all runs to Due after a restore.
+  // Schedules the timers of all runs after a snapshot has been restored.
   void schedule_all();
 
   [[nodiscard]] bool has_steps() const { return steps_left_ > 0; }
@@ -51,8 +51,8 @@ class Runs {
   // Fails if the task has not ended, or if its dependencies would not allow it to start now.
   [[nodiscard]] Result<Submit::Task> task_to_retry(const Run& run, TaskNumber number) const;
   void drop(Run& run, const ApplyContext& context);
-  // Erases the tasks of a dropped run until the command's budget is used up. Returns true if all
-  // are gone and the Run object has been deleted.
+  // Erases the tasks of a dropped run, up to the limit per command that begin() has set. Returns
+  // true if all tasks are gone and the Run object has been deleted.
   [[nodiscard]] bool purge(Run& run);
   void schedule(Run& run);
 

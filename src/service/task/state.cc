@@ -21,8 +21,8 @@ Answer State::apply(const Command& command, const ApplyContext& context) {
   return answer;
 }
 
-// Any command may add a task or free resources, so each one ends by leasing tasks to the workers in
-// push mode.
+// Any command may add a task or free resources, so every successful command ends by assigning tasks
+// to the workers that do not poll (Take::push).
 template <class V>
 Answer State::run(const V& command, const ApplyContext& context) {
   Answer answer;
@@ -423,7 +423,8 @@ Answer answer(const Book& book, const Events& query) {
   return page;
 }
 
-// The proofs use only the task records, so that clients can check the run's counters against them.
+// The listed tasks come only from the task records, so clients can use them to verify the run's
+// counters.
 Answer answer(const Book& book, const Audit& query) {
   const Run* const run = book.find_run(query.pool, query.run);
   if (run == nullptr) {

@@ -27,8 +27,9 @@ class Suites {
   explicit Suites(Table& table, size_t tests_max = limits::kTaskHistoryMax)
       : table_(table), tests_max_(tests_max) {}
 
-  // Records a result in the history of a test; `key` comes from test_key(). If the history is full,
-  // another test is evicted, which changes hand().
+  // Records a result in the history of a test; `key` comes from test_key(). If too many tests are
+  // stored, another test is evicted. That moves the eviction cursor hand(), which the caller must
+  // save.
   void remember(const std::string& key, const Outcome& outcome, Stamp at);
   void clear();
   void restore_hand(std::string_view hand) { hand_ = hand; }

@@ -16,8 +16,8 @@ namespace {
 constexpr Duration kUnknownTime = Duration::millis(100);
 // The backoff before a retry doubles up to this limit. A longer initial backoff is used as it is.
 constexpr Duration kPauseMax = Duration::seconds(3'600);
-// Cancelling a task costs one extra step of the command's budget (kTaskStepMax) for this many of
-// its dependencies, because they have to be decoded.
+// One command may cancel only kTaskStepMax tasks. Dependencies take time to decode, so this many of
+// them count as one additional task.
 constexpr size_t kOthersPerStep = 50;
 
 Duration time_of(const Submit::Task& task) {
@@ -65,7 +65,7 @@ void enter_stopping(Run& run, const Task& task, const Try& attempt) {
 
 // ---- indexes -----------------------------------------------------------------------------------
 
-// Adds a task to the counters and indexes of the book that match its state. leave() is the exact
+// Adds a task to the in-memory counters and indexes that match its state. leave() is the exact
 // inverse.
 void Tasks::enter(Run& run, const Task& task) {
   const Course& course = task.course;
@@ -223,8 +223,8 @@ void Tasks::erase(Run& run, TaskNumber number) {
 
 // ---- attempts ----------------------------------------------------------------------------------
 
-// Before a new attempt replaces the previous one, this copies the previous one to its own record,
-// so that a late result can still be matched to it.
+// Copies the task's latest attempt to a separate record before a new attempt overwrites it, so that
+// a late result can still be matched to the old attempt.
 void Tasks::keep_last_try(const Run& run, TaskNumber number, const Course& course) {
   if (!course.last.token.none()) {
     table_.put(try_key({run.number, number, course.last.token}), encoded(course.last));
@@ -266,8 +266,8 @@ Fate Tasks::record_result(Run& run, const Task& task, const Try& result,
   next.losses += is_lost ? 1 : 0;
   next.failures += has_failed ? 1 : 0;
   run.record->counts.attempts_lost += is_lost ? 1 : 0;
-  // Touch the totals even if no worker was lost: suites_.remember() below may change
-  // Suites::hand(), which is saved with them.
+  // Mark the totals as dirty even if no worker was lost: they also store the eviction cursor of the
+  // test history, which suites_.remember() below may move.
   book_.touch_totals().attempts_lost += is_lost ? 1 : 0;
   const TaskNumber number = task.number;
   const uint64_t retries = task.spec.retries.value_or(settings.retries);

@@ -43,8 +43,9 @@ class Tasks {
   // no longer possible, for example because another attempt has begun.
   [[nodiscard]] bool resume(Run& run, const Attempt& attempt, const Worker& worker,
                             const ApplyContext& context);
-  // Ends a task without a result, for example because it was cancelled. Returns the extra cost to
-  // charge to the command's budget (Runs::spend()), which grows with the task's dependencies.
+  // Ends a task without a result, for example because it was cancelled. Returns a cost that grows
+  // with the task's dependencies. The caller counts it against the work limit of the current
+  // command (Runs::spend()).
   [[nodiscard]] uint64_t end_unrun(Run& run, TaskNumber number, Verdict verdict,
                                    const ApplyContext& context);
   // Releases the resources and locks that a cancelled or timed-out attempt kept until its process
@@ -56,8 +57,8 @@ class Tasks {
   [[nodiscard]] bool restore(const KeyParts& parts, std::string_view record);
 
  private:
-  // These four update only the in-memory indexes. They do not change the table, so views into it
-  // stay valid.
+  // The next four methods update only the in-memory indexes. They do not change the table, so views
+  // into the table stay valid.
   void enter(Run& run, const Task& task);
   void leave(Run& run, const Task& task);
   void wait_or_block(Run& run, const Task& task, Shape& shape);

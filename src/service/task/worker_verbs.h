@@ -38,9 +38,10 @@ inline constexpr Rule kWorkerName = {
     .max = limits::kNameBytesMax,
     .text = "Name of the worker, which it chooses, for example its host name.",
     .example = R"("build-3")"};
-inline constexpr Rule kInstance = {
-    .text = "The instance that register returned; 0: any process with this name (0).",
-    .example = "4711"};
+inline constexpr Rule kInstance = {.text =
+                                       "Id of the worker process, from the response to `register`; "
+                                       "0: any process with this name (0).",
+                                   .example = "4711"};
 inline constexpr Rule kAttempt = {.example = R"("3-17-4711")"};
 inline constexpr Rule kHeld = {
     .max = limits::kTaskHeldMax,
@@ -49,7 +50,8 @@ inline constexpr Rule kHeld = {
     .each = &kAttempt};
 
 // Registers a process as this worker, and fences off any earlier process with the same name. The
-// first take requeues the attempts of that process, unless it lists them as held.
+// first Take of the new process requeues the attempts of the old process, except those in
+// Take::held.
 struct Register {
   using Answer = Registered;
   static constexpr Verb kVerb = {.name = "register",
@@ -67,8 +69,9 @@ struct Register {
   static constexpr Rule kLabels = {
       .max = limits::kTaskNeedsMax,
       .text =
-          "Labels that tasks may require. A worker with labels that begin with task: or pickle: "
-          "gets only tasks that require one of those.",
+          "Capabilities of the worker that tasks may require. The prefixes `task:` and `pickle:` "
+          "mark a worker that runs functions instead of shell commands; it gets only tasks that "
+          "require such a label.",
       .example = R"(["linux","x86"])",
       .each = &kNeedName};
   static constexpr Rule kLease = {
@@ -78,7 +81,7 @@ struct Register {
       .example = R"("10s")"};
   static constexpr Rule kAddress = {
       .max = limits::kAddressBytesMax,
-      .text = "host:port where it serves the whole output of its tasks.",
+      .text = "host:port where the worker serves the full output of its tasks.",
       .example = R"("build-3:7100")"};
 
   std::string_view worker = {};
@@ -118,8 +121,8 @@ struct Take {
       .http = "POST /v1/workers/{worker...}/take",
       .reply = "tasks"};
   static constexpr Rule kNumber = {.text =
-                                       "Sequence number, which must increase with each take. A "
-                                       "take that arrives after a later one gets no tasks.",
+                                       "Sequence number, which must increase with each request. A "
+                                       "delayed request with an outdated number gets no tasks.",
                                    .example = "1"};
   static constexpr Rule kLimit = {.max = limits::kTaskHeldMax,
                                   .text = "Maximum number of tasks to return; 0: none (1).",
@@ -127,8 +130,9 @@ struct Take {
                                   .word = "count"};
   static constexpr Rule kPush = {
       .text =
-          "Do not wait. Until a take without this option, tasks are leased to the worker as soon "
-          "as they fit, and it fetches them with next (no).",
+          "Return at once and enable push mode: the cluster assigns tasks to the worker as soon as "
+          "they fit, and the worker fetches them with `next`. A `take` without this option ends "
+          "push mode (no).",
       .example = "false"};
 
   std::string_view worker = {};
@@ -173,15 +177,16 @@ struct Return {
       .said = "returned {count}"};
   static constexpr Rule kAttempts = {.min = 1,
                                      .max = limits::kTaskHeldMax,
-                                     .text = "The attempts, as take returned them.",
+                                     .text = "Ids of the attempts, from the response to `take`.",
                                      .each = &kAttempt};
 
   static constexpr Rule kUnfit = {
       .text = "The worker cannot run any task of these runs, until it registers again (no).",
       .example = "false"};
-  static constexpr Rule kWhy = {.max = limits::kNameBytesMax,
-                                .text = "Why the worker is unfit; shown in the status of the run.",
-                                .example = R"("there is no /src")"};
+  static constexpr Rule kWhy = {
+      .max = limits::kNameBytesMax,
+      .text = "Why the worker cannot run the tasks; shown in the status of the run.",
+      .example = R"("there is no /src")"};
 
   std::string_view pool = kDefaultPool;
   std::vector<Attempt> attempts = {};
@@ -211,7 +216,7 @@ struct Report {
       .name = "report",
       .text =
           "Report how attempts ended. `fates` gives the effect of each result, in the same order. "
-          "No result needs to be reported again.",
+          "Whatever its effect, the result is acknowledged and need not be sent again.",
       .rights = kToWork,
       .http = "POST /v1/attempts/report",
       .reply = "fates",
@@ -326,13 +331,13 @@ struct Beat {
 // worker simply asks again.
 struct Next {
   using Answer = Taken;
-  static constexpr Verb kVerb = {
-      .name = "next",
-      .text =
-          "Get the tasks that were leased to a worker since its take with `push`, or wait for one.",
-      .rights = kToWork,
-      .http = "POST /v1/workers/{worker...}/next",
-      .reply = "tasks"};
+  static constexpr Verb kVerb = {.name = "next",
+                                 .text =
+                                     "Get the tasks that were assigned to a worker in push mode "
+                                     "(see `take`). If there are none, wait.",
+                                 .rights = kToWork,
+                                 .http = "POST /v1/workers/{worker...}/next",
+                                 .reply = "tasks"};
   static constexpr Rule kAfter = {
       .text = "The field `last` of the latest response to take or next.", .example = "0"};
 

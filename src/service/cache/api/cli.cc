@@ -50,7 +50,8 @@ Exit get_many(Session& session) {
 
 Exit load(Session& session) {
   const std::vector<std::string>& words = session.arguments().words;
-  // Another client may be loading the value. It finishes soon, or its lease expires.
+  // If another client is loading the value, the request blocks until that client has stored it or
+  // its lease has expired. The loop below repeats the request after this time.
   constexpr Duration kLoadTimeout = Duration::seconds(20);
   client::HttpClient http = session.client_for(kLoadTimeout);
   while (true) {
@@ -196,7 +197,7 @@ Exit list(Session& session) {
       {"REGION", "BACKING", "SETTINGS", "VALUES", "BYTES", "HITS", "MISSES", "HIT RATE"}};
   for (const std::string& name : names) {
     const auto answer = ask(session, cache::Info{name});
-    // Not_found: dropped meanwhile.
+    // Ignore not_found: the keyspace was dropped after it had been listed.
     if (!answer.ok() && answer.status().code() != Code::kNotFound) {
       return session.fail(answer.status());
     }

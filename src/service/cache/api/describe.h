@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The description of the cache for the list of services.
+// Describes the cache service to the server, which keeps a list of all services.
 #pragma once
 
 #include "verb/service_info.h"

@@ -60,7 +60,7 @@ Taken get(Client& client, Arguments arguments) {
   return Taken::kYes;
 }
 
-// CACHE.GETMANY region key [key ...]: as MGET
+// CACHE.GETMANY region key [key ...]. The reply has the same form as that of MGET.
 Taken get_many(Client& client, Arguments arguments) {
   const std::optional<Ticket> ticket = client.begin_read();
   if (!ticket.has_value()) {

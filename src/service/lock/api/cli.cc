@@ -34,7 +34,7 @@ constexpr Flag kRunFlags[] = {
     kPermits,
     {"--wait", "DURATION", "how long to wait (a day)"},
     {"--try", "", "do not wait"},
-    {"--lease", "DURATION", "lose the lock after this time without a renewal (10s)"},
+    {"--lease", "DURATION", "the lock expires after this time without a renewal (10s)"},
     {"--grace", "DURATION", "time between TERM and KILL when the lock is lost (5s)"},
     kOwner,
     kDomain};
@@ -410,7 +410,7 @@ std::string holders_of(Session& session, std::string_view name) {
          (count > 1 ? " and " + std::to_string(count - 1) + " more" : "");
 }
 
-// Prints all pages.
+// Lists the locks in use, and fetches page after page until the list is complete.
 Exit lock_list(Session& session) {
   const std::string prefix = session.arguments().words.empty() ? "" : session.arguments().words[0];
   std::vector<std::vector<std::string>> rows = {{"NAME", "MODE", "HELD BY", "WAITING", "TOKEN"}};

@@ -16,7 +16,7 @@ namespace quorate::cli {
 [[nodiscard]] std::span<const Command> lock_commands();
 [[nodiscard]] Exit lock_main(const std::vector<std::string>& words, Io& io);
 
-// The pause before the command line sends a wait again, after a node has cut it off.
+// The pause before a blocking lock request is sent again after its connection was lost.
 inline constexpr std::chrono::milliseconds kPauseBetweenWaits(50);
 
 [[nodiscard]] Exit lock_list(Session& session);

@@ -55,11 +55,12 @@ class Child {
   explicit Child(const Signals& signals);
   // Returns false if no process can be created.
   [[nodiscard]] bool start(const std::vector<std::string>& command);
-  // Waits briefly for a signal, and forwards it if only this process has received it.
+  // Waits briefly for a signal, and forwards it to the command. Signals from the terminal are not
+  // forwarded, because the command receives them directly.
   void attend() const;
   // True once the command itself has ended.
   [[nodiscard]] bool ended();
-  // True once all of its descendants have ended too.
+  // Returns true once all descendants of the command have ended too.
   [[nodiscard]] bool all_ended();
   // Sends the signal to the command and to all processes that it started.
   void signal_all(int number) const;
@@ -155,8 +156,8 @@ void Child::attend() const {
   const timespec pause = {0, std::chrono::nanoseconds(kChildPollInterval).count()};
   siginfo_t info;
   const int number = signals_.next(info, pause);
-  // The terminal sends its signals to the command as well, so they are not forwarded. After the
-  // command has ended, its pid may belong to another process.
+  // The terminal sends its signals to the command as well, so they are not forwarded. Nor is any
+  // signal forwarded after the command has ended, because its pid may have been reused.
   if (number > 0 && number != SIGCHLD && info.si_code != SI_KERNEL && !ended_) {
     kill(pid_, number);
   }
@@ -244,7 +245,7 @@ class Claim {
 namespace lock = service::lock;
 using client::left_until;
 
-// The Acquire names no lease, because the owner has been opened with one already.
+// The Acquire request needs no lease, because the owner was already created with its lease.
 Claim::Claim(const Session& session, const std::string& owner, LockItems items)
     : session_(session), owner_(owner), items_(std::move(items)), request_{{who_, items_}} {}
 
@@ -527,7 +528,7 @@ struct Plan {
   std::vector<std::string> names;  // the names of the locks
   std::vector<std::string> command;
   std::string owner;
-  bool is_named = false;  // the user has named the owner, so it may be shared
+  bool is_named = false;  // the user passed --owner, so other processes may use the same owner
   Duration lease;
   Duration wait;
   Duration grace;
@@ -676,8 +677,9 @@ Result<bool> are_held(client::HttpClient& http, const Plan& plan, const client::
   return true;
 }
 
-// Returns the fencing token of the first lock. `granted` is the largest token of all the locks. If
-// a shared owner already held the first lock, that lock kept an older token, which is queried.
+// Returns the fencing token of the first lock. Usually this is `granted`, the largest token of all
+// the locks. But an owner given with --owner may have held the first lock before, with an older
+// token, so in that case the cluster is asked.
 uint64_t token_of(Session& session, const Plan& plan, uint64_t granted) {
   if (!plan.is_named || plan.names.size() == 1) {
     return granted;
@@ -706,7 +708,7 @@ Exit run_command_under(Session& session, const Signals& signals, const Plan& pla
     return are_held(http, plan, domain);
   });
   Child child(signals);
-  // The grant may be outdated: this process may have been suspended since it was sent.
+  // This process may have been suspended since the grant, so check that the lease is still valid.
   if (taken.keeper->lost()) {
     return say_that_it_did_not_run(session);
   }

@@ -25,7 +25,8 @@ struct LockContext {
   std::shared_ptr<LockWatches> watches;
 };
 
-// Responds when the wait is over. A client that leaves before that gives up its wait.
+// Responds when the lock request has been granted or has failed. If the client disconnects earlier,
+// the request is cancelled.
 template <class V>
 Status run_verb(LockContext& context, const V& verb, const Request& request,
                 const Responder& responder) {
@@ -55,7 +56,7 @@ Status acquire_one(LockContext& context, const Request& request, const Responder
   return run_verb(context, acquire, request, responder);
 }
 
-// ---- the API of older lock services: a client is an owner, and every lock request waits ---------
+// ---- POST /lock and /unlock, for clients of older lock services ---------------------------------
 
 constexpr verb::Rule kTimeoutOld = {.preset = 10'000};
 
@@ -91,7 +92,7 @@ Status watch(LockContext& context, const Request& request, const Responder& resp
   return context.watches->watch(request, responder);
 }
 
-// ---- the table ----------------------------------------------------------------------------------
+// ---- the route table ----------------------------------------------------------------------------
 
 constexpr Parameter kName = {"name", In::kPath, "string",
                              "Any bytes, percent-encoded; slashes need no encoding."};

@@ -122,8 +122,8 @@ class LockWatches::LockWatch final : public verb::Watch {
       return;
     }
     if (details.ok()) {
-      // The binary encoding is compared, because the JSON has remaining wait times, which always
-      // change.
+      // Changes are detected on the binary encoding. The JSON form is unsuitable, because it
+      // contains remaining wait times, which differ on every read.
       std::string state;
       verb::write_value(*details, state);
       tell(scope_.name, state, [&](JsonWriter& json, JsonSink& sink) {
@@ -204,8 +204,8 @@ class LockWatches::LockWatch final : public verb::Watch {
       say("ready", R"({"type":"ready"})");
     }
   }
-  // Starts the scan again after a failed query. The client needs no error, because the locks of a
-  // group without a leader do not change.
+  // Starts the scan again after a failed query. The error is not sent to the client: while a group
+  // has no leader, its locks cannot change, so the client misses nothing.
   void retry() {
     pages_ = 0;
     scanned_index_.reset();

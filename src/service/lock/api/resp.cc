@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// The LOCK commands that do not fit the convention of verb_rows.h. If a lock is not free, the reply
-// is null, as for SET NX. An invalid request, a deadlock and a lost lease are errors.
+// The Redis commands LOCK.* that cannot be generated (verb_rows.h). If a lock is not free, the
+// reply is null, as for SET NX. An invalid request, a deadlock and a lost lease are errors.
 #include "service/lock/api/protocols.h"
 
 #include <cinttypes>
@@ -145,7 +145,7 @@ namespace {
 
 namespace lock = service::lock;
 
-// True if the lock did not become free in time. That is no error, because the client set the limit.
+// Returns true if the lock did not become free in time. The reply is then null, not an error.
 bool is_busy(const Status& status) {
   return status.code() == Code::kTimeout || status.reason() == Reason::kLockNotFree;
 }
@@ -179,8 +179,8 @@ void take_lock(const Place& place, const V& verb) {
   }
 }
 
-// Reads the options after the fixed arguments; returns false, after an error to the client, if they
-// are invalid.
+// Parses the options after the fixed arguments. If they are invalid, sends an error to the client
+// and returns false.
 template <class Options>
 bool reads(const Place& place, Arguments arguments, Options& options) {
   const Status status = read_words(arguments, options);
@@ -190,7 +190,7 @@ bool reads(const Place& place, Arguments arguments, Options& options) {
   return status.ok();
 }
 
-// Calls a verb, and lets `write_reply` write its reply.
+// Calls the lock service, and lets `write_reply` turn the result into the Redis reply.
 template <class V, class Write>
 void ask(const Place& place, const V& verb, Write write_reply) {
   constexpr bool kIsQuery = lock::Api::kIsQuery<V>;
@@ -207,7 +207,7 @@ void ask(const Place& place, const V& verb, Write write_reply) {
       });
 }
 
-// ---- rows ---------------------------------------------------------------------------------------
+// ---- command handlers ---------------------------------------------------------------------------
 
 // LOCK.ACQUIRE name mode owner [options]
 void start_acquire(Client& client, Arguments arguments, Ticket ticket) {
@@ -306,7 +306,8 @@ void start_open(Client& client, Arguments arguments, Ticket ticket) {
   }
 }
 
-// LOCK.RENEW owner [WITHBROKEN]; the option also returns how many of its locks were broken
+// LOCK.RENEW owner [WITHBROKEN]. With the option, the reply also says how many of the owner's locks
+// were force-released.
 struct RenewWords {
   lock::OwnerRef who = {};
   bool with_broken = false;

@@ -41,8 +41,8 @@ constexpr Flag kProduceFlags[] = {
 constexpr Flag kConsumeFlags[] = {
     {"--limit", "N", "at most this many messages (1)"},
     {"--wait", "DURATION", "wait this long for a message (0s)"},
-    {"--lease", "DURATION", "time to acknowledge them (the setting of the queue)"},
-    {"--ack", "", "acknowledge them as soon as they are printed"},
+    {"--lease", "DURATION", "time to acknowledge the messages (the setting of the queue)"},
+    {"--ack", "", "acknowledge the messages as soon as they are printed"},
     kFence,
     kFenceDomain};
 constexpr Flag kPeekFlags[] = {{"--limit", "N", "at most this many (10)"},
@@ -289,7 +289,7 @@ std::string describe(const std::string& name, const Received<queue::QueueDetails
 
 }  // namespace
 
-// Prints all pages.
+// Lists the queues, and fetches page after page until the list is complete.
 Exit queue_list(Session& session) {
   const std::string prefix = session.arguments().words.empty() ? "" : session.arguments().words[0];
   std::vector<std::vector<std::string>> rows = {

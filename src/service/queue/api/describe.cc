@@ -39,7 +39,7 @@ ServiceInfo describe_queue() {
             usage.counts.died};
   };
   info.incidents = queues_with_dead;
-  // A queue whose messages keep dying causes at most one event a minute.
+  // A queue that keeps producing dead letters is reported at most once a minute.
   info.incident_text = {.kind = "dead",
                         .one = "1 dead message in {name}",
                         .many = "{count} dead messages in {name}",

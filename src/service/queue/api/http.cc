@@ -106,7 +106,8 @@ constexpr Parameter kSend[] = {
     {"delay", In::kQuery, "string", Message::kDelay.text},
     {"ttl", In::kQuery, "string", Message::kTtl.text},
     {"id", In::kQuery, "string", Message::kId.text},
-    {"fence", In::kQuery, "string", "LOCK=TOKEN: a fence, as in produce."},
+    {"fence", In::kQuery, "string",
+     "LOCK=TOKEN: fail if the queue has seen a larger fencing token of this lock."},
     {"fence_domain", In::kQuery, "integer", "The domain of the fence's lock (0)."},
     kKeyParameter,
     kTimeoutParameter};

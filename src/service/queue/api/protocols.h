@@ -10,8 +10,8 @@
 
 namespace quorate::http {
 
-// Adds the route for a raw body as one message, and those for compatibility with older queue
-// services: POST /queue/produce/{queue} and GET /queue/consume/{queue}.
+// Adds a route that sends the raw request body as one message, and two routes for clients of older
+// queue services: POST /queue/produce/{queue} and GET /queue/consume/{queue}.
 void bind_queue(const ServiceParts& parts, Router& router);
 
 }  // namespace quorate::http

@@ -238,7 +238,7 @@ Exit stream_main(const std::vector<std::string>& words, Io& io) {
     return word == "help" || word == "--help" || word == "-h";
   };
   const bool asks_help = std::any_of(words.begin(), words.end(), is_help);
-  // In "help run", it is word 1.
+  // The index of the subcommand, which is the second word in "help run".
   const size_t command = !words.empty() && is_help(words.front()) ? 1 : 0;
   const bool is_for_engine =
       words.size() > command && std::find(std::begin(kEngineCommands), std::end(kEngineCommands),
@@ -256,7 +256,7 @@ using std::to_string;
 
 namespace {
 
-// A source that has ended has the event time "never".
+// The event time is zero before the first row, and Stamp::never() after the source has ended.
 bool is_known(Stamp event_time) { return event_time != Stamp() && event_time != Stamp::never(); }
 
 using ReceivedJob = Received<jobs::JobDetails>;

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The description of streams for the list of services.
+// Describes the stream service to the server, which keeps a list of all services.
 #pragma once
 
 #include "verb/service_info.h"

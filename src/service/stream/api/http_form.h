@@ -10,7 +10,7 @@
 
 namespace quorate::http {
 
-// Returns the first file of the form, or the whole body if its type is not that of a form.
+// Returns the first file of the form, or the whole body if it is not multipart/form-data.
 [[nodiscard]] Result<std::string_view> file_in(std::string_view content_type,
                                                std::string_view body);
 

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// The hand-written HTTP routes of streams: a script as a raw body, and for compatibility with older
-// stream platforms POST /jobs/submit, GET /jobs/{id}/status and /metrics. All others are generated
-// (bind_verbs.h).
+// The hand-written HTTP routes of the stream service, for clients of older stream platforms: POST
+// /jobs/submit, which takes the SQL as its body, GET /jobs/{id}/status and GET /jobs/{id}/metrics.
+// All other routes are generated (bind_verbs.h).
 #pragma once
 
 #include "http/bind_verbs.h"

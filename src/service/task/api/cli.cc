@@ -153,7 +153,7 @@ constexpr Flag kSubmitFlags[] = {
 constexpr Flag kResultFlags[] = {
     kPoolFlag,
     {"--which", "WHICH", "failed, flaky, waiting, running, ended or all (all)"},
-    {"--details", "", "show the output; with --json also attempts that do not count"}};
+    {"--details", "", "show the output; with --json also the earlier attempts"}};
 constexpr Flag kTestFlags[] = {kPoolFlag, {"--flaky", "", "only flaky tests"}};
 
 const Command kRunsCommands[] = {

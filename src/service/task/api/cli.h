@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// quorate runs, quorate workers: what the cluster runs, and on which machines.
+// The commands `quorate runs` and `quorate workers`, which manage sets of tasks and the machines
+// that execute them.
 #pragma once
 
 #include <span>

@@ -202,9 +202,9 @@ namespace {
 
 // ---- paths of older coordinators ----------------------------------------------------------------
 //
-// These clients send fields that we do not interpret. For a task they are kept in its payload;
-// otherwise they are ignored. All their tasks go into one run of the default pool, which never
-// ends.
+// Clients written for older test coordinators send fields that we do not interpret. The fields of a
+// task are kept in its payload, and others are ignored. All tasks of these clients go into one
+// never-ending run of the default pool.
 constexpr std::string_view kRun = "tasks";
 constexpr Duration kOldLease = Duration::seconds(60);
 
@@ -217,8 +217,8 @@ struct Done {
   }
 };
 
-// Returns a callback that responds with {"id": ..., "success": true} or with the error. The actual
-// result of the call means nothing to these clients.
+// Returns a callback that responds with {"id": ..., "success": true} or with the error. Clients of
+// the compatibility routes expect no other fields, so the result of the call is discarded.
 auto confirm(const RunStreams& parts, const Responder& responder, std::string id) {
   return [responder, &clock = parts.clock, id = std::move(id)](const auto& answer,
                                                                const Origin& origin) {
@@ -316,7 +316,7 @@ Status list_tasks(const RunStreams& parts, const Request& request, const Respond
   return Status::success();
 }
 
-// ---- the table ----------------------------------------------------------------------------------
+// ---- the route table ----------------------------------------------------------------------------
 
 constexpr Parameter kOld[] = {kTimeoutParameter};
 constexpr Parameter kFollow[] = {
