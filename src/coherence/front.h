@@ -40,7 +40,7 @@ class Front {
   // `wake` is called when store() may have values that must be written to a backing store.
   virtual void on_unsaved(UniqueFunction<void()> wake) = 0;
   virtual void set_region(uint32_t region, const RegionOptions& options) = 0;
-  // Returns true if this node has cached the line and may serve it now.
+  // Returns true if this node has a cached response with this id, and may serve it now.
   [[nodiscard]] virtual bool holds(LineId line) const = 0;
   [[nodiscard]] virtual NodeStats stats() const = 0;
 };

@@ -16,7 +16,7 @@ constexpr uint32_t kRenewalsUnused = 200;
 // The statistics count each exchange as two messages: a request and its response.
 constexpr uint64_t kMessagesEach = 2;
 
-// The holder uses only 90 % of a lease, to allow for drift between monotonic clocks, as Raft does.
+// A node uses only 90 % of its cache lease to allow for clock drift, as with Raft leader leases.
 Duration with_margin(Duration lease) {
   return MUTANT(cache_leases_ignore_drift) ? lease * 13 / 10 : lease * 9 / 10;
 }
@@ -195,8 +195,8 @@ void Holder::lend(Lease& lease, const Grant& grant) {
   }
   lease.sent = grant.sent;
   lease.session = grant.session;
-  // Count from when the renewal was sent [2]. The lease then ends here before the leader stops
-  // waiting for it.
+  // The lease counts from when the renewal was sent, so it expires on this node before the leader
+  // considers it expired (rule 2 in docs/internals/cache.md).
   lease.end = grant.sent + with_margin(grant.lease);
 }
 

@@ -101,7 +101,8 @@ class Holder {
   struct Scope {
     uint32_t lease = 0;  // index into leases_
     uint64_t session = 0;
-    uint64_t number = 0;  // lines store this number, so changing it invalidates all of them
+    // Cached responses store this number, so changing it invalidates all of them.
+    uint64_t number = 0;
   };
   struct Request {
     GroupId group;

@@ -106,7 +106,9 @@ Home::Ticket Home::open(GroupId id, Write write, Instant now) {
   group.writes.push_back(std::move(write));
   resolve_writes(id, now);
   if (group_at(id) == nullptr) {
-    return ticket;  // no node had to be told, and the group was erased since it is not led here
+    // Resolve_writes() has erased the group: this node no longer leads it, and no other node needs
+    // an invalidation.
+    return ticket;
   }
   const auto opened = std::find_if(group.writes.begin(), group.writes.end(),
                                    [ticket](const Write& each) { return each.ticket == ticket; });
@@ -167,7 +169,9 @@ void Home::close(Group& group, const Write& write) {
   if (write.touched.everything) {
     --group.busy_wholly;
     if (write.owed == 0) {
-      group.holders.clear();  // all nodes dropped their lines, and got none during the write
+      // All nodes have dropped the group's cached responses, and none could be cached during the
+      // write.
+      group.holders.clear();
     }
   }
 }
@@ -206,9 +210,9 @@ void Home::resolve_writes(GroupId id, Instant now) {
 void Home::settled(Group& group, Write& write, size_t place) {
   write.owed &= ~bit_of(place);
   if (write.touched.everything) {
-    // The node has dropped all lines of the group and got none since, so other writes need not wait
-    // for it either. They would wait in vain: may_renew() resends invalidations only to nodes in
-    // `anybody`.
+    // The node has dropped all cached responses of the group, so other writes need not wait for it
+    // either. They might never get its acknowledgement, because may_renew() resends invalidations
+    // only to nodes in `anybody`.
     group.anybody &= ~bit_of(place);
     for (Write& other : group.writes) {
       other.owed &= ~bit_of(place);
@@ -222,8 +226,9 @@ void Home::settled(Group& group, Write& write, size_t place) {
   }
 }
 
-// Starts a new lease session for a node that has not confirmed dropping its lines. With its next
-// lease it learns the new session number, which invalidates all lines that it has from here. [10]
+// Starts a new lease session for a node that has not acknowledged an invalidation. The node learns
+// the new session number with its next lease, and then discards everything that it has cached from
+// this leader. [10]
 void Home::give_up(size_t place) {
   Peer& peer = peers_[place];
   if (peer.is_in_use && !MUTANT(cache_sessions_survive_their_holder)) {
@@ -335,8 +340,9 @@ void Home::acknowledged(NodeId holder, const Acknowledgement& acknowledgement) {
     return;
   }
   for (Write& write : group->writes) {
-    // An acknowledgement counts only for its own invalidation. After sending a late one, the node
-    // may have cached the line again.
+    // An acknowledgement counts only for the invalidation with the same number. A delayed
+    // acknowledgement of an older invalidation proves nothing, because the node may have cached the
+    // key again since.
     const bool is_meant =
         write.ticket == acknowledgement.number || MUTANT(cache_any_acknowledgement_counts);  // [14]
     if (is_meant && (write.owed & bit_of(*place)) != 0) {

@@ -92,7 +92,7 @@ class Home {
   [[nodiscard]] std::optional<uint64_t> keep(GroupId group, LineId line, NodeId reader,
                                              Instant now);
 
-  // ---- writes, of watched groups --------------------------------------------------------------
+  // ---- writes; only for groups for which watches() is true --------------------------------------
   [[nodiscard]] Ticket begin_write(GroupId group, TouchedLines touched, Instant now);
   [[nodiscard]] bool may_propose(GroupId group, Ticket ticket, Instant now);
   void proposed(GroupId group, Ticket ticket, Index index);
@@ -105,7 +105,7 @@ class Home {
   // resends the invalidations that the node has not acknowledged.
   [[nodiscard]] std::optional<Grant> renew(NodeId holder, const Renew& renew, Instant now,
                                            Leadership& leadership);
-  // True if more than half of the holder's lease is left.
+  // Returns true if more than half of the cache lease of the node `holder` is left.
   [[nodiscard]] bool is_leased(NodeId holder, Instant now);
   void acknowledged(NodeId holder, const Acknowledgement& acknowledgement);
   [[nodiscard]] std::vector<Sending> take_sendings();
@@ -133,7 +133,7 @@ class Home {
   struct Group {
     bool leads = false;
     Instant writes_from;
-    Instant kept_at;  // when a line was last handed out
+    Instant kept_at;  // when a node was last allowed to cache a response of this group
     std::unordered_map<LineId, Places, LineHash> holders;
     std::unordered_map<LineId, uint32_t, LineHash>
         busy;                  // for each line, the number of unapplied writes
@@ -163,7 +163,7 @@ class Home {
   std::vector<Peer> peers_;
   // By group id; null unless this node leads the group or waits for its lines to be dropped.
   std::vector<std::unique_ptr<Group>> groups_;
-  std::vector<GroupId> held_;  // groups of which some node may hold lines
+  std::vector<GroupId> held_;  // groups whose responses some node may have cached
   std::vector<Sending> sendings_;
   HomeStats stats_;
 };

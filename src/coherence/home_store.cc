@@ -202,7 +202,7 @@ HomeAnswer HomeStore::answer_of(const Item* item, Stamp now) {
 }
 
 HomeAnswer HomeStore::get(GroupId group, const HomeRequest& request, Stamp now) {
-  // Non-const, to update the eviction order.
+  // The cast is needed because a read updates the item's position in the eviction order.
   auto* const item = const_cast<Item*>(find(group, request));
   if (item != nullptr && !item->is_dirty) {
     room_of(request.region).clean.was_read(*item);
@@ -367,8 +367,8 @@ bool HomeStore::reuses_key(GroupId id, const WriteId& write, Stamp now) const {
          first->first.fingerprint != write.fingerprint && now < first->second.at + kFinishedFor;
 }
 
-// Remembers the result of a write with an idempotency key. Claims are not remembered, because they
-// are only the first step of a write.
+// Remembers the result of a write with an idempotency key, for retries. A request that only locks
+// (claims) the key is not remembered, because it is just the first step of a write.
 void HomeStore::remember(GroupId id, const HomeRequest& request, const HomeAnswer& answer,
                          Stamp now) {
   if (request.once.key.none() || request.claims()) {

@@ -47,7 +47,7 @@ inline constexpr int kNumberBits = 40;
 [[nodiscard]] constexpr uint64_t first_number_of(Term term) { return term.value() << kNumberBits; }
 [[nodiscard]] constexpr Term term_of_number(uint64_t number) { return Term(number >> kNumberBits); }
 
-// Identifies a client's write, so that the home applies it only once.
+// Identifies a client's write, so that the group's leader applies it only once.
 struct WriteId {
   state::CommandKey key = {};  // the call's idempotency key; if unset, retries are not detected
   uint64_t fingerprint = 0;    // hash of the call; detects a key reused for another request
@@ -60,7 +60,7 @@ struct HomeRequest {
     kGet = 0,
     kPut = 1,
     kRemove = 2,
-    kClaim = 3,    // claims the key unless it has a value
+    kClaim = 3,    // locks (claims) the key, unless it has a value
     kSeize = 4,    // claims the key even if it has a value, which is hidden meanwhile
     kSweep = 5,    // removes all keys that begin with `key`
     kLoad = 6,     // a claim by a client that will fetch the missing value itself
@@ -97,7 +97,7 @@ struct HomeRequest {
 };
 
 struct HomeAnswer {
-  // The state of the key after the request, as far as the home knows.
+  // The state of the key after the request, as far as the group's leader knows.
   enum class State : uint8_t {
     kUnknown = 0,  // not cached; the backing store may have a value
     kAbsent = 1,   // there is no value anywhere
@@ -148,9 +148,9 @@ class HomeStore {
   // remain available from take_orphans().
   void end(GroupId group);
   [[nodiscard]] bool serves(GroupId group) const { return groups_.contains(group); }
-  // Starts or cancels the preparation for a leadership transfer. During it, unsaved writes are
+  // Starts or cancels the preparation for a leadership transfer. Meanwhile, unsaved writes are
   // saved without the write-back delay. When only a few are left, check() returns kBusy for new
-  // write-backs, so that the number can reach zero.
+  // write-backs, so that the backlog can drain completely.
   void hand_over(GroupId group, bool hands_over);
   [[nodiscard]] bool is_handed_over(GroupId group) const;
   // The number of unsaved writes in the group.
@@ -207,7 +207,8 @@ class HomeStore {
     Stamp expires = Stamp::never();
     uint64_t claim = 0;
     Stamp claimed_until = Stamp();
-    bool is_put_aside = false;  // the value is hidden during a claim
+    // The value is hidden while a node writes the key to the backing store (kSeize).
+    bool is_put_aside = false;
     bool is_dirty = false;
     bool is_refused = false;  // the backing store rejected the last save
     uint64_t epoch = 0;       // id of the region settings when the item became dirty
@@ -270,7 +271,7 @@ class HomeStore {
   std::map<uint32_t, Room> rooms_;
   uint64_t dirty_ = 0;        // dirty items in all regions
   uint64_t lost_ = 0;         // number of lost writes
-  uint64_t handed_over_ = 0;  // number of groups in a handover
+  uint64_t handed_over_ = 0;  // number of groups that are preparing a leadership transfer
   std::vector<Unsaved> orphans_;
 };
 

@@ -17,13 +17,14 @@ namespace quorate::coherence {
 // key. Two keys with the same hash share a line, which only causes unnecessary invalidations.
 using LineId = Strong<struct LineTag, uint64_t>;
 
-// A client can choose keys with any line ids, so maps hash the ids again with a secret.
+// Clients could choose keys whose LineIds fall into one bucket (hash flooding), so hash maps hash
+// the ids again with a secret.
 struct LineHash {
   size_t operator()(LineId line) const noexcept { return hash(line.value()); }
   KeyedHash hash;
 };
 
-// The lines that a command may change.
+// The cached responses (lines) that a command may make stale.
 struct TouchedLines {
   std::vector<LineId> lines = {};
   bool everything = false;  // the command may change any line of the group

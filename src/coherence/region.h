@@ -113,7 +113,8 @@ class Region {
   void remember(LineId id);
 
   struct InScope {
-    uint64_t number = 0;  // the scope's newest number; `lines` counts only lines with it
+    // The newest ScopeRef::number seen; `lines` counts only the lines cached under that number.
+    uint64_t number = 0;
     uint64_t lines = 0;
   };
 

@@ -52,7 +52,7 @@ class Rules {
       touched.everything |= step.has_value() && step->kind == state::RestoreStep::Kind::kCommit;
     }
   }
-  // Returns the lines that the commands of an entry may change.
+  // Returns the cached responses (lines) that the commands of a log entry may make stale.
   [[nodiscard]] TouchedLines touched(std::string_view payload) const {
     TouchedLines touched;
     state::BatchReader reader(payload);

@@ -57,7 +57,7 @@ class State {
   struct Query {};
   struct Answer {
     Answer() = default;
-    // NOLINT: implicit, as in other services.
+    // NOLINT: the conversion from Status is implicit on purpose, as in other services.
     Answer(Status refusal) : status(std::move(refusal)) {}
     Status status;
   };

@@ -30,7 +30,7 @@ struct RegionStats {
   uint64_t hits = 0;
   uint64_t misses = 0;
   uint64_t evictions = 0;
-  uint64_t invalidations = 0;  // lines invalidated by a write
+  uint64_t invalidations = 0;  // cached responses that a write has invalidated
   // Messages between this node and the group leaders, in both directions: misses, invalidations,
   // and the responses to both. Each message is counted at only one node.
   uint64_t messages = 0;
@@ -38,7 +38,7 @@ struct RegionStats {
 
 // Statistics of the groups that a node leads.
 struct HomeStats {
-  uint64_t lines = 0;          // lines that some node may hold
+  uint64_t lines = 0;          // responses that some node may have cached
   uint64_t invalidations = 0;  // messages sent, including repeats
   uint64_t given_up = 0;       // lease sessions ended because a node did not acknowledge in time
   uint64_t delayed = 0;        // writes that had to wait for a node's acknowledgement
