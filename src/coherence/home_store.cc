@@ -207,7 +207,7 @@ HomeAnswer HomeStore::answer_of(const Item* item, Stamp now) {
 }
 
 HomeAnswer HomeStore::get(GroupId group, const HomeRequest& request, Stamp now) {
-  // Non-const, to update the eviction order.
+  // The cast is needed because a read updates the item's position in the eviction order.
   auto* const item = const_cast<Item*>(find(group, request));
   if (item != nullptr && !item->is_dirty) {
     room_of(request.region).clean.was_read(*item);

@@ -48,8 +48,9 @@ Entry entry_of(std::string_view key, const kv::Item& item) {
              : Entry{key, item.value, item.modified.value(), item.expires};
 }
 
-// Derives the idempotency key for item `at` of a batch from the key of the whole call. It keeps the
-// key's age, so that each item of a retried call also counts as a retry.
+// Derives the idempotency key for item `at` of a batch from the key of the whole call. A key also
+// says how long ago its request was first sent. That age is copied, so that each item of a retried
+// call counts as a retry.
 CommandKey key_of_item(const CommandKey& key, size_t at) {
   if (key.none()) {
     return key;
@@ -494,7 +495,7 @@ uint64_t Caches::run(const Info&, const Region& region, const CallOptions&, Done
   return 0;
 }
 
-// ---- regions with unlogged values ---------------------------------------------------------------
+// ---- regions whose values are not in the Raft log -----------------------------------------------
 namespace {
 
 using coherence::HomeAnswer;
