@@ -44,7 +44,8 @@ class Barriers {
   }
   // Returns true if the next checkpoint has been due for a whole interval.
   [[nodiscard]] bool is_overdue() const { return Clock::now() >= next_ + pause_; }
-  // Returns the name of the next checkpoint. StateLog::add() later sets `first` and `is_part`.
+  // Returns the name of the next checkpoint. StateLog::add() later fills in the fields of the name
+  // that say which other files the checkpoint depends on.
   [[nodiscard]] CheckpointName next() const {
     return {.attempt = store_->attempt(), .number = number_ + 1};
   }

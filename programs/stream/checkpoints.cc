@@ -83,8 +83,8 @@ std::vector<std::string> needless_files(const std::vector<std::string>& files,
     if (!name || name->attempt > attempt) {
       continue;
     }
-    // A draft is a file that is still being written. One from an earlier attempt will never be
-    // finished and can go, but the current attempt may still be writing its own.
+    // A draft is a file that was not completely written. Drafts of earlier attempts of the job will
+    // never be finished and can be deleted, but the current attempt may still be writing its draft.
     if (is_draft ? name->attempt < attempt
                  : std::none_of(needing.begin(), needing.end(), needs_it)) {
       needless.push_back(text);

@@ -36,7 +36,8 @@ namespace quorate::stream {
 struct CheckpointName {
   uint64_t attempt = 0;
   uint64_t number = 0;
-  uint64_t first = 0;  // the number of the checkpoint with the full state; 0: this one
+  // The number of the earlier checkpoint whose file has the full state; 0 if this file has it.
+  uint64_t first = 0;
   bool is_part = false;
 
   [[nodiscard]] std::string text() const;
@@ -70,11 +71,11 @@ struct Checkpoint {
   // Reads the file of an earlier checkpoint, by name. An incremental checkpoint needs such files
   // for the rest of its state. The function is set only in a checkpoint that was loaded.
   std::function<Result<std::string>(const std::string& name)> read = {};
-  // True if its files belong to another job, so that new checkpoints must not depend on them.
+  // True if the checkpoint's files belong to another job. New checkpoints must not depend on them.
   bool is_foreign = false;
   // The remaining fields describe the job's progress. They are used only for monitoring.
   uint64_t rows = 0;
-  // the lowest watermark, in microseconds since 1970; 0: none
+  // The lowest watermark of all tables, in microseconds since 1970; 0 if there is none yet.
   int64_t event_time = 0;
   std::string slowest = {};                      // the table with the lowest watermark
   std::map<std::string, uint64_t> sources = {};  // rows read from each table
@@ -96,10 +97,10 @@ class Checkpoints {
   // run concurrently with complete(). The defaults fail, for a store without files; the job then
   // saves its full state from time to time instead.
   [[nodiscard]] virtual Result<std::string> read(const std::string&) const {
-    return Status(Code::kNotFound, "there are no files");
+    return Status(Code::kNotFound, "this checkpoint store does not support files");
   }
   [[nodiscard]] virtual Status write(const CheckpointName&, std::string_view) {
-    return Status(Code::kUnavailable, "there are no files");
+    return Status(Code::kUnavailable, "this checkpoint store does not support files");
   }
   // Commits the checkpoint durably, so that a restart resumes from it. Called from a background
   // thread, one call at a time.

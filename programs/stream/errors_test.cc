@@ -51,7 +51,7 @@ TEST_F(JobErrors, event_time_has_no_zone) {
       "CREATE TABLE t (a TIMESTAMPTZ) WITH (connector = 'stdin', watermark = 'a');"
       "SELECT count(*) FROM tumble(t, a, INTERVAL 1 HOUR) GROUP BY window_end;");
   EXPECT_TRUE(
-      text.starts_with("job.sql:2:1: the event time of table t must be a TIMESTAMP, and a "
+      text.starts_with("job.sql:2:1: the event time of table t must be a TIMESTAMP, but a "
                        "is a TIMESTAMP WITH TIME ZONE"))
       << text;
 }

@@ -122,7 +122,7 @@ class Feed {
   Time grain_ = 0;      // every window ends at a multiple of this; 0: no windows
   size_t columns_ = 0;  // number of table columns; the watermark column follows them
   size_t time_column_ = 0;
-  // The columns that are set to the arrival time. With goes_by_clock_, the watermark column is one.
+  // The columns that are set to the arrival time. If goes_by_clock_, they include the watermark.
   std::vector<size_t> arrival_columns_;
   bool goes_by_clock_ = false;  // the event time is the arrival time
   Time time_ = kernel::kBeginOfTime;

@@ -21,13 +21,14 @@ constexpr Hint kHints[] = {
     {"TABLE", "TABLE(", kWindow},
     {"TABLE", "(TABLE ", kWindow},
     {"NOT", "ENFORCED", "Leave NOT ENFORCED out"},
-    {"EMIT", "", "Leave EMIT out: a window gives its rows when it closes"},
+    {"EMIT", "", "Leave EMIT out: a window emits its rows when it closes"},
     {"CHANGELOG", "",
      "AS CHANGELOG is not supported. Write the result to a sink without a key, which receives its "
      "changes, and read them in another job"},
     {"CORRESPONDING", "",
      "CORRESPONDING is not supported. Select the common columns on both sides"},
-    {"SESSION", "GAP", "A session cannot be a frame. Write FROM session(table, time, gap, key)"},
+    {"SESSION", "GAP",
+     "SESSION is not supported as a window frame. Write FROM session(table, time, gap, key)"},
     {"PROCTIME", "", "For the time at which a row arrives, declare a column AS (_arrival)"},
     {"STREAM", "CREATE", kSource},
     {"SOURCE", "CREATE", kSource},
@@ -45,7 +46,7 @@ std::string upper(std::string_view text) {
 std::string hint_for(std::string_view error) {
   const std::string text = upper(error);
   if (text.find("NOT ALLOWED INSIDE OF GENERATED COLUMN") != std::string::npos) {
-    return "A computed column names a nested field like this: (payload).sent";
+    return "In a computed column, refer to a nested field like this: (payload).sent";
   }
   for (const Hint& hint : kHints) {
     const std::string stop = "SYNTAX ERROR AT OR NEAR \"" + std::string(hint.word) + "\"\n";

@@ -212,7 +212,7 @@ Status Job::check(const kernel::Statement& statement) const {
   }
   if (tables_.contains(statement.table.name)) {
     return Status(Code::kInvalidArgument,
-                  "table " + statement.table.name + " is there already, and queries use it");
+                  "table " + statement.table.name + " already exists, and queries use it");
   }
   if (statement.table.is_view) {
     return Status::success();
@@ -334,7 +334,7 @@ Status Job::start(bool is_resumed) {
     }
     auto sink = sink_of(statement, is_resumed);
     RETURN_IF_ERROR(error_of(statement.target, sink.status()));
-    Time grain = 0;  // of the windows in the queries that read a materialized view
+    Time grain = 0;  // all windows over this materialized view end at multiples of this
     for (const kernel::Window& window : windows_of(statement)) {
       grain = statement.plan.is_view ? std::gcd(grain, window.slide) : 0;
     }
@@ -567,7 +567,7 @@ std::vector<std::string> Job::objections() const {
     for (const kernel::Node& node : statement.plan.nodes) {
       if (waits_for_end(node)) {
         objections.push_back(query +
-                             "it gives rows only when the input ends: " + statement.plan.obstacle);
+                             "it emits rows only when the input ends: " + statement.plan.obstacle);
         break;
       }
     }
@@ -609,7 +609,7 @@ std::string Job::silence_of(const kernel::Statement& query) const {
   for (const kernel::Node& node : query.plan.nodes) {
     const bool waits = query.kind == Kind::kQuery && waits_for_end(node);
     if (const auto* const source = waits ? find_upstream(query.plan, node, is_open) : nullptr) {
-      return "this query gives rows only when its input ends, and " + source->table +
+      return "this query emits rows only when its input ends, and " + source->table +
              " has no end: " + query.plan.obstacle;
     }
   }
@@ -704,7 +704,7 @@ struct Job::Image {
     std::string_view rows;
   };
   std::string_view engine;
-  uint64_t taken_at = 0;  // stored as a first source without a name; 0, so very old, if missing
+  uint64_t taken_at = 0;  // wall clock time of the checkpoint; 0 (very old) if it was not saved
   std::vector<Source> sources;
   std::vector<Query> queries;
   std::string_view log;
@@ -773,7 +773,7 @@ std::string Job::shape_of_query(const Running& query) const {
   return add_shape(*query.plan, text) ? text : "";
 }
 
-// Each kind of sink has its own format for the rows in a checkpoint.
+// Names the type of the query's sink, which determines the format of its rows in a checkpoint.
 std::string Job::kind_of_sink(const Running& query) const {
   const auto found = tables_.find(query.statement->target);
   if (found == tables_.end()) {
@@ -824,7 +824,7 @@ Result<Barriers::Fill> Job::save() {
   writer.u8(kVersion);
   writer.bytes(kernel::engine_version());
   writer.varint(feeds_.size() + 1);
-  writer.raw(std::string_view("\0\0\x08", 3));  // no name, no shape, and a state of eight bytes
+  writer.raw(std::string_view("\0\0\x08", 3));  // a nameless dummy source holds the 8-byte time
   writer.u64(static_cast<uint64_t>(clock_time()));
   for (const auto& [table, feed] : feeds_) {
     const auto state = feed.save();
@@ -915,12 +915,12 @@ Status Job::restore_queries(const Checkpoint& checkpoint, const Image& image) {
     if (*found != nullptr && kind_of_sink(**found) != query.sink) {
       return Status(Code::kPreconditionFailed,
                     "the table " + std::string(query.target) +
-                        " has another connector, delivery or rotation than at the checkpoint, so "
+                        " has changed its connector, delivery or rotation since the checkpoint, so "
                         "its saved rows cannot be written. Give the new table another name");
     }
     if (*found != nullptr) {
-      // An empty shape means that the query is stateless. Its plan may have changed since the
-      // checkpoint, so the saved watermarks of its operators may not fit and are not restored.
+      // The saved description (`shape`) is empty for a stateless query. Such a query may have been
+      // edited, so the saved watermarks may not match its operators and are not restored.
       RETURN_IF_ERROR(query.shape.empty() ? Status::success() : (*found)->graph->restore(of_query));
       RETURN_IF_ERROR((*found)->sink->resume(query.rows));
       // The previous process may have died before it wrote these rows.
@@ -949,8 +949,8 @@ Status Job::restore_queries(const Checkpoint& checkpoint, const Image& image) {
   return Status::success();
 }
 
-// A new query cannot begin in the middle of an updating view, because it would receive retractions
-// of rows that it has never seen.
+// Fails if a query that was added since the checkpoint reads a restored materialized view that can
+// retract rows. The query would receive retractions of rows that it has never seen.
 Status Job::check_new_queries(const std::vector<const Running*>& restored) const {
   for (const Running& query : running_) {
     for (const kernel::Node& node : query.plan->nodes) {
@@ -958,9 +958,9 @@ Status Job::check_new_queries(const std::vector<const Running*>& restored) const
       if (view != nullptr && view->plan->is_updating() &&
           std::ranges::count(restored, view) != std::ranges::count(restored, &query)) {
         return Status(Code::kPreconditionFailed,
-                      "the rows of the materialized view " + node.table +
-                          " change, so it can only resume with the queries that read it at the "
-                          "checkpoint. Give the view another name");
+                      "the materialized view " + node.table +
+                          " emits updates, so it can only resume with the queries that read it "
+                          "at the checkpoint. Give the view another name");
       }
     }
   }
@@ -1150,7 +1150,7 @@ Time time_of(const std::vector<PartialResult>& partials, const std::string& tabl
 
 }  // namespace
 
-// Runs on a reader thread. The main job outlives it.
+// Job::Copy: the copy of the job that one reader thread runs. The main job outlives its copies.
 class Job::Copy final : public Part {
  public:
   static Result<std::unique_ptr<Part>> make(const Job& whole, const Share& share) {
@@ -1314,9 +1314,9 @@ Status Job::tell_time(const std::vector<PartialResult>& partials, Order& order) 
   return Status::success();
 }
 
-// The following code handles queries whose results update. Their operators buffer input and process
-// it in micro-batches called rounds (see operators/rounds.h). The memory limit is checked along
-// with the rounds.
+// The following code handles updating queries, which retract or replace rows that they emitted
+// earlier. Their operators buffer input and process it in micro-batches called rounds (see
+// operators/rounds.h). The memory limit is checked along with the rounds.
 namespace {
 
 // The interval between rounds while input keeps arriving. With checkpoints it can be longer: rows
@@ -1345,8 +1345,8 @@ std::string megabytes(uint64_t bytes) { return std::to_string(bytes / 1'000'000)
 
 }  // namespace
 
-// An updating query must be the only writer of its table, since it could delete the rows of other
-// queries.
+// A query that can retract its rows must be the only writer of its table, since a retraction could
+// delete a row that another query has written.
 Status Job::prepare(kernel::Statement& statement) {
   const bool is_updating = statement.plan.is_updating();
   const auto& columns = statement.plan.columns;
@@ -1354,7 +1354,7 @@ Status Job::prepare(kernel::Statement& statement) {
         return column.name == kernel::kDeleted;
       })) {
     return Status(Code::kInvalidArgument,
-                  "the rows of this query change, so none of its columns can be named _deleted");
+                  "this query emits updates, so none of its columns can be named _deleted");
   }
   if (statement.target.empty() || statement.plan.is_view) {
     return Status::success();
@@ -1364,7 +1364,7 @@ Status Job::prepare(kernel::Statement& statement) {
         (is_updating || other.plan.is_updating())) {
       return Status(Code::kInvalidArgument,
                     "another query writes into " + other.target +
-                        ", and the rows of one of them change. Combine them by UNION ALL");
+                        ", and one of the two emits updates. Combine them with UNION ALL");
     }
   }
   const kernel::Table& target = tables_.at(statement.target);
@@ -1386,8 +1386,8 @@ Status Job::update(bool is_seen) {
                                    [](const Running& one) { return one.graph->is_full(); });
   const bool has_rested = rest >= kRestPerUpdate * update_took_;
   const bool is_due = rest >= (barriers_ ? kUpdatePauseWithCheckpoints : kUpdatePause);
-  // Without checkpoints, `is_seen` always forces a round. The job is then about to wait for input,
-  // possibly forever, and the result must not stay out of date meanwhile.
+  // Without checkpoints, `is_seen` means that the job is about to wait for input, possibly forever.
+  // The buffered rows are then always processed, so that the result does not stay out of date.
   if (!is_full && !(is_seen && !barriers_) && !(has_rested && (is_seen || is_due))) {
     return Status::success();
   }
@@ -1442,7 +1442,7 @@ Status Job::blame_memory(const Status& status) const {
   }
   return query->at(status.saying(
       kernel::no_memory().message() + " of " + megabytes(engine_->memory_limit()) + ". The step '" +
-      shortened(node->text.substr(0, node->text.find('\n'))) + "' keeps the most, " +
+      shortened(node->text.substr(0, node->text.find('\n'))) + "' has the largest state, " +
       megabytes(max) + ". " + std::string(advice_for(*node)) + ", or raise the limit"));
 }
 

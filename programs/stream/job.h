@@ -141,17 +141,17 @@ class Job {
   [[nodiscard]] Status flush();
   [[nodiscard]] Status preview(Running& query);
 
-  // The next functions deal with queries whose results update (see operators/rounds.h). prepare()
-  // adapts the plan of a query to the table that it writes.
+  // prepare() adapts the plan of a query to the table that it writes. It and update() mainly serve
+  // queries that retract or replace rows which they emitted earlier (see operators/rounds.h).
   [[nodiscard]] Status prepare(kernel::Statement& statement);
-  // Brings the results of updating queries up to date (a "round"), if that is due. `is_seen` says
-  // that the output would become visible right away, which justifies an earlier round.
+  // Processes the input that operators have buffered as one micro-batch, if that is due. `is_seen`
+  // says that the output would become visible right away, which justifies doing so earlier.
   [[nodiscard]] Status update(bool is_seen);
   // True if all queries have reached their LIMIT.
   [[nodiscard]] bool is_done() const;
   [[nodiscard]] Status check_memory();
-  // If the status is an out-of-memory error, adds the operator that uses the most memory to its
-  // message.
+  // If `status` is an out-of-memory error, extends its message to name the operator that uses the
+  // most memory.
   [[nodiscard]] Status blame_memory(const Status& status) const;
 
   // The next three functions run a job that has several reader threads (see parts.h).

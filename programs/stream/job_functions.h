@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// JobFunctions: evaluates the Python functions of a job, and get_key().
+// JobFunctions: evaluates a job's Python functions, and the SQL function get_key(), which reads
+// keys from the cluster.
 #pragma once
 
 #include <deque>
@@ -35,7 +36,7 @@ class JobFunctions final : public kernel::Outside {
   // Returns, by function, how many calls in this process failed and returned NULL because of
   // on_error = 'skip'.
   [[nodiscard]] std::map<std::string, uint64_t> failures() const;
-  // Returns the option `step` of each function that has it: the name that users know it by.
+  // Maps function names to the display names that their option `step` sets for load reports.
   [[nodiscard]] const std::map<std::string, std::string>& steps() const { return steps_; }
 
  private:

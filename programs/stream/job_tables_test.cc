@@ -56,7 +56,7 @@ TEST_F(Jobs, nobody_shares_a_file_that_is_written) {
 TEST_F(Jobs, a_stream_is_defined_once) {
   const std::string numbers = "TABLE numbers (n BIGINT) WITH (connector = 'stdin');";
   const Status status = run("CREATE " + numbers + "CREATE OR REPLACE " + numbers);
-  EXPECT_NE(status.message().find("table numbers is there already"), std::string::npos)
+  EXPECT_NE(status.message().find("table numbers already exists"), std::string::npos)
       << status.message();
 }
 

@@ -19,7 +19,7 @@ struct StepLoad {
   uint64_t rows_per_second = 0;  // input rate
   std::vector<uint64_t> busy;    // percent of the time, by thread
   std::string hot_key = {};      // the most frequent key, if the step groups rows
-  uint64_t hot_share = 0;        // percent of the rows
+  uint64_t hot_share = 0;        // percent of the rows that have hot_key
 };
 
 // PartitionLoad: the progress of one source partition, such as "payments/17".
@@ -39,7 +39,7 @@ struct Losses {
 struct Load {
   uint64_t lag = 0;      // rows that are available in the sources but not yet read
   uint64_t busy = 0;     // CPU usage in percent, averaged over the job's threads
-  uint64_t blocked = 0;  // percent of the time in which it waited for sinks and checkpoints
+  uint64_t blocked = 0;  // percent of the time that the job waited for sinks and checkpoints
   std::chrono::milliseconds checkpoint_time = {};  // duration of the previous checkpoint
   // The next two fields are filled in at most once a second. In other reports they are empty.
   std::vector<StepLoad> steps = {};

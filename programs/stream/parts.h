@@ -32,7 +32,7 @@
 
 namespace quorate::stream {
 
-// Order: the instructions that the job passes to its parts when it collects their state.
+// Order: the instructions that the job passes to its reader threads when it collects their state.
 struct Order {
   std::map<std::string, kernel::Time> times;  // by table: the new watermark
   // For each table, source positions before which the input is no longer needed. The reader passes
@@ -40,7 +40,7 @@ struct Order {
   std::map<std::string, std::vector<std::string>> released;
 };
 
-// PartialResult: everything that a part has accumulated since the last collect().
+// PartialResult: everything that a reader thread has accumulated since the last collect().
 struct PartialResult {
   struct Table {
     std::string position;
@@ -51,10 +51,10 @@ struct PartialResult {
     uint64_t lag = 0;
     std::vector<Partition> partitions;
   };
-  std::map<std::string, Table> tables;  // the tables of which the part reads a share
+  std::map<std::string, Table> tables;  // the tables that this thread reads, by name
   // For each query, the state of its operators and the rows that its sink has buffered.
   std::vector<std::pair<std::string, std::string>> queries;
-  // rows and time for each step (see steps.h)
+  // The rows processed and the time spent in each step of the job (see steps.h).
   std::vector<Work> work;
 };
 
@@ -68,14 +68,14 @@ class Part {
 
 class Parts {
  public:
-  // Called on the thread of the part.
+  // Creates the Part of one reader thread, and is called on that thread.
   using Make = std::function<Result<std::unique_ptr<Part>>(const Share& share)>;
 
   // Starts `count` threads, and waits until each has created its part.
   [[nodiscard]] static Result<std::unique_ptr<Parts>> start(size_t count, const Make& make);
   ~Parts();
 
-  // Collects from all parts. If one fails, this returns its error.
+  // Collects the state of all reader threads. If any of them has failed, returns its error.
   [[nodiscard]] Result<std::vector<PartialResult>> collect(const Order& order);
 
  private:

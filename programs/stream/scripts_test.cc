@@ -68,13 +68,13 @@ TEST(Scripts, a_stream_stays_as_queries_know_it) {
 TEST(Scripts, what_would_be_ignored_is_refused) {
   const std::string file = testing::TempDir() + "/quorate-numbers.csv";
   const std::pair<std::string, std::string> rows[] = {
-      {"CREATE TABLE t (n BIGINT NOT NULL) WITH (connector = 'stdin')", "no constraints"},
-      {"CREATE TABLE t WITH (connector = 'stdout') AS SELECT 1 AS n", "name its columns"},
+      {"CREATE TABLE t (n BIGINT NOT NULL) WITH (connector = 'stdin')", "no other constraints"},
+      {"CREATE TABLE t WITH (connector = 'stdout') AS SELECT 1 AS n", "declare its columns"},
       {"INSERT INTO bid FROM bid RETURNING price", "a query cannot change tables"},
       {"WITH t AS (DELETE FROM side RETURNING n) FROM t", "a query cannot change tables"},
       {"INSERT INTO side SELECT 2 RETURNING n", "rows of this statement would be lost"},
       {"PREPARE p AS SELECT 1; EXECUTE p", "rows of this statement would be lost"},
-      {"SELECT price + $1 FROM bid", "a script has no parameters"},
+      {"SELECT price + $1 FROM bid", "must not contain parameters"},
       {"COPY side TO '" + file + "'; FROM '" + file + "'", "a query cannot read this file itself"}};
   for (const auto& [statement, error] : rows) {
     auto engine = kernel::Engine::open();

@@ -45,7 +45,7 @@ class StateLog {
   // Appends to `states` the full or incremental states that one checkpoint file contains. `bytes`
   // is what add() returned for that checkpoint.
   [[nodiscard]] static Status read_states(std::string_view bytes, std::vector<std::string>& states);
-  // Returns `bytes`, followed by a self-contained checkpoint, in the format of add().
+  // Appends the full state `state` to `bytes`, encoded as by add(), and returns the result.
   [[nodiscard]] static std::string whole(std::string_view state, std::string bytes = {});
 
   // Returns the states that make up a checkpoint, starting with the full one. `bytes` is what add()

@@ -24,7 +24,7 @@ std::string name_of(const kernel::Node& node) {
   return shortened(node.text.substr(0, node.text.find('\n')));
 }
 
-// Returns the name of the step whose function the node calls, or "".
+// If the node calls one of the Python functions in `names`, returns its display name, or else "".
 std::string given_name(const kernel::Node& node, const Steps::Names& names) {
   const bool may_call =
       node.kind == kernel::Node::Kind::kMap || node.kind == kernel::Node::Kind::kLookup;
@@ -52,7 +52,8 @@ void Steps::add(const kernel::Plan& plan, const std::string& target, const Names
     }
     const auto source = sources_.find(node.table);
     const std::string name = given_name(node, names);
-    // The builder drops the rows that its function has filtered out by a WHERE of its own.
+    // The Python client's job builder generates a WHERE that drops the rows which a function has
+    // filtered out. The user did not write that WHERE, so it is not shown as a separate step.
     const bool is_of_builder = inputs.size() == 1 && steps_[inputs.front()].is_named &&
                                node.text.find("_made IS NOT NULL") != std::string::npos;
     const bool is_first = !name.empty() || (begins_step(node) && !is_of_builder) || inputs.empty();

@@ -29,7 +29,7 @@ class Steps {
   explicit Steps(Clock::time_point begin = Clock::now()) : since_(begin) {}
 
   // Adds a query that writes to the table `target`. All copies of a job must add their queries in
-  // the same order. An operator that calls one of the functions in `names` gets that name.
+  // the same order. `names` maps a Python function to the display name of the step that calls it.
   using Names = std::map<std::string, std::string>;
   void add(const kernel::Plan& plan, const std::string& target, const Names& names = {});
 
@@ -51,7 +51,7 @@ class Steps {
   struct Step {
     std::string name;
     std::vector<size_t> inputs;
-    bool is_named = false;  // it calls a function of the Python builder
+    bool is_named = false;  // true if `name` is the display name of a Python function
   };
   struct Query {
     std::vector<size_t> steps;  // for each plan node, the index of its step

@@ -96,14 +96,14 @@ Status prepare_updates(kernel::Engine& engine, const kernel::Table& target, kern
   };
   if (option(target, "delivery") == "at_least_once") {
     return fail(
-        "the rows of this query change, so they cannot be delivered at least once: a restart "
+        "this query emits updates, which cannot be delivered at least once: a restart "
         "would not retract the rows since the last checkpoint");
   }
   const std::string key = key_expression(target);
   if (key.empty()) {
     return option(target, "value").empty()
                ? Status::success()
-               : fail("the rows of this query change, so the option value needs a key");
+               : fail("this query emits updates, so the option value needs a key");
   }
   size_t node = 0;
   const std::vector<size_t> columns = key_columns(target);
@@ -150,9 +150,9 @@ Status prepare_final_rows(kernel::Engine& engine, const kernel::Table& target, k
   if (pace == Pace::kMixed) {
     return Status(Code::kInvalidArgument,
                   "table " + target.name +
-                      ": a row replaces the one with its key, but the parts of this UNION ALL have "
-                      "no common order. They must all be events, or all be results of tumble or "
-                      "hop. Give each part an INSERT and keys of its own");
+                      ": the last row written for a key wins, but the branches of this UNION ALL "
+                      "have no common order. They must all be events, or all be results of tumble "
+                      "or hop. Give each branch its own INSERT and distinct keys");
   }
   auto chain = compile_key(engine, target);
   RETURN_IF_ERROR(chain);

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// Adapts a plan to the table that it writes. If the result updates, a table with a key receives
-// upserts and deletions. Any other table receives a changelog, in which retracted rows have the
-// field _deleted.
+// Adapts a plan to the table that it writes. If the query can retract rows, a table with a key
+// receives upserts and deletions. Any other table receives a changelog, in which retracted rows
+// have the field _deleted.
 #pragma once
 
 #include "programs/stream/kernel/engine.h"
@@ -14,9 +14,9 @@ using FindView = std::function<kernel::Plan*(const std::string&)>;
 // Makes the plan emit upserts if the table has a key. Fails if the table cannot accept the result.
 [[nodiscard]] Status prepare_updates(kernel::Engine& engine, const kernel::Table& target,
                                      kernel::Plan& plan);
-// Adapts a plan whose rows never change to a table with a key. A later row replaces an earlier one
-// with the same key, but rows that are emitted together, as by one window, have no order. The plan
-// therefore gets a node that fails if two such rows have the same key.
+// Adapts an append-only plan to a table with a key. A later row replaces an earlier one with the
+// same key, but rows that are emitted together, as by one window, have no order. The plan therefore
+// gets a node that fails if two such rows have the same key.
 [[nodiscard]] Status prepare_final_rows(kernel::Engine& engine, const kernel::Table& target,
                                         kernel::Plan& plan, const FindView& view);
 

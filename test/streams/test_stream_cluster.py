@@ -215,7 +215,7 @@ def test_submit_names_queries_that_never_give_a_row(tmp_path):
     done = subprocess.run([BINARY, "stream", "submit", "job.sql", "--node", "127.0.0.1:1",
                            "--timeout", "500ms"],
                           cwd=tmp_path, capture_output=True, text=True, timeout=60, check=False)
-    assert done.stderr.count("gives rows only when its input ends") == 1, done.stderr
+    assert done.stderr.count("emits rows only when its input ends") == 1, done.stderr
     assert "job.sql:7:9: " in done.stderr and "clicks has no end" in done.stderr
     assert done.returncode == 1
 

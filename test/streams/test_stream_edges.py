@@ -47,14 +47,14 @@ def test_event_time_can_be_computed(tmp_path, options, text):
     ("(a INT, t AS (_arrival + INTERVAL 1 DAY)) WITH (connector = 'stdin')", "column of its own"),
     ("(a INT, b AS (c), c AS (a)) WITH (connector = 'stdin')", "table t, column b"),
     ("(p STRUCT(a INT), b AS (p.a)) WITH (connector = 'stdin')", "like this: (payload).sent"),
-    ("(t AS (_arrival)) WITH (connector = 'stdin')", "at least one column must be read"),
+    ("(t AS (_arrival)) WITH (connector = 'stdin')", "column must not be a computed"),
     ("(a INT, k AS (_key)) WITH (connector = 'stdin')", "needs a topic or a queue"),
     ("(a INT) WITH (connector = 'stdin', format = 'debezium')", "needs a PRIMARY KEY"),
     ("(a INT) WITH (connector = 'file', path = 'x', format = 'parquet')", "rotate = '1 minute'"),
     ("(a STRUCT(t TIMESTAMP)) WITH (connector = 'stdin', timestamps = 'ms')", "inside the column"),
     ("(a INTERVAL[]) WITH (connector = 'file', path = 'x', format = 'parquet', rotate = '1 hour')",
      "cannot hold every INTERVAL"),
-    ("(a INT) WITH (connector = 'file', path = 'x', rotate = '1 hour')", "no query can read it"),
+    ("(a INT) WITH (connector = 'file', path = 'x', rotate = '1 hour')", "it is write-only"),
     ("(a INT) WITH (connector = 'file', path = 'x', rotate = '1 hour', partition_by = 'a, b')",
      "none named b")])
 def test_a_table_that_cannot_work_is_refused(tmp_path, table, said):
@@ -158,7 +158,7 @@ def test_a_job_does_not_continue_in_another_file(tmp_path):
     for other in ([99999] + first[1:], first[:-1] + [99999, 1], first[:-1],
                   first[:5000] + [99999] + first[5001:]):
         said, code = attempt(other)
-        assert code == 1 and "in is not the file of which the job has read" in said, said
+        assert code == 1 and "in no longer matches the checkpoint" in said, said
     assert attempt(first + [1])[1] == 0
 
 
@@ -222,7 +222,7 @@ def test_changes_give_the_table_that_a_database_has(tmp_path, form):
 
 
 @pytest.mark.parametrize("line, said", [
-    ('{"op": "t"}', 'operation "t"'), ('{"id": 1, "shop": "a"}', "no change event"),
+    ('{"op": "t"}', 'operation "t"'), ('{"id": 1, "shop": "a"}', "not a Debezium change event"),
     ('{"op": "d", "before": null}', "in the field before"),
     ('{"op": "c", "after": {"id": 1}}', "the key shop is missing")])
 def test_a_change_without_a_row_is_refused(tmp_path, line, said):

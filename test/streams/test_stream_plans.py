@@ -133,7 +133,7 @@ def test_a_query_is_right(tmp_path, name):
 def test_a_session_without_a_stream_is_refused_before_the_job_runs(tmp_path):
     done = engine(tmp_path, table() + "WITH c AS (FROM a ORDER BY n LIMIT 5) "
                   "FROM session(c, t, INTERVAL 1 SECOND, n)", "explain")
-    assert done.stderr.startswith("job.sql:2:1: a session goes by the event"), done.stderr
+    assert done.stderr.startswith("job.sql:2:1: a session must use the event"), done.stderr
 
 
 def test_an_as_of_join_keeps_the_newest_row_of_each_key(tmp_path):
@@ -223,7 +223,7 @@ def test_submit_refuses_a_query_that_never_gives_a_row(tmp_path, query, is_refus
                            "--timeout", "100ms"],
                           cwd=tmp_path, capture_output=True, text=True, timeout=60, check=False)
     assert done.returncode == (1 if is_refused else 3), done.stderr
-    assert done.stderr.startswith("job.sql:4:9: this query gives rows only") == is_refused
+    assert done.stderr.startswith("job.sql:4:9: this query emits rows only") == is_refused
 
 
 @pytest.mark.parametrize("batches", [3, 12])

@@ -27,10 +27,10 @@ ENGINE = pathlib.Path(BINARY).with_name("quorate-stream")
 pytestmark = pytest.mark.skipif(not ENGINE.exists(), reason="run ./dev build stream")
 
 QUERIES_PER_JOB = 20
-REFUSALS = re.compile(r"job\.sql:(\d+):\d+: (a (window|session) goes by the event time|"
-                      "this window needs a stream|this query cannot follow a changing table)")
+REFUSALS = re.compile(r"job\.sql:(\d+):\d+: (a (window|session) must use the event time|"
+                      "this window needs a stream|this query cannot process the updates)")
 # `submit` rejects these queries, and `run` warns about them at startup.
-SILENT = re.compile(r"job\.sql:(\d+):\d+: this query gives rows only when its input ends")
+SILENT = re.compile(r"job\.sql:(\d+):\d+: this query emits rows only when its input ends")
 # At a low row rate, time advances between single rows. At a high rate, the rows form a backlog.
 # Without a rate, the tables are complete from the start. With partitions, the sources are queues.
 Mode = collections.namedtuple("Mode", "rate threads kills partitions", defaults=[1, 0, 0])

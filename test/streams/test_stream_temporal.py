@@ -127,9 +127,9 @@ def test_a_deletion_has_the_time_of_its_arrival(tmp_path):
 
 
 @pytest.mark.parametrize("options, change, join, said", [
-    ("", {"item": 0, "_deleted": True}, AS_OF, "no time of its own"),
-    ("", {"item": 0, "since": 5, "_deleted": True}, AS_OF, "no time of its own"),
-    ("", {"item": 1}, AS_OF, "no time of its own"),
+    ("", {"item": 0, "_deleted": True}, AS_OF, "no timestamp of its own"),
+    ("", {"item": 0, "since": 5, "_deleted": True}, AS_OF, "no timestamp of its own"),
+    ("", {"item": 1}, AS_OF, "no timestamp of its own"),
     ("", {"item": 1}, AS_OF + " AND random() < price", "each column of the PRIMARY KEY"),
     ("", {"item": 1}, AS_OF.replace("o.t", "now()"), "the event time of the left table"),
     ("", {"item": 1}, AS_OF.replace("prices", "orders"), "needs a changing table"),

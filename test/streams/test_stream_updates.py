@@ -184,14 +184,14 @@ def test_a_busy_key_does_not_expire_between_two_windows(tmp_path, partition):
 
 
 @pytest.mark.parametrize("query, error", [
-    ("SELECT sum(n) FROM a GROUP BY ROLLUP (n % 2)", "would grow for ever"),
-    ("SELECT count(DISTINCT n) FROM a", "would grow for ever"),
-    ("SELECT sum(n) OVER (ORDER BY t) FROM a", "would grow for ever"),
-    ("FROM a WHERE n > (SELECT avg(n) FROM a)", "would grow for ever"),
+    ("SELECT sum(n) FROM a GROUP BY ROLLUP (n % 2)", "would grow forever"),
+    ("SELECT count(DISTINCT n) FROM a", "would grow forever"),
+    ("SELECT sum(n) OVER (ORDER BY t) FROM a", "would grow forever"),
+    ("FROM a WHERE n > (SELECT avg(n) FROM a)", "would grow forever"),
     ("SELECT sum(n), max(t) FROM a; FROM a ORDER BY -n LIMIT 3", ""),
     ("SELECT median(n) FROM a GROUP BY n % 2, random() < 0.5", "in a subquery, and use its column"),
     ("CREATE TABLE c (k INT PRIMARY KEY) WITH (connector = 'stdin', changes = 'upsert');"
-     "SELECT count(*) FROM c GROUP BY get_key(k::VARCHAR)", "cannot follow a changing table")])
+     "SELECT count(*) FROM c GROUP BY get_key(k::VARCHAR)", "updates of a changing table")])
 def test_a_key_must_be_there_to_expire_and_be_the_same_each_time(tmp_path, query, error):
     done = engine(tmp_path, ENDLESS.format(", watermark = 't', state_ttl = '1 hour'") + query,
                   "validate")
@@ -205,11 +205,11 @@ def test_a_key_must_be_there_to_expire_and_be_the_same_each_time(tmp_path, query
     (KEYED + "INSERT INTO b SELECT n % 2, n FROM a ORDER BY n LIMIT 3",
      "job.sql:3:1: two rows of the result have the key '0'"),
     (KEYED + "INSERT INTO b SELECT n, n FROM a; INSERT INTO b SELECT -1, count(*) FROM a",
-     "the rows of one of them change. Combine them by UNION ALL"),
+     "one of the two emits updates. Combine them with UNION ALL"),
     (KEYED + "INSERT INTO b SELECT 1, sum(n) FROM a HAVING sum(n) > 9;" * 2,
-     "the rows of one of them change. Combine them by UNION ALL"),
+     "one of the two emits updates. Combine them with UNION ALL"),
     ("SET memory_limit = '30MB'; SELECT n, count(*) FROM a GROUP BY n HAVING count(*) > 1",
-     "limit of 30 MB. The step 'group by n, count_star()' keeps the most"),
+     "limit of 30 MB. The step 'group by n, count_star()' has the largest state"),
     ("SET memory_limit = '30MB'; SELECT x.n FROM a x JOIN a y ON x.n = -y.n - 1",
      "Join rows that are close in time with BETWEEN")])
 def test_a_job_says_what_is_wrong(tmp_path, script, error):
@@ -235,7 +235,7 @@ def test_the_guide_says_what_becomes_of_each_form(tmp_path):
         f"t TIMESTAMP) WITH (connector = 'kafka', brokers = 'none', watermark = 't');"
         for name in ("orders", "payments")) + "".join(f"{query};" for query, _ in forms)
     plans = re.split(r"^query\n", engine(tmp_path, script, "explain").stdout, flags=re.M)[1:]
-    refused = re.findall(r"^query (\d+): it gives rows only when the input ends: \w",
+    refused = re.findall(r"^query (\d+): it emits rows only when the input ends: \w",
                          engine(tmp_path, script, "validate").stderr, re.M)
     found = ["refused" if str(number) in refused else
              "updating" if "(emits updates and deletions)" in plan else "live"

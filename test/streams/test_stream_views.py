@@ -53,7 +53,7 @@ def test_a_materialized_view_gives_the_rows_of_a_view_despite_kills(tmp_path, pa
 
 @pytest.mark.parametrize("old, new, said", [
     ("n % 2 AS k", "(n % 2)::VARCHAR AS k", "the query into o has changed"),
-    ("'file', path = 'o'", "'stdout'", "the table o has another connector")])
+    ("'file', path = 'o'", "'stdout'", "the table o has changed its connector")])
 def test_a_checkpoint_does_not_fit_another_view_or_connector(tmp_path, old, new, said):
     script = EVENTS.format(0) + """
         CREATE MATERIALIZED VIEW v AS SELECT n % 2 AS k FROM e;

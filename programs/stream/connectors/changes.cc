@@ -23,14 +23,14 @@ std::string_view value_of(const std::vector<JsonFields::Member>& fields, const s
   return found == FoundName::kNone || fields[found].value == "null" ? "" : fields[found].value;
 }
 
-// Debezium sends a placeholder for a large value of Postgres that an update has not changed. For
-// binary columns it is in base64.
+// Returns true for the placeholder that Debezium sends instead of a large (TOAST) Postgres value
+// that an update has not changed. For binary columns, the placeholder is encoded in base64.
 bool is_unavailable(std::string_view value) {
   return value.find("\"__debezium_unavailable_value\"") != std::string_view::npos ||
          value == "\"X19kZWJleml1bV91bmF2YWlsYWJsZV92YWx1ZQ==\"";
 }
 
-// Returns milliseconds since 1970 as JSON, in a form of the option `timestamps`.
+// Converts milliseconds since 1970 to a JSON value. `form` is the table's option `timestamps`.
 std::string json_time(int64_t millis, const std::string& form) {
   const std::string fraction = "." + std::to_string(1'000 + millis % 1'000).substr(1);
   if (form == "s" || form == "ms" || form == "us") {
@@ -99,7 +99,7 @@ Status Changes::add(std::string_view key, std::string_view value,
 Status Changes::add_event(std::string_view value, std::vector<std::string>& objects) {
   Fields event;
   if (!json_.split(value, event) || value_of(event, "op").empty()) {
-    return no_change("the line is no change event of Debezium, which has op, before and after");
+    return no_change("the line is not a Debezium change event with op, before and after");
   }
   const std::string_view op = value_of(event, "op");
   Fields before;

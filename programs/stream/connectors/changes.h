@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
-// Changes: converts the messages of a changing table into flat JSON objects, one per row. An object
-// that deletes its key has the field "_deleted": true.
+// Changes: converts the messages of a changelog (upserts or Debezium events) into flat JSON
+// objects, one per row. An object that deletes its key has the field "_deleted": true.
 //
-//   upsert     {"id":1,"n":2}                                    as it is
+//   upsert     {"id":1,"n":2}                                    unchanged
 //              the same with the key 1 in Kafka                  {"id":1,"n":2}
 //              no value, and the key 1                           {"id":1,"_deleted":true}
 //   debezium   {"op":"d","before":{"id":1}}                      {"id":1,"_deleted":true}
-//              {"op":"u","before":{"id":1},"after":{"id":2}}     that, and {"id":2}
+//              {"op":"u","before":{"id":1},"after":{"id":2}}     a deletion of 1, then {"id":2}
 //
 // The key of a Kafka message overrides the key fields in its value. A tombstone has only the
 // message key, and must identify the same row.
@@ -23,8 +23,8 @@ namespace quorate::stream {
 
 class Changes {
  public:
-  // With `dates_deletions`, a deletion of Debezium gets the time of its commit as its event time.
-  // The event itself only has the time of the row that it deletes.
+  // If `dates_deletions` is true, a Debezium delete event gets its commit time as its event time.
+  // Otherwise the deletion would have the old timestamp of the row that it deletes.
   Changes(const kernel::Table& table, bool dates_deletions);
 
   // Appends zero, one or two objects. An empty `value` is a tombstone. An empty `key` means that
@@ -42,16 +42,17 @@ class Changes {
   [[nodiscard]] std::string deletion_of(Fields before, const Fields& event);
   [[nodiscard]] Key key_in(const Fields& fields) const;
   [[nodiscard]] Key key_of_message(std::string_view key);
-  // Builds an object from the fields. Unless `key` is empty, it replaces their key columns.
+  // Builds a JSON object from `fields`. A non-empty `key` overrides the values of the key columns.
   [[nodiscard]] std::string object_of(const Fields& fields, const Key& key, bool deletes) const;
 
   const bool is_debezium_;
   const bool has_keys_;               // true for Kafka, whose messages have keys
   std::vector<std::string> key_;      // the PRIMARY KEY columns; empty if one of them is computed
   std::vector<std::string> columns_;  // all columns that are not computed
-  const std::string dated_column_;    // the event time if deletions are dated, or else empty
-  const std::string time_form_;       // the option `timestamps`
-  bool is_text_key_ = false;          // the first key column is a VARCHAR
+  // The name of the event time column if deletions get their commit time there, and otherwise "".
+  const std::string dated_column_;
+  const std::string time_form_;  // the option `timestamps`
+  bool is_text_key_ = false;     // the first key column is a VARCHAR
   JsonFields json_;
 };
 

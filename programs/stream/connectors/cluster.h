@@ -21,11 +21,11 @@ class Cluster {
       const std::vector<kernel::Column>& columns) = 0;
   [[nodiscard]] virtual Result<std::unique_ptr<Source>> open_source(kernel::Engine& engine,
                                                                     const kernel::Table& table) = 0;
-  // Implements get_key(). Reader threads may call it concurrently.
+  // Implements the SQL function get_key(). Reader threads may call this concurrently.
   [[nodiscard]] virtual Result<kernel::Outside::Values> look_up(
       const std::string& keyspace, const std::vector<std::string>& keys) = 0;
-  // Returns the attempt that guards the job's output files, or nullopt if the cluster does not
-  // manage this job.
+  // Returns the identity of this execution of the job, with which sinks fence earlier executions
+  // off their files (see FileGuard). Returns nullopt if the cluster does not manage this job.
   [[nodiscard]] virtual std::optional<Attempt> attempt() { return std::nullopt; }
 };
 

@@ -101,7 +101,8 @@ std::string json_query(const Table& table, const std::vector<bool>& used) {
       "(SELECT json_transform_strict(line, " + structure(wanted) + ") AS j FROM edge)");
 }
 
-// Returns the query for the output of JsonRows, which already has the used columns.
+// Returns the query that converts the output of the fast parser (JsonRows) to the table's columns.
+// `columns` are the columns that the parser has read; all others become NULL.
 std::string plain_json(const Table& table, const std::vector<Column>& columns) {
   std::vector<std::string> values;
   for (const Column& column : table.columns) {

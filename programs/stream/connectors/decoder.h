@@ -23,7 +23,7 @@
 
 namespace quorate::stream {
 
-// Message: the metadata that a Kafka topic or a queue has for a line.
+// Message: the metadata of the Kafka or queue message from which an input line came.
 struct Message {
   std::optional<std::string_view> key = {};
   std::optional<kernel::Time> time = {};
@@ -116,8 +116,8 @@ class Decoder {
   size_t fields_ = 1;
   size_t watermark_ = 0;    // index of the watermark column
   kernel::Time ahead_ = 0;  // how far a watermark may be ahead of the clock; 0: no watermark
-                            // The fast JSON parser. It is null if it does not support the type of
-                            // some column.
+                            // The fast JSON parser. It is null if a column has a type that this
+                            // parser does not support.
   std::unique_ptr<JsonRows> plain_rows_;
   kernel::Chain plain_;  // converts the output of plain_rows_ to the table's columns
   std::unique_ptr<kernel::TextRows> texts_;

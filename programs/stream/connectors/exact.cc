@@ -39,7 +39,8 @@ int64_t scale_of(std::string_view number) {
   return (last > point ? digits(point, last + 1) : -digits(last + 1, point)) - exponent;
 }
 
-// DuckDB reads a JSON number with an exponent as a DOUBLE, which is exact only below 2^53.
+// Returns true if DuckDB might round this JSON number. DuckDB reads a number with an exponent as a
+// DOUBLE, which represents integers exactly only below 2^53.
 bool is_beyond_double(std::string_view number) {
   double value = 0;
   (void)std::from_chars(number.data(), number.data() + number.size(), value);

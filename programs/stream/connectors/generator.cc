@@ -113,8 +113,8 @@ Nexmark nexmark_events(std::string_view kind, int64_t events_per_second) {
 
 namespace {
 
-// The counter values are divided into stripes, so that any number of readers can share them and
-// resume each other's work:
+// The counter values are dealt out in blocks to a fixed number of partitions ("stripes"). Progress
+// is saved per stripe, so a job can resume with a different number of reader threads:
 //
 //   |0 1|2 3|4 5|...|126 127|128 129|...      blocks of two numbers
 //     0   1   2       63      0               their stripes

@@ -271,13 +271,15 @@ bool JsonFields::read_exact(const Shape& shape) {
   std::string_view value(begin, at_);
   value = value.substr(0, value.find_last_not_of(" \t\r\n") + 1);
   misfit_ = misfit_.ok() ? check_exact(value, shape) : misfit_;
-  // DuckDB would read 9007199254740993.0 as a DOUBLE, which changes its last digit.
+  // Remove a fraction that consists of zeros. DuckDB would otherwise read 9007199254740993.0 as a
+  // DOUBLE, which changes its last digit.
   const size_t point = value.find(".0");
   if (shape.exact == Shape::Exact::kNumber && point != std::string_view::npos &&
       value.find_first_not_of('0', point + 1) == std::string_view::npos) {
     put(begin + point, "", value.size() - point);
   }
-  // A number in a column of text keeps its digits. DuckDB would print the nearest DOUBLE.
+  // Quote a number that goes into a text column, so that it keeps its digits. DuckDB would
+  // otherwise convert it to the nearest DOUBLE first.
   if (std::string_view number;
       shape.exact == Shape::Exact::kText && JsonScanner(value, unescaped_).read_number(number)) {
     put(begin, json_text(number), number.size());
@@ -517,8 +519,8 @@ bool JsonRows::find_column(JsonScanner& scanner, size_t place, FoundName& column
   if (guesses_.size() <= place) {
     guesses_.resize(place + 1);
   }
-  // The guess is compared with raw input but holds the unescaped name. A name that is written with
-  // escapes therefore never matches it, and is simply parsed again in the next line.
+  // Remember this field name as the guess for the same position in the next line. Guesses are
+  // compared with raw input, so a name with escapes never matches and is simply parsed again.
   guesses_[place] = {std::string(name) + '"', column};
   return true;
 }

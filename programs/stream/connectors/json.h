@@ -93,7 +93,7 @@ class JsonFields {
   [[nodiscard]] bool split(std::string_view object, std::vector<Member>& fields);
   // Returns true if the object passed to the last complete() had the field shape.names[number].
   [[nodiscard]] bool has_field(size_t number) const { return has_[number]; }
-  // Fails if a value of the last complete() does not fit its column.
+  // Returns an error if the last complete() found a value that the cast to its column would change.
   [[nodiscard]] const Status& misfit() const { return misfit_; }
 
  private:
@@ -104,7 +104,7 @@ class JsonFields {
   [[nodiscard]] bool read_exact(const kernel::Shape& shape);
   [[nodiscard]] bool read_object(const kernel::Shape& shape);
   [[nodiscard]] bool read_list(const kernel::Shape& part);
-  // Calls `visit` before the value of each field of an object. It must read or skip the value.
+  // Calls `visit` with the name of each field of an object. `visit` must read or skip the value.
   [[nodiscard]] bool each_field(const std::function<bool(Name)>& visit);
   [[nodiscard]] bool skip_value();
   [[nodiscard]] bool skip_text();
@@ -169,7 +169,7 @@ class JsonRows {
   [[nodiscard]] bool read_time(std::string_view text, kernel::Time& time);
 
   kernel::ValueRows rows_;
-  std::vector<std::string> names_;  // of the columns
+  std::vector<std::string> names_;  // the column names
   std::vector<Field> fields_;
   std::vector<Guess> guesses_;         // by field position
   std::deque<std::string> unescaped_;  // storage for strings with escapes

@@ -20,7 +20,7 @@ enum class Use : uint8_t { kBoth, kSource, kSink };
 struct Option {
   std::string_view name;
   Use use = Use::kBoth;
-  Words connectors = {};  // the connectors that support it; empty: all
+  Words connectors = {};  // the connectors that support the option; empty: all
   Words values = {};      // the allowed values; empty: any
   bool is_number = false;
 };
@@ -101,7 +101,7 @@ std::string conflict_of(const kernel::Table& table) {
     return "the option header needs format = 'csv'";
   }
   if (table.options.contains("changes") && option(table, "format") == "debezium") {
-    return "the format debezium has its own changes, so it cannot have the option changes";
+    return "the option changes cannot be combined with format = 'debezium'";
   }
   if (connector == "sorted_set" && table.key.size() > 1 && !table.options.contains("member")) {
     return "the PRIMARY KEY has several columns, so the option member must name the member";
@@ -124,13 +124,13 @@ std::string mismatch_of(const kernel::Table& table) {
            std::ranges::count(table.computed, name, &kernel::Computed::name) > 0;
   };
   if (std::ranges::all_of(table.columns, is_computed, &kernel::Column::name)) {
-    return "at least one column must be read, and not computed";
+    return "at least one column must not be a computed column";
   }
   if (format == "csv" && (connector == "kafka" || table.is_changing)) {
-    return "topics and changing tables have the format json or debezium";
+    return "Kafka topics and changelog tables must have the format json or debezium";
   }
   if (table.rotate == 0 && (format == "parquet" || table.options.contains("partition_by"))) {
-    return "Parquet and partition_by need a directory of files that rotate, for example "
+    return "Parquet and partition_by need the option rotate, for example "
            "rotate = '1 minute'";
   }
   if (!table.message.empty() && !has({"kafka", "queue", "stream"}, connector)) {
@@ -141,7 +141,7 @@ std::string mismatch_of(const kernel::Table& table) {
     return "the PRIMARY KEY must be columns of the change events, and cannot be computed";
   }
   if (std::ranges::count(table.key, table.arrival) > 0) {
-    return "the time of arrival cannot be in the PRIMARY KEY";
+    return "the _arrival column cannot be in the PRIMARY KEY";
   }
   const std::string times = option(table, "timestamps");
   const bool has_numbers = times == "s" || times == "ms" || times == "us";
@@ -153,8 +153,8 @@ std::string mismatch_of(const kernel::Table& table) {
              "sent TIMESTAMP AS (epoch_ms((payload).sent))";
     }
     if (format == "parquet" && has_type(column.type, "INTERVAL")) {
-      return "Parquet cannot hold every INTERVAL, which the column " + column.name +
-             " has. Write a number, such as epoch(length), or a text";
+      return "Parquet cannot hold every INTERVAL value of the column " + column.name +
+             ". Convert it to a number, such as epoch(length), or to VARCHAR";
     }
   }
   return partition_columns(table).status().message();
@@ -240,7 +240,7 @@ Status check_use(const kernel::Table& table, bool writes) {
   }
   if (!writes && table.rotate > 0) {
     return Status(Code::kInvalidArgument,
-                  "table " + table.name + " has files that rotate: no query can read it");
+                  "table " + table.name + " has the option rotate, so it is write-only");
   }
   return Status::success();
 }

@@ -13,27 +13,27 @@ namespace quorate::stream {
 [[nodiscard]] std::string option(const kernel::Table& table, std::string_view name);
 // Fails if an option is unknown, missing or has an invalid value.
 [[nodiscard]] Status check_options(const kernel::Table& table);
-// Fails if the table's options do not allow it to be used in this direction.
+// Fails if the table's options do not allow its use as a sink (if `writes`) or else as a source.
 [[nodiscard]] Status check_use(const kernel::Table& table, bool writes);
-// Fails if the table has an option for a direction in which the job does not use it.
+// Fails if the table has a sink option but is only read, or a source option but is only written.
 [[nodiscard]] Status check_directions(const kernel::Table& table, bool is_read, bool is_written);
 // Fails for a URL such as s3://bucket/out, which would otherwise become a local directory.
 [[nodiscard]] Status check_local(const std::string& path);
 // Returns the columns of the option partition_by as a SQL list.
 [[nodiscard]] Result<std::string> partition_columns(const kernel::Table& table);
-// Prefixes an error with the name of the table, unless it already has it. An empty name stands for
-// standard output.
+// Prefixes an error with the name of the table, unless the message already names the table. An
+// empty name stands for standard output.
 [[nodiscard]] Status error_of(const std::string& table, const Status& status);
 
-// Returns the name of the table's queue or Redis stream: the option that is named like the
-// connector, or else the name of the table.
+// Returns the name of the table's queue or Redis stream. This is the value of the option `queue` or
+// `stream`, and by default the name of the table.
 [[nodiscard]] inline std::string name_in_cluster(const kernel::Table& table) {
   const std::string name = option(table, option(table, "connector"));
   return name.empty() ? table.name : name;
 }
 
-// True if each row of the table is a key, or a member of a sorted set, and replaces the row that
-// has the same name.
+// Returns true if each row is stored as a key in the cluster or as a member of a sorted set. A new
+// row then overwrites the earlier row with the same key or member.
 [[nodiscard]] inline bool has_named_rows(const kernel::Table& table) {
   const std::string connector = option(table, "connector");
   return connector == "keys" || connector == "hash" || connector == "sorted_set";

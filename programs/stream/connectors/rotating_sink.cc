@@ -87,7 +87,7 @@ struct OpenFile {
   uint64_t writer = std::random_device()() * (uint64_t{1} << 32) + std::random_device()();
   uint64_t number = 1;
   Time begun = 0;      // wall clock time of the first row
-  uint64_t bytes = 0;  // size of the hidden file
+  uint64_t bytes = 0;  // size of the hidden staging file that collects the rows
 
   [[nodiscard]] OpenFile next() const { return {.writer = writer, .number = number + 1}; }
 };
@@ -117,8 +117,8 @@ struct Layout {
     }
     return layout;
   }
-  // The SELECT list contains the name and type of each column, so comparing it detects such
-  // changes.
+  // The SELECT list contains the name and type of each column, so comparing the lists also detects
+  // a renamed column or a changed type.
   bool operator==(const Layout& other) const {
     return files.select == other.files.select && files.options == other.files.options;
   }
@@ -363,7 +363,7 @@ class RotatingSink final : public Sink {
   const Layout layout_;
   const std::unique_ptr<FileGuard> guard_;  // null if only one attempt can run at a time
   OpenFile open_;
-  std::string rows_;  // rows that are not sealed yet
+  std::string rows_;  // rows that seal() has not yet moved into a checkpoint
   bool is_held_ = false;
   // False until the first put_out(). That call runs even without rows, because it may have to
   // finish publishing a file after a crash.

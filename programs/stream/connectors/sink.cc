@@ -26,7 +26,7 @@ namespace {
 constexpr auto kLockedMax = std::chrono::seconds(10);
 constexpr auto kLockPause = std::chrono::milliseconds(5);
 
-// The open and locked owner file.
+// OwnerFile: the open, locked file that names the process allowed to write an output (FileGuard).
 class OwnerFile {
  public:
   explicit OwnerFile(int descriptor) : descriptor_(descriptor) {}

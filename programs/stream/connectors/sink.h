@@ -57,7 +57,8 @@ struct Output {
   // Writes the text at this position, and truncates the output after it. This is idempotent. If it
   // is not set, the output cannot seek, so a restart may duplicate the last rows.
   std::function<Status(uint64_t, std::string_view)> put = {};
-  // If this is set, it is called with the arguments of `put` before their checkpoint is stored.
+  // Optional. Prepares the output for a later `put` with the same arguments. It is called before
+  // the checkpoint that contains the text is stored.
   std::function<Status(uint64_t, std::string_view)> reserve = {};
   // An output that deduplicates rows by their position, such as a queue, sets this to a start
   // position that is unique to this process. Otherwise writing starts at 0, or where the rows of
@@ -65,7 +66,7 @@ struct Output {
   std::optional<uint64_t> begin = {};
   // Returns how many positions a text occupies. The default is one per byte.
   std::function<uint64_t(std::string_view)> count = {};
-  // The output deduplicates a row for at least this long after its checkpoint.
+  // For at least this long after a checkpoint, the output ignores repeated writes of its rows.
   kernel::Time retention = kernel::kEndOfTime;
 };
 
@@ -97,7 +98,8 @@ class Sink : public Operator {
   [[nodiscard]] virtual Result<bool> can_deduplicate(std::string_view, kernel::Time) {
     return true;
   }
-  // Adds rows to this sink's buffer that seal() returned in a reader thread's copy of the sink.
+  // Appends rows from a reader thread to this sink's buffer. The argument is the result of seal()
+  // on that thread's copy of the sink.
   [[nodiscard]] virtual Status absorb(std::string_view) { return Status::success(); }
   // Called when a job resumes, with what seal() returned for its checkpoint. The sink then
   // continues at the output position after those rows.
@@ -110,8 +112,8 @@ class Sink : public Operator {
   virtual void end_preview() {}
 };
 
-// Writes the rows of a restored checkpoint, unless that could duplicate them. Then
-// `if_unconfirmed`, the table's option of that name, decides.
+// Writes the rows of a restored checkpoint. If the checkpoint is too old for the sink to detect
+// duplicates, the table option `if_unconfirmed` decides: "write", "skip", or by default an error.
 [[nodiscard]] Status put_out_again(Sink& sink, std::string_view sealed, kernel::Time age,
                                    std::string_view if_unconfirmed);
 
@@ -130,8 +132,9 @@ class NullSink final : public Sink {
 // REQUIRES: the column names are unique.
 [[nodiscard]] std::string json_expression(const std::vector<kernel::Column>& columns);
 
-// Returns a SQL expression for the column's value as a field of a hash or of a stream entry: JSON
-// for a list, struct or map, and otherwise plain text. It is NULL if the field is left out.
+// Returns a SQL expression for the column's value as a field of a Redis hash or stream entry: JSON
+// for a list, struct or map, and otherwise plain text. A NULL result means that the field is
+// omitted.
 [[nodiscard]] std::string field_text(const kernel::Column& column);
 
 // The SQL expressions that place a row in a sorted set.

@@ -197,8 +197,8 @@ void LineReader::split_lines(std::vector<std::string_view>& lines, size_t max) {
 
 namespace {
 
-// read() returns after this time even if there is no input. The job can then close windows that go
-// by arrival time, and rotate its output files, while a pipe is idle.
+// read() returns after this time even if there is no input. The job can then close windows that are
+// based on arrival time, and rotate its output files, while a pipe is idle.
 constexpr std::chrono::milliseconds kLineWait(100);
 
 class LineSource final : public Source {
@@ -268,11 +268,11 @@ class LineSource final : public Source {
     const auto checksum = reader_->checksum_at(offset);
     if (checksum.ok() ? *checksum != known
                       : checksum.status().code() == Code::kPreconditionFailed) {
-      return Status(Code::kPreconditionFailed, reader_->name() +
-                                                   " is not the file of which the job has read " +
-                                                   std::to_string(offset) +
-                                                   " bytes: it was replaced or changed. Restore "
-                                                   "the file, or start the job without its state");
+      return Status(Code::kPreconditionFailed,
+                    reader_->name() + " no longer matches the checkpoint in its first " +
+                        std::to_string(offset) +
+                        " bytes: it was replaced or changed. Restore "
+                        "the file, or start the job without its state");
     }
     RETURN_IF_ERROR(checksum);
     // If the earlier process has read any line, call open() now: it must read the CSV header before

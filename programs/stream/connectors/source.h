@@ -29,7 +29,7 @@ struct Partition {
   uint64_t lag = 0;                          // rows that are available but not yet read
 };
 
-// Making: the cost of generating rows, for benchmarks.
+// Making: benchmark metrics of a source that generates its rows.
 struct Making {
   std::chrono::nanoseconds processor_time = {};
   // The time from when a row was due until all operators had processed it, in nanoseconds. It is
@@ -57,8 +57,8 @@ class Source {
   // watermark of a row is capped at it, and the table's watermark advances to it even without new
   // rows. An unpartitioned source returns kEndOfTime, which means no bound.
   [[nodiscard]] virtual kernel::Time limit() const { return kernel::kEndOfTime; }
-  // Returns true if the whole source has been idle for a while. It then does not hold back other
-  // readers.
+  // Returns true if the whole source has had no rows for a while. Its watermark is then ignored, so
+  // that it does not keep the windows of other reader threads from closing.
   [[nodiscard]] virtual bool is_idle() const { return false; }
   // Returns the number of rows that are available but not yet read, if that is known.
   [[nodiscard]] virtual uint64_t lag() const { return 0; }
@@ -69,7 +69,7 @@ class Source {
   [[nodiscard]] virtual uint64_t skipped() const { return 0; }
   // Returns the lines that the last read() skipped.
   [[nodiscard]] virtual std::vector<SkippedLine> take_skipped() { return {}; }
-  // Returns the columns that queries use but that no line read by this process had.
+  // Returns the columns that queries use but that were missing from every input line so far.
   [[nodiscard]] virtual std::vector<std::string> missing_columns() const { return {}; }
 
   // Returns null unless the source is a generator.

@@ -120,7 +120,7 @@ std::string timestamps_of(const kernel::Table& table) {
 std::vector<kernel::Column> read_columns(const kernel::Table& table) {
   std::vector<kernel::Column> columns = table.columns;
   for (kernel::Column& column : columns) {
-    // Sinks write a BLOB with escapes, which only the cast from text decodes.
+    // Read a BLOB as VARCHAR: sinks write it with escapes, which only the cast from text decodes.
     column.type = with_types(form_of(table, column, "").type, {{"BLOB", "VARCHAR"}});
   }
   return columns;

@@ -31,7 +31,7 @@ Result<Settings> read_settings(std::string_view text) {
     }
     const size_t equals = one.find('=');
     if (equals == std::string_view::npos) {
-      return Status(Code::kInvalidArgument, "a setting of Kafka must be name=value");
+      return Status(Code::kInvalidArgument, "a Kafka setting must be name=value");
     }
     settings.emplace_back(one.substr(0, equals), one.substr(equals + 1));
   }
@@ -44,7 +44,7 @@ Result<Settings> all_settings(const kernel::Table& table, rd_kafka_type_t type, 
   ours.emplace_back("bootstrap.servers", option(table, "brokers"));
   for (const auto& [name, value] : ours) {
     const auto given = std::ranges::find(*all, name, &Settings::value_type::first);
-    // A sink has a group of its own, whatever group the sources use.
+    // A different group.id is no conflict: a sink always overrides it with its own consumer group.
     if (given != all->end() && given->second != value && name != "group.id") {
       return Status(Code::kInvalidArgument,
                     "table " + table.name + ": the setting " + name +

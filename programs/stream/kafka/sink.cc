@@ -18,7 +18,8 @@
 
 namespace quorate::stream::kafka {
 
-// Transactions: writes each part of an output to a Kafka topic exactly once, even if processes die.
+// Transactions: writes each batch of records (a Part) to a Kafka topic exactly once, even if
+// processes die.
 //
 // The parts are written in order, each in one transaction. The transaction also commits the running
 // count of records as the offset of a dedicated consumer group. After a crash, the next process
@@ -50,7 +51,8 @@ class Transactions {
   void give_up() { is_given_up_ = true; }
 
   [[nodiscard]] const std::string& id() const { return id_; }
-  // Returns the number of committed records. It is 0 again once the offset has expired.
+  // Returns the number of committed records, or 0 if the brokers have expired the consumer group
+  // offset that stores this number.
   [[nodiscard]] Result<uint64_t> committed() const;
 
  private:
@@ -120,7 +122,7 @@ Status Transactions::put(const Part& part) {
       return status;
     }
     if (producer_ != nullptr && status.code() != Code::kUnavailable) {
-      // An open transaction would block the topic's consumers until it times out.
+      // Abort, because an open transaction would block the topic's consumers until it times out.
       (void)Error(rd_kafka_abort_transaction(producer_.get(), kTimeoutMillis));
     }
     topic_.reset();
@@ -198,7 +200,8 @@ Status Transactions::commit(const Part& part) {
 namespace {
 
 constexpr size_t kGatheredBytesMax = 16 << 20;
-// The brokers must keep an offset for at least this long. Their default is a week.
+// Deduplication after a restart assumes that the brokers retain a consumer group's offset for at
+// least this long. Their default is a week.
 constexpr kernel::Time kOffsetRetentionMin = kernel::Time{3'600} * 1'000'000;
 
 // Returns a random transactional ID. Each process needs its own, because it counts its records from
@@ -330,7 +333,7 @@ class KafkaSink final : public Sink {
 
   const kernel::Table table_;
   const kernel::Chain encode_;
-  std::string records_;  // since the last barrier
+  std::string records_;  // encoded records that are not yet sent or in a checkpoint
   uint64_t count_ = 0;   // total number of records so far
   bool is_held_ = false;
   Transactions transactions_;
@@ -408,7 +411,7 @@ class AtLeastOnceSink final : public Sink {
 
   const kernel::Table table_;
   const kernel::Chain encode_;
-  rd_kafka_resp_err_t error_ = RD_KAFKA_RESP_ERR_NO_ERROR;  // the first one
+  rd_kafka_resp_err_t error_ = RD_KAFKA_RESP_ERR_NO_ERROR;  // the first delivery error
   Client producer_;                                         // null until the first row
   Topic topic_;
 };

@@ -147,7 +147,7 @@ class KafkaSource final : public Source {
       }
     }
     ask_about_silence();
-    // Only a bounded topic ends. Any other one may get more messages or partitions.
+    // The source ends only if it has stop offsets. Otherwise more messages or partitions may come.
     if (is_bounded_ && std::all_of(partitions_.begin(), partitions_.end(),
                                    [](const auto& one) { return one.second.is_over(); })) {
       return false;
@@ -241,8 +241,8 @@ class KafkaSource final : public Source {
     }
     Reader reader(position);
     const uint64_t skipped = reader.varint();
-    // Every reader thread is given all saved positions, so only the first adds up the skipped
-    // lines.
+    // All reader threads get all saved positions, so only thread 0 restores the count of skipped
+    // lines. Otherwise those lines would be counted several times.
     skipped_before_ += share_.index == 0 ? skipped : 0;
     for (size_t left = reader.count(25); left > 0; --left) {
       const auto id = static_cast<int32_t>(reader.varint());

@@ -112,8 +112,8 @@ struct Shape {
     kList,    // a LIST or ARRAY: parts[0] describes its elements
     kMap,     // a MAP: parts[0] describes its values; any key is allowed
   };
-  // The types to which a cast can change a value without an error. kNumber is an integer or a
-  // decimal.
+  // Exact classifies the types for which a cast can silently change a value, such as 1.6 to 2, so
+  // that the input needs an extra check. kNumber is an integer or a decimal.
   enum class Exact : uint8_t { kNone, kNumber, kFloating, kBoolean, kDate, kText };
   Kind kind = Kind::kValue;
   Exact exact = Exact::kNone;

@@ -69,7 +69,7 @@ void take_key(duckdb::CreateTableInfo& info, Table& table) {
     if (!table.key.empty() || constraint->type != duckdb::ConstraintType::UNIQUE ||
         !constraint->Cast<duckdb::UniqueConstraint>().IsPrimaryKey()) {
       throw duckdb::BinderException(
-          "table %s: a stream has no constraints, such as NOT NULL, other than one PRIMARY KEY",
+          "table %s: a stream supports one PRIMARY KEY, but no other constraints such as NOT NULL",
           table.name);
     }
     const auto& key = constraint->Cast<duckdb::UniqueConstraint>();
@@ -87,8 +87,8 @@ void take_key(duckdb::CreateTableInfo& info, Table& table) {
   }
   info.constraints.clear();
   if (table.is_changing && table.key.empty()) {
-    throw duckdb::BinderException("table %s changes its rows, so it needs a PRIMARY KEY",
-                                  table.name);
+    throw duckdb::BinderException(
+        "table %s receives updates and deletions, so it needs a PRIMARY KEY", table.name);
   }
   if (table.is_changing && info.columns.ColumnExists(duckdb::Identifier(kDeleted))) {
     throw duckdb::BinderException("table %s: the name %s is reserved for the deletion flag",
@@ -216,8 +216,8 @@ std::string event_time_of(duckdb::ClientContext& context, const Table& table) {
   }
   if (found->type != "TIMESTAMP") {
     throw duckdb::BinderException(
-        "the event time of table %s must be a TIMESTAMP, and %s is a %s. A TIMESTAMP has times "
-        "with a zone in UTC if the option timestamps is 'zoned'",
+        "the event time of table %s must be a TIMESTAMP, but %s is a %s. To read times with a time "
+        "zone into a TIMESTAMP as UTC, set timestamps = 'zoned'",
         table.name, found->name, found->type);
   }
   return found->name;
@@ -234,7 +234,7 @@ Time option_length(const Table& table, const std::string& option, bool is_event_
                                                    .GetValue<duckdb::interval_t>());
   if (time <= 0 || (is_event_time && table.event_time.empty())) {
     throw duckdb::BinderException(
-        "table %s: the option %s must be a length above zero, for example '1 hour'%s", table.name,
+        "table %s: the option %s must be a positive duration, for example '1 hour'%s", table.name,
         option, is_event_time ? ", and needs the option watermark" : "");
   }
   return time;
@@ -294,7 +294,8 @@ namespace {
 
 constexpr const char* kConnectorTable = "edge";
 
-// Each row fills the gap before itself with copies of its predecessor, so the result is final.
+// The SQL macro gap_fill(). When a row arrives, the time gap before it is filled with copies of the
+// previous row. No output depends on later input, so no row ever has to be retracted.
 constexpr const char* kGapFill = R"sql(
 CREATE MACRO gap_fill(source, event_time, step, key := 0) AS TABLE
 WITH stream_pairs AS (
@@ -374,7 +375,8 @@ bool stays_inside(const duckdb::SQLStatement& statement) {
   }
 }
 
-// An ASOF join searches by its only inequality. This turns the others into opaque conditions.
+// An ASOF join must have exactly one inequality, the time comparison. This function wraps every
+// other condition except equalities in coalesce(c, c), so that DuckDB does not see an inequality.
 void hide_inequalities(duckdb::unique_ptr<duckdb::ParsedExpression>& condition) {
   using enum duckdb::ExpressionType;
   const duckdb::ExpressionType type = condition->GetExpressionType();
@@ -414,11 +416,10 @@ duckdb::QueryNode* query_in(duckdb::SQLStatement& statement) {
 void check_target(const Table& target) {
   if (target.is_companion) {
     throw duckdb::BinderException(
-        "%s gets the late rows or skipped lines of another table: no query can write there",
-        target.name);
+        "%s gets the late rows or skipped lines of another table, so it is read-only", target.name);
   }
   if (target.is_view) {
-    throw duckdb::BinderException("%s is a materialized view: only its own query writes there",
+    throw duckdb::BinderException("%s is a materialized view: only its own query can write to it",
                                   target.name);
   }
   if (!target.computed.empty() || !target.arrival.empty()) {
@@ -516,7 +517,7 @@ struct Engine::Body {
   // stream.
   bool is_ordinary = false;
   std::function<bool(const Table&)> will_end = [](const Table&) { return false; };
-  Planner::Inherited inherited;      // by the result of the last query
+  Planner::Inherited inherited;      // what the last query's result inherits from its sources
   std::set<std::string> live_views;  // the materialized views over unbounded tables
   size_t macro_copies = 0;
   Outside* outside = nullptr;
@@ -623,7 +624,7 @@ void Engine::Body::add_companion(const std::string& name, const std::string& def
 void Engine::Body::read_query(duckdb::unique_ptr<duckdb::SQLStatement> parsed,
                               Statement& statement) {
   if (!parsed->named_param_map.empty()) {
-    throw duckdb::BinderException("a script has no parameters, such as ? and $1");
+    throw duckdb::BinderException("a script must not contain parameters such as ? and $1");
   }
   statement.kind = Statement::Kind::kQuery;
   std::set<std::string> live;
@@ -692,7 +693,7 @@ void Engine::Body::plan_query(duckdb::unique_ptr<duckdb::SQLStatement> parsed, S
   }
   keep_tables_of(*plan);
   if (!statement.plan.obstacle.empty() && reads_changing_table(*plan, tables)) {
-    throw duckdb::BinderException("this query cannot follow a changing table: " +
+    throw duckdb::BinderException("this query cannot process the updates of a changing table: " +
                                   statement.plan.obstacle);
   }
   Planner planner(
@@ -776,7 +777,7 @@ void Engine::Body::rewrite_temporal_joins(duckdb::QueryNode& query) {
       });
 }
 
-// Turns a join with a stream that mark_temporal_joins() has marked into an ASOF join.
+// Turns JOIN ... FOR SYSTEM_TIME AS OF (see mark_temporal_joins()) into DuckDB's ASOF join.
 void Engine::Body::rewrite_temporal_join(duckdb::JoinRef& join) {
   if (join.right->type != duckdb::TableReferenceType::BASE_TABLE) {
     return;
@@ -838,8 +839,8 @@ const Table* Engine::Body::stream_in(const duckdb::LogicalOperator& plan) const 
 void Engine::Body::check_ordinary(const duckdb::LogicalOperator& plan) const {
   if (const Table* const stream = is_ordinary ? stream_in(plan) : nullptr; stream != nullptr) {
     throw duckdb::BinderException(
-        "%s is a stream: only SELECT, CREATE VIEW, and INSERT INTO a table that WITH (...) "
-        "connects can use it",
+        "%s is a stream: it can only be used in SELECT, in CREATE VIEW, and in an INSERT INTO a "
+        "table that has a connector",
         stream->name);
   }
 }
@@ -878,8 +879,8 @@ void Engine::Body::check_kept() {
   });
 }
 
-// The options and computed columns of a stream are parsed when the job starts. A later setting
-// would therefore change their meaning.
+// Rejects a change of the SQL dialect after the first stream was declared. A stream's options and
+// computed columns are parsed only when the job starts, so the change would alter their meaning.
 void Engine::Body::check_new_dialect() const {
   if (!tables.empty()) {
     throw duckdb::BinderException(
@@ -939,7 +940,7 @@ void Engine::Body::create_stream(duckdb::unique_ptr<duckdb::SQLStatement> parsed
   execute(std::move(parsed));
   if (has_rows) {
     throw duckdb::BinderException(
-        "table %s: name its columns here, and write its rows by INSERT INTO, or write CREATE "
+        "table %s: declare its columns and fill it with INSERT INTO, or use CREATE "
         "MATERIALIZED VIEW",
         table.name);
   }
@@ -959,7 +960,8 @@ void Engine::Body::create_stream(duckdb::unique_ptr<duckdb::SQLStatement> parsed
   }
 }
 
-// A materialized view is a table with the columns of its query, and that query, which writes to it.
+// Expands CREATE MATERIALIZED VIEW into two statements: a table with the columns of the view's
+// query, and the query itself, which writes to that table.
 std::vector<Statement> Engine::Body::create_view(duckdb::unique_ptr<duckdb::SQLStatement> parsed) {
   auto& info = parsed->Cast<duckdb::CreateStatement>().info->Cast<duckdb::CreateTableInfo>();
   if (info.query == nullptr || !info.columns.empty() ||

@@ -42,14 +42,16 @@ struct Table {
   Time rotate = 0;            // option `rotate`: how long a sink writes to one file; 0: no rotation
   Time state_ttl = 0;         // option `state_ttl`: how long an idle key is retained; 0: forever
 
-  // How far the watermark is behind the event time, if that is constant. It is only set for Flink.
+  // How far the watermark lags behind the event time, if that lag is constant. Only set when the
+  // script is translated for Apache Flink.
   std::optional<Time> delay;
 
-  // A materialized view without options has no connector. It gets the rows of its query. If that
-  // query updates, is_changing is true, and a row with kDeleted retracts an equal row.
+  // True for a materialized view without options, which has no connector and gets its rows from its
+  // query. If that query can retract rows, is_changing is true too, and a row with the kDeleted
+  // flag retracts an earlier equal row.
   bool is_view = false;
 
-  // A row of a changing table replaces or deletes the row with the same key.
+  // True if the table is a changelog: each row replaces or deletes the row with the same key.
   bool is_changing = false;
   std::vector<std::string> key;  // the columns of the PRIMARY KEY
 
@@ -73,7 +75,8 @@ struct Table {
   return table + "_skipped";
 }
 
-// A query that joins the versions of a changing table T counts as a reader of this name.
+// Returns a pseudo table name that the planner marks as used if a temporal (ASOF) join reads
+// `table`. The decoder checks that mark to learn whether deletions need their own timestamps.
 [[nodiscard]] inline std::string versions_table(const std::string& table) {
   return table + " versions";
 }

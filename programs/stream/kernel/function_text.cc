@@ -11,7 +11,8 @@ namespace quorate::stream::kernel {
 namespace {
 
 constexpr std::string_view kPlaceholder = "CALL stream_function()";
-// It replaces the word MATERIALIZED, and has the same length.
+// This text replaces the word MATERIALIZED. It has the same length, so error positions stay
+// correct.
 constexpr std::string_view kViewMark = "TABLE/*mv*/ ";
 constexpr const char* kFunctionForm =
     "write CREATE FUNCTION name(a TYPE, ...) RETURNS TYPE LANGUAGE python AS $$ ... $$";

@@ -65,7 +65,7 @@ std::string describe_type(const duckdb::LogicalType& type) {
       BOOLEAN,  TINYINT, SMALLINT, INTEGER, BIGINT, HUGEINT, UTINYINT,  USMALLINT,
       UINTEGER, UBIGINT, FLOAT,    DOUBLE,  BLOB,   DATE,    TIMESTAMP, UUID};
   if (std::find(std::begin(kPlain), std::end(kPlain), type.id()) == std::end(kPlain)) {
-    throw duckdb::BinderException("Python cannot get or return the type %s. Use VARCHAR, and cast",
+    throw duckdb::BinderException("Python cannot receive or return the type %s. Cast it to VARCHAR",
                                   type.ToString());
   }
   return "[\"" + duckdb::LogicalType(type.id()).ToString() + "\"]";
@@ -269,7 +269,8 @@ void add_python(duckdb::Connection& connection, FunctionText& text, Outside& out
     if (duckdb::Catalog::GetEntry(
             context, {duckdb::CatalogType::SCALAR_FUNCTION_ENTRY, duckdb::QualifiedName(name)},
             duckdb::OnEntryNotFound::RETURN_NULL)) {
-      throw duckdb::BinderException("SQL has a function of this name already. Choose another one");
+      throw duckdb::BinderException(
+          "a SQL function with this name already exists. Choose another name");
     }
   });
   const duckdb::LogicalType result = type_named(context, text.result);

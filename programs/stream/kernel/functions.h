@@ -35,8 +35,8 @@ struct PythonFunction {
   size_t line = 0;     // line of the script on which `source` begins
 };
 
-// Outside: evaluates these functions for the engine. It is called on the thread that runs the
-// query, and an error fails that query.
+// Outside: evaluates Python functions and get_key() for the engine. It is called on the thread that
+// runs the query, and an error fails that query.
 class Outside {
  public:
   using Call = std::function<Result<std::string>(std::string_view arguments)>;

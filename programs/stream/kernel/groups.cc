@@ -251,7 +251,8 @@ void Groups::Saved::absorb(Tables& fresh) {
   }
 }
 
-// The fresh groups are merged last, because first() and list() depend on row order.
+// The newest groups (`fresh`) are merged last, because SQL's first() and list() depend on row
+// order.
 void Groups::Saved::gather(Tables& fresh) {
   merge_changes();
   tables.main->gather();

@@ -17,8 +17,8 @@ namespace quorate::stream::kernel {
 struct Column {
   std::string name;
   std::string type;
-  // True for the extra last column of an updating result. A row in which that column is true
-  // retracts an earlier row.
+  // True for the retraction flag, the extra last column of a query that can retract rows. A row in
+  // which that column is true cancels an earlier row.
   bool marks_deletion = false;
 };
 
@@ -53,11 +53,11 @@ struct Node {
     kSource,     // all columns of a table
     kMap,        // filter and projection
     kAggregate,  // aggregation by window; adds two columns, begin and end
-    kExpand,     // copies a row into each window that contains its pane
+    kExpand,     // copies a row into each sliding window that contains it
     kUnion,      // UNION ALL of the inputs
     kTimed,      // drops rows whose timestamp in column times[0] is NULL or infinite
     kUnique,     // passes rows on; fails if two rows of a window have the same sink key
-    kSession,    // the rows of ended sessions, with session start and end
+    kSession,    // emits the rows of ended sessions, with their start and end
     kJoin,       // runs `query` over new rows of one input and all rows of the other
     kLookup,     // joins rows with ordinary tables, which do not change
     kQuery,      // runs `query` per window; the windows of all inputs have the same size
@@ -67,8 +67,8 @@ struct Node {
     kTotals,        // aggregation without a window
     kPartitions,    // reruns `query` over all rows of each key that has changed
     kUpdatingJoin,  // reruns a join for each key that has changed
-    kUpsert,        // a changing table: each row replaces the one of its key
-    kChanges,       // the end of an updating query: emits the net changes
+    kUpsert,        // reads a changelog: a row replaces the previous row with its key
+    kChanges,       // last node of a query that retracts rows: emits the net changes
   };
   Kind kind = Kind::kSource;
   std::vector<size_t> inputs;  // indexes into Plan::nodes
@@ -102,8 +102,8 @@ struct Node {
   // which must be kept. Its input is the output of `map`, which appends the join keys to right
   // rows.
   std::shared_ptr<Query> newest;
-  // For an ASOF join with a changing table: a query that turns the stored changes into versions,
-  // at most one for each key and time. It expects the row number as an extra last column.
+  // For an ASOF join with a changelog table: a query that turns the stored changes into row
+  // versions, at most one for each key and time. It expects the row number as an extra last column.
   std::shared_ptr<Query> versions;
   std::vector<size_t> times;  // kExpand: the columns that identify the window
 
@@ -117,8 +117,8 @@ struct Node {
   RowFormat result;
   std::vector<Time> ttls;    // per input: idle time after which a key expires; 0: never
   std::vector<size_t> keys;  // kTotals, kUpsert: the columns that identify a row
-  // The node has no key, as in an aggregate without GROUP BY, and may have a row even without
-  // input.
+  // True if the node has no key, as in an aggregate without GROUP BY. It may then emit a row even
+  // without input.
   bool is_one_group = false;
   // kTotals: a new result replaces the old one by key, so the old one is not retracted.
   bool gives_upserts = false;
@@ -127,7 +127,8 @@ struct Node {
   // kPartitions: store only the result and not the input. That is enough if a row that has dropped
   // out of the result can never return, as in a top-n over append-only input.
   bool keeps_result_only = false;
-  // kPartitions: the result columns of the aggregates, if adjust_sums() can update all of them.
+  // kPartitions: the result columns of the aggregates, if all of them are counts or exact sums.
+  // These can be updated incrementally by adjust_sums(), without rereading the group.
   std::vector<size_t> sums;
   // kUpdatingJoin: for each side, whether its changed rows can be joined on their own, without the
   // other rows of their key (see Planner::is_linear()).
@@ -143,7 +144,7 @@ struct Plan {
   std::vector<std::string> unrepeatable;  // the non-deterministic expressions of the query
   std::vector<Node> nodes;                // in topological order; the last node produces the result
   std::vector<Column> columns;
-  bool is_view = false;  // it computes a materialized view, which other queries of the job read
+  bool is_view = false;  // true for the plan of a materialized view that other queries read
   std::string obstacle;  // why the query cannot run incrementally, and how to rewrite it
   FlinkQuery flink;      // only set after Engine::translate_for_flink()
 

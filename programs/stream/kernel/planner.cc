@@ -133,7 +133,7 @@ void Planner::plan_all(LogicalOperator& plan) {
     node.is_updating = true;
     return;
   }
-  for (size_t i = 0; i < flow.columns.size(); ++i) {  // the last such column wins
+  for (size_t i = 0; i < flow.columns.size(); ++i) {  // the last event time column is used
     if (const auto time = times_.of(flow.columns[i]);
         time && time->kind == TimeColumn::Kind::kEvent) {
       inherited_.event_time = i;
@@ -156,14 +156,14 @@ void Planner::check(const LogicalOperator& clause) const {
     case LogicalOperatorType::LOGICAL_DELETE:
     case LogicalOperatorType::LOGICAL_MERGE_INTO:
       throw duckdb::BinderException(
-          "a query cannot change tables: INSERT, UPDATE and DELETE are statements of their own, "
+          "a query cannot change tables: INSERT, UPDATE and DELETE must be separate statements, "
           "without RETURNING");
     case LogicalOperatorType::LOGICAL_GET: {
       try {
         (void)clause.Copy(context_);
       } catch (const duckdb::NotImplementedException&) {
         throw duckdb::BinderException(
-            "a query cannot read this file itself. Read it into a table before: "
+            "a query cannot read this file itself. Load it into a table first: "
             "CREATE TABLE name AS FROM 'file'");
       }
       break;
@@ -228,8 +228,8 @@ std::optional<Planner::Flow> Planner::choose(LogicalOperator& clause) {
   if (!needs_operator && apart(clause)) {
     return std::nullopt;
   }
-  // If the input is bounded, the clause may also join its inputs in one DuckDB query. An aggregate
-  // must do so, because a function such as list() depends on an ORDER BY below it.
+  // If the input is bounded, the clause may also share one DuckDB query with its inputs. An
+  // aggregate must do so, because a function such as list() depends on an ORDER BY below it.
   const bool is_aggregate = clause.type == LogicalOperatorType::LOGICAL_AGGREGATE_AND_GROUP_BY;
   if (!needs_operator && !is_live(clause) &&
       std::any_of(open.begin(), open.end(),
@@ -345,7 +345,7 @@ Planner::Flow Planner::source(duckdb::LogicalGet& scan, bool as_versions) {
     flow.node = map(source, {}, std::move(columns), "columns");
     return flow;
   }
-  if (table.is_view) {  // its rows are retractions already
+  if (table.is_view) {  // a view emits retractions itself, so it needs no upsert node
     columns.push_back(reference(duckdb::LogicalType::BOOLEAN, table.columns.size() - 1));
     flow = as_updating(flow);
     forget_times(flow);
@@ -712,7 +712,7 @@ std::optional<Planner::Flow> Planner::aggregate(duckdb::LogicalAggregate& clause
   const std::string signature =
       "aggregate " + std::to_string(source) + " " + node.text + signature_of(node.windows[0]);
   node.inputs = {source};
-  // Without a window, the groups of an unbounded input are never complete, so the result updates.
+  // Without a window, unbounded input never completes a group, so the node emits running totals.
   if (!node.windows[0].is_timed() && !node.windows[0].is_whole && is_live(clause)) {
     node.kind = Node::Kind::kTotals;
     node.windows.clear();
@@ -1135,7 +1135,7 @@ std::optional<Planner::Apart> Planner::apart_by(const TimeColumn& window,
                                                 duckdb::LogicalOperator& clause) {
   const std::vector<Flow*> inputs = flows_below(clause);
   if (window.names_session() && inputs.size() > 1) {
-    // Sessions of different inputs end at different times, so one run cannot see them together.
+    // Sessions of different inputs end at different times, so no per-window query can combine them.
     return std::nullopt;
   }
   Apart result{{}, times_};

@@ -3,13 +3,13 @@
 //
 // It works from the sources upwards. For each clause, it picks the first option that is correct:
 //
-//   1. an operator whose rows are final: a map, a lookup, an aggregate by window, a join
+//   1. an operator with append-only output: a map, a lookup, an aggregate by window, a join
 //   2. a part of a query that runs once per window, if windows do not affect each other
 //   3. an operator that waits for event time, or counts rows: OVER, ORDER BY, LIMIT
-//   4. if its input is unbounded: an operator whose rows update
+//   4. if its input is unbounded: an operator that retracts and replaces its earlier results
 //   5. otherwise a part of a query that runs once, when the input ends
 //
-// Each decision lists the cases that it accepts. An unknown clause is rejected.
+// Each of these options applies only to explicitly listed cases. An unknown clause is rejected.
 //
 // A "clause" is a node of DuckDB's plan. A table is "fixed" if it is not a stream, and a stream is
 // "live" if it is unbounded. A "pane" is a slice of a sliding window, as long as the slide.
@@ -71,13 +71,14 @@ void refuse_row_ids(const duckdb::LogicalOperator& clause,
   return {duckdb::TableIndex(4'000'000), duckdb::ProjectionIndex(number)};
 }
 
-// The last two columns of the changes of a table that is joined as of a time: when a change takes
-// effect, and whether it is a deletion.
+// A temporal join (FOR SYSTEM_TIME AS OF) appends these two columns to each change of its right
+// table: the time when the change takes effect, and whether it is a deletion.
 [[nodiscard]] inline duckdb::ColumnBinding version_time() { return own_column(1'000'000); }
 [[nodiscard]] inline duckdb::ColumnBinding version_deletes() { return own_column(1'000'001); }
-// In the periods of versions, the time of the next change replaces the second of these columns.
+// The time until which a row version is valid. periods() outputs it instead of version_deletes().
 [[nodiscard]] inline duckdb::ColumnBinding version_end() { return own_column(1'000'002); }
-// This alias of the right time marks an ASOF join that was written as FOR SYSTEM_TIME AS OF.
+// An ASOF join that was written as FOR SYSTEM_TIME AS OF is recognized by this alias on the time
+// column of its right table.
 inline constexpr const char* kSystemTime = "$system_time";
 
 // Obstacle: thrown if a query cannot emit rows before its input ends. The text says why, and how to
@@ -107,7 +108,8 @@ class Planner {
   // Throws an Obstacle or an exception of DuckDB. REQUIRES: the types of the plan are resolved.
   [[nodiscard]] std::vector<Node> run(duckdb::unique_ptr<duckdb::LogicalOperator> plan);
 
-  // The properties of its sources that a result still has, for the queries that read it.
+  // Inherited: the properties that a query's result takes over from its source tables. They apply
+  // to other queries that read the result as a materialized view.
   struct Inherited {
     std::optional<size_t> event_time;  // the index of the column
     Time keep = 0;
@@ -159,7 +161,8 @@ class Planner {
   std::optional<Flow> choose(duckdb::LogicalOperator& clause);
   std::optional<Flow> make(duckdb::LogicalOperator& clause);
   std::optional<Flow> make_waiting(duckdb::LogicalOperator& clause);
-  // With `as_versions`, a changing table yields its changes as they are, for join_versions().
+  // Plans the scan of a stream. With `as_versions`, a changelog table yields every change instead
+  // of only the newest row of each key, because a temporal join needs the history.
   Flow source(duckdb::LogicalGet& scan, bool as_versions = false);
   void add_version_columns(duckdb::LogicalGet& scan, Flow& flow, Expressions& columns);
   Flow filter(duckdb::LogicalFilter& clause, Flow& input);
@@ -172,9 +175,9 @@ class Planner {
   // exists once and its window columns identify only its pane (a slice as long as the slide). Does
   // nothing if the flow has no such columns.
   void expand(Flow& flow);
-  // Calls expand() on the input of a clause, unless that can be postponed. It can be if the clause
-  // passes on a column that identifies the pane and computes nothing from such a column. `computed`
-  // are the clause's expressions, and `handed_on` the columns that it outputs unchanged.
+  // Calls expand() on the input of a clause, unless copying rows into their sliding windows can be
+  // postponed. That is possible if the clause passes a window column on and computes nothing from
+  // it. `computed` are the clause's expressions; `handed_on` are the columns that it only copies.
   void expand_unless_named(const Expressions& computed,
                            const duckdb::vector<duckdb::ColumnBinding>& handed_on, Flow& input);
   // Marks the timestamps of the flow as no longer usable as event time, because its rows are
@@ -251,7 +254,7 @@ class Planner {
     Time lower = kBeginOfTime;
     Time upper = kEndOfTime;
   };
-  // Plans a join whose rows are final. Returns nullopt if the join would have to retract rows.
+  // Plans a join with append-only output. Returns nullopt if the join would have to retract rows.
   std::optional<Flow> join(duckdb::LogicalOperator& clause);
   // Plans a clause that has one stream as input and processes each of its rows independently, such
   // as UNNEST or a join with an ordinary table.
@@ -259,7 +262,8 @@ class Planner {
   std::shared_ptr<Query> lookup_in_order(duckdb::LogicalOperator& clause);
   Node join_node(Draft draft, Expressions columns, const std::string& text);
   std::optional<Flow> as_of_join(duckdb::LogicalComparisonJoin& join);
-  // Returns the right table of an ASOF join if it is a changing table with an event time, or null.
+  // Returns the right table of an ASOF join if that table is a changelog with an event time, or
+  // null.
   [[nodiscard]] const Table* versioned_table(const duckdb::LogicalOperator& join) const;
   void cut_versioned(duckdb::LogicalComparisonJoin& join);
   [[nodiscard]] Node join_versions(duckdb::LogicalComparisonJoin& join, const Table& table);

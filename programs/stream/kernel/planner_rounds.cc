@@ -17,7 +17,8 @@
 
 namespace quorate::stream::kernel {
 
-// Joins and sessions come first. Their operators run a DuckDB query repeatedly as rows arrive.
+// The first part of this file plans joins and session windows. Their operators run a DuckDB query
+// repeatedly as rows arrive.
 namespace {
 
 using duckdb::JoinType;
@@ -27,8 +28,8 @@ bool is_column(const duckdb::Expression& expression, const duckdb::ColumnBinding
          expression.Cast<duckdb::BoundColumnRefExpression>().Binding() == column;
 }
 
-// Returns the index of the scan's column if the condition equates a column of the table's PRIMARY
-// KEY. A cast between integers is allowed, because it keeps different keys apart.
+// If the condition is an equality on a PRIMARY KEY column, returns that column's index in the scan.
+// A cast between integer types is allowed, because different keys stay different under it.
 std::optional<size_t> key_column(const duckdb::JoinCondition& condition, duckdb::LogicalGet& scan,
                                  const Table& table) {
   if (!is_equality(condition)) {
@@ -77,10 +78,11 @@ std::string partition_of(const std::set<size_t>& keys) {
   return text;
 }
 
-// A change never takes effect before the previous change of its key, so the last version is always
-// the table's current row. A deletion that is read as a plain row often repeats the time of the row
-// that it deletes. That would erase the row from the past, so it is an error.
-// The rows of `from` have `count` columns and then their number. The result also has `more`.
+// Returns SQL that turns a table's changes into row versions, each with the time from which it is
+// valid. That time never decreases within a key, so the last version is always the current row. In
+// an upsert stream, a deletion often carries the timestamp of the row that it deletes. That would
+// erase the row retroactively, so the query fails. The rows of `from` have `count` columns followed
+// by a row number. `more` is appended to the SELECT list.
 std::string versions_sql(const Table& table, size_t count, const std::set<size_t>& keys,
                          const std::string& from = "(SELECT * FROM edge)",
                          const std::string& more = "") {
@@ -96,9 +98,9 @@ std::string versions_sql(const Table& table, size_t count, const std::set<size_t
                         std::ranges::count(table.computed, table.event_time, &Computed::name) == 0;
   const std::string error =
       duckdb::Value(
-          "a change of " + table.name + " has no time of its own in the column " +
+          "a change of " + table.name + " has no timestamp of its own in the column " +
           table.event_time +
-          ", which a join as of a time needs. For a topic, declare that column AS (_timestamp)")
+          ", which a temporal join needs. For a topic, declare that column AS (_timestamp)")
           .ToSQLString();
   return "SELECT " + columns + "since, " + deletes + more + " FROM (SELECT *, max(" + time +
          ") OVER w AS since, lag(" + time + ") OVER w AS earlier, " + deletes + " AND lag(" +
@@ -109,8 +111,8 @@ std::string versions_sql(const Table& table, size_t count, const std::set<size_t
          ", since ORDER BY " + name(count) + " DESC) = 1 ORDER BY " + name(count);
 }
 
-// The input has the changes of each key in their order, with the hash of the key as an extra
-// column.
+// Returns SQL that computes the start and end of each row version's validity period. Its input has
+// the changes of each key in arrival order, with the hash of the key as an extra column.
 std::string periods_sql(const Table& table, size_t count, const std::set<size_t>& keys) {
   const std::string deletes = "c" + std::to_string(count - 1);
   const std::string last = "c" + std::to_string(count);
@@ -167,8 +169,8 @@ std::optional<Planner::Flow> Planner::join(duckdb::LogicalOperator& clause) {
     }
   }
   if (type_of_join(clause) != JoinType::INNER) {
-    // An outer join emits unmatched rows and must retract them when a match arrives. The caller
-    // falls back to an updating join for that.
+    // An outer join emits unmatched rows and must retract them when a match arrives. This operator
+    // cannot retract rows, so the caller falls back to updating_join().
     return std::nullopt;
   }
   Node node = join_node(draft_of(clause), names_of(clause), text_of_join(clause));
@@ -260,8 +262,9 @@ const Table* Planner::versioned_table(const duckdb::LogicalOperator& join) const
                                                                                       : nullptr;
 }
 
-// DuckDB turns the parts of ON that only use the right table into a filter. They must not hide a
-// version, because the join would find an outdated one instead. So they go back into the join.
+// Plans the right side of a temporal join. DuckDB pushes ON conditions that use only the right
+// table down into a filter. If that filter dropped the current version of a row, the join would
+// match an outdated version instead. The conditions are therefore moved back into the join.
 void Planner::cut_versioned(duckdb::LogicalComparisonJoin& join) {
   auto& right = join.children[1];
   if (right->type == duckdb::LogicalOperatorType::LOGICAL_FILTER) {
@@ -301,7 +304,7 @@ Node Planner::join_versions(duckdb::LogicalComparisonJoin& join, const Table& ta
   }
   if (!is_usable || keys.size() < table.key.size()) {
     throw duckdb::BinderException(
-        "a join with %s as of a time must be an inner or left join whose condition is "
+        "a temporal join with %s must be an inner or left join whose condition is "
         "deterministic "
         "and has an equality for each column of the PRIMARY KEY",
         table.name);
@@ -328,9 +331,9 @@ Node Planner::join_versions(duckdb::LogicalComparisonJoin& join, const Table& ta
   return node;
 }
 
-// FOR SYSTEM_TIME AS OF cannot be an ASOF join if the left rows change, or if several keys can
-// match. It then becomes an ordinary, updating join with the periods in which each version is
-// valid.
+// FOR SYSTEM_TIME AS OF cannot run as an ASOF join if left rows can be retracted, or if several
+// keys can match. This function turns it into an ordinary join, which matches the time of each left
+// row against the validity periods of the right table's row versions.
 void Planner::join_periods(duckdb::LogicalComparisonJoin& join, const Table& table) {
   auto& scan = join.children[1]->Cast<duckdb::LogicalGet>();
   duckdb::JoinCondition* time = nullptr;
@@ -601,8 +604,8 @@ size_t Planner::add_session(const Session& session, Flow& input) {
   const auto time = times_.of(session.time);
   if (!time || time->kind != TimeColumn::Kind::kEvent) {
     throw duckdb::BinderException(
-        "a session goes by the event time of its source: the column that the option watermark of "
-        "its CREATE TABLE names");
+        "a session must use the event time of its source, which is the column named in the table's "
+        "option watermark");
   }
   expand(input);
   Expressions columns = columns_of(input);
@@ -686,8 +689,9 @@ ExpressionList common_groups(const duckdb::LogicalAggregate& clause) {
   return keys;
 }
 
-// Returns the columns of the aggregates if all of them are counts or exact sums. Keys must not have
-// equal values that look different, such as 0.0 and -0.0, because an adjusted group keeps its key.
+// Returns the result columns of the aggregates if all are counts or exact sums, which can be
+// updated incrementally. Such an update keeps the group's stored key, so key types in which equal
+// values can look different, such as 0.0 and -0.0, are excluded.
 std::vector<size_t> adjustable_sums(const duckdb::LogicalAggregate& clause) {
   const auto is_plain = [](const auto& key) {
     const duckdb::PhysicalType type = key->GetReturnType().InternalType();
@@ -972,9 +976,9 @@ Time Planner::ttl_of(size_t node) const {
 void Planner::never_expire(Node& node, bool grows) {
   if (grows && std::any_of(node.ttls.begin(), node.ttls.end(), [](Time ttl) { return ttl > 0; })) {
     throw duckdb::BinderException(
-        "state_ttl forgets idle keys, but the step '%s' has no key, so it would grow for ever. "
-        "Give it one (GROUP BY outside of ROLLUP, PARTITION BY, = in a join), use a window, or "
-        "leave the option out",
+        "state_ttl expires idle keys, but the step '%s' has no key, so its state would grow "
+        "forever. Add a key (GROUP BY outside of ROLLUP, PARTITION BY, = in a join), use a window, "
+        "or leave the option out",
         node.text.substr(0, node.text.find('\n')));
   }
   node.ttls.assign(node.ttls.size(), 0);
@@ -1160,7 +1164,7 @@ std::optional<Planner::Flow> Planner::over(duckdb::LogicalOperator& clause) {
 
   Draft draft = draft_of(clause);
   for (const auto& call : draft.plan->expressions) {
-    if (counts_rows(over_of(call))) {  // each run must see rows with equal times in one order
+    if (counts_rows(over_of(call))) {  // break ties the same way in every run
       call->Cast<duckdb::BoundWindowExpression>().OrderByMutable().emplace_back(
           duckdb::OrderType::ASCENDING, duckdb::OrderByNullType::NULLS_LAST,
           duckdb::make_uniq<duckdb::BoundColumnRefExpression>(input.types.back(), position));
@@ -1203,8 +1207,8 @@ Planner::Flow Planner::updating_join(duckdb::LogicalOperator& clause) {
   const bool is_as_of = clause.type == ClauseType::LOGICAL_ASOF_JOIN;
   if (is_volatile(clause)) {
     throw Obstacle{
-        "a join whose rows can change needs a deterministic condition. Compute "
-        "such values in a subquery"};
+        "a join that emits updates needs a deterministic condition. Compute non-deterministic "
+        "values in a subquery"};
   }
   if (is_as_of) {
     throw Obstacle{

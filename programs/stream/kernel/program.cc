@@ -149,10 +149,11 @@ void refuse_unsupported_call(const duckdb::Expression& expression) {
     if (function.GetName() == "nextval" || function.GetName() == "currval") {
       throw duckdb::BinderException(
           expression,
-          "a query cannot use a sequence, because its rows would get other numbers after a "
+          "a query cannot use a sequence, because its rows would get different numbers after a "
           "restart");
     }
-    if (function.GetName() == "current_query") {  // DuckDB runs no statement while a job does
+    // A job executes plans directly, so DuckDB has no current statement that it could return.
+    if (function.GetName() == "current_query") {
       throw duckdb::BinderException(expression, "a query of a job cannot call current_query()");
     }
   }

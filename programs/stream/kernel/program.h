@@ -32,7 +32,7 @@ class Map {
   const std::unique_ptr<Body> body_;
 };
 
-// A pipeline of maps.
+// Chain: a sequence of Maps, each of which feeds the next.
 class Chain {
  public:
   Chain() = default;
@@ -74,7 +74,7 @@ class Query {
 // below `greatest`. Updates `greatest` to the maximum so far.
 [[nodiscard]] Status greatest_rows(Batch& batch, size_t column, int64_t& greatest,
                                    const Visit& visit);
-// Calls `visit` with the batch without its last two columns, the window.
+// Calls `visit` with the batch minus its last two columns, which are the window's start and end.
 [[nodiscard]] Status without_window(Batch& batch, const Visit& visit);
 // Calls `visit` with the batch, with the times after `limit` in this column replaced by NULL.
 [[nodiscard]] Status without_times_after(Time limit, Batch& batch, size_t column,

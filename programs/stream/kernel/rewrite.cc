@@ -151,7 +151,8 @@ bool is_inner_join(duckdb::LogicalOperator& clause) {
          join_of_type(clause, duckdb::JoinType::INNER) != nullptr;
 }
 
-// Rates a condition of a join. Without an equality, a join still compares all pairs of rows.
+// Scores a join condition for choosing the join order. An equality scores higher, because with any
+// other condition the join still compares all pairs of rows.
 int rating_of(const duckdb::Expression& condition) {
   const auto type = condition.GetExpressionType();
   const bool is_equality = type == duckdb::ExpressionType::COMPARE_EQUAL ||
@@ -163,7 +164,9 @@ int rating_of(const duckdb::Expression& condition) {
 struct JoinTree {
   std::vector<Clause*> inputs;
   std::vector<Condition> conditions;
-  int rating = 0;  // the sum over all joins of their best condition; 0 for a cross product
+  // The score of the current join order: the sum of each join's best rating_of(). A cross product
+  // adds 0.
+  int rating = 0;
 
   void add(Clause& clause) {
     if (!is_inner_join(*clause)) {
@@ -181,7 +184,8 @@ struct JoinTree {
     rating += best;
   }
 
-  // Rates the join of `next` with the inputs `joined` by its best condition.
+  // Returns the best rating_of() among the conditions that connect `next` to the inputs in
+  // `joined`.
   [[nodiscard]] int rate(const std::vector<Clause*>& joined, Clause* next) const {
     int best = 0;
     for (const Condition& condition : conditions) {
@@ -194,7 +198,8 @@ struct JoinTree {
     return best;
   }
 
-  // Returns an order with a better rating, or nothing.
+  // Chooses a join order greedily. Returns an empty list unless it scores higher than the current
+  // one.
   [[nodiscard]] std::vector<Clause*> better_order() const {
     std::vector<Clause*> order = {inputs.front()};
     int sum = 0;
@@ -209,8 +214,8 @@ struct JoinTree {
   }
 };
 
-// Reorders inner joins to avoid cross products. That changes the order of their columns, which
-// `is_positional` forbids: a clause above then selects columns by their position.
+// Reorders inner joins to avoid cross products. That also reorders their columns, so it is skipped
+// if `is_positional` says that a parent clause selects columns by position.
 void order_joins(Clause& clause, bool is_positional) {
   JoinTree tree;
   tree.add(clause);

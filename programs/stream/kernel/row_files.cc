@@ -35,7 +35,7 @@ Status each_batch(std::string_view bytes, const Visit& visit) {
   for (Reader reader(bytes); reader.left() > 0;) {
     std::string one(reader.bytes());
     if (!reader.ok()) {
-      return Status(Code::kCorrupted, "the rows are damaged");
+      return Status(Code::kCorrupted, "the buffered rows are damaged");
     }
     duckdb::DataChunk chunk;
     RETURN_IF_ERROR(guarded([&] {

@@ -197,7 +197,8 @@ Status RowFormat::decode(const std::vector<std::string_view>& rows, const Visit&
 
 namespace {
 
-// A NULL argument is a sum over no values.
+// Returns before + added - removed, where NULL stands for a sum over no values. Returns nullopt if
+// the sum overflows, or if no value may be left, so that the correct result could be NULL.
 std::optional<duckdb::Value> adjusted_sum(const duckdb::Value& before, const duckdb::Value& added,
                                           const duckdb::Value& removed) {
   using duckdb::Hugeint;
@@ -235,7 +236,7 @@ Result<std::string> adjust_sums(const RowFormat& format, const std::vector<size_
   if (change.before.size() != 1 || change.added.size() > 1 || change.removed.size() > 1) {
     return result;
   }
-  // The previous result stands in for a missing row, whose sums are not read.
+  // If no rows were added or none removed, decode `before` as a placeholder. Its sums are ignored.
   const auto row_of = [&](const auto& rows) { return rows.empty() ? change.before[0] : rows[0]; };
   const auto adjust = [&](Batch& batch) {
     duckdb::DataChunk row;

@@ -32,14 +32,16 @@ class RowFormat {
   std::shared_ptr<const Body> body_;
 };
 
-// The results of an aggregate for one group: over its previous, its added and its removed rows.
+// SumChange: the encoded aggregate results of one group, computed separately over its previous
+// rows, the added rows and the removed rows.
 struct SumChange {
   std::vector<std::string_view> before;
   std::vector<std::string_view> added;
   std::vector<std::string_view> removed;
 };
-// Returns the group's new result. The columns `sums` are counts or exact sums, and all others are
-// keys. Returns "" if the keys differ, or if a sum overflows or may have become NULL.
+// Returns the group's new result row: before + added - removed. `sums` lists the columns with
+// counts or exact sums; all others are keys. Returns "" if the keys differ, or if a sum overflows
+// or may have become NULL. The caller must then recompute the group from its rows.
 [[nodiscard]] Result<std::string> adjust_sums(const RowFormat& format,
                                               const std::vector<size_t>& sums,
                                               const SumChange& change);

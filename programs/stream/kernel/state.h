@@ -7,10 +7,10 @@
 // them: two exports of the same key become one group. Checkpoints, sliding windows and parallel
 // readers all rely on this.
 //
-// Snapshots are incremental. The first piece is complete, and each later one holds the changes
-// since:
+// Snapshots are incremental. The first snapshot (or "piece") has the full state, and each later one
+// has the changes since the previous snapshot. The format of a piece is:
 //
-//   whole u8 (1: earlier pieces are void), then what Rows or Groups write
+//   is_whole u8 (1: a full snapshot, which supersedes earlier pieces), then the rows or groups
 #pragma once
 
 #include <cstdint>
@@ -85,7 +85,7 @@ class Rows {
   std::vector<std::vector<uint64_t>> removals_;
 };
 
-struct Aggregation;  // which keys and which functions; made by the planner
+struct Aggregation;  // the keys and functions of a GROUP BY; see program_body.h
 class StateTable;
 
 // Formats the keys of a row for display. Returns "" if there is no GROUP BY.
@@ -107,8 +107,9 @@ class Groups {
   static constexpr size_t kParts = 64;
   // Merging this many rows takes about two milliseconds.
   static constexpr size_t kRowsPerStep = 65'536;
-  // Panes are merged part by part only if they average at least this many rows. Each part has a
-  // fixed cost, so for smaller panes that would take at least twice as long as a single merge.
+  // The panes of a sliding window are merged one hash partition at a time only if they average at
+  // least this many rows. Each partition has a fixed cost, so for smaller panes that would take at
+  // least twice as long as a single merge.
   static constexpr size_t kRowsToDivide = 16'384;
 
   // `expected` estimates the number of groups. `is_shared` means that the groups will be merged

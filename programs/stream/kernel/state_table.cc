@@ -264,7 +264,7 @@ void StateTable::merge_exported() {
   merged_rows_ = exported_rows();
 }
 
-// Adds the states of these rows to those of the table.
+// Merges the exported aggregate states in `rows` into the hash table.
 void StateTable::combine(const ColumnDataCollection& rows) {
   open(std::max<size_t>(rows.Count(), expected_));
   for (DataChunk& chunk : rows.Chunks()) {

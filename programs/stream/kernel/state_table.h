@@ -49,7 +49,7 @@ class StateTable {
   void import(const duckdb::ColumnDataCollection& rows);
   // Merges exported rows directly into the hash table.
   void combine(duckdb::DataChunk& rows);
-  // Merges a copy of the parts [first, end) of `other`.
+  // Merges a copy of the hash partitions [first, end) of `other` into this table.
   void merge(StateTable& other, size_t first, size_t end);
   // Moves all groups of `other` into this table.
   void absorb(StateTable& other);

@@ -17,8 +17,8 @@ constexpr const char* kSessionBegin = "stream_session_begin";  // takes (time, g
 constexpr const char* kSessionEnd = "stream_session_end";      // takes (time, gap, key)
 
 constexpr const char* kNeedsStream =
-    "this window needs a stream with an event time of type TIMESTAMP, before any join: a table "
-    "that WITH (...) connects";
+    "this window needs a stream with an event time of type TIMESTAMP. Apply it before any join, to "
+    "a table that has a connector";
 
 struct WindowMacro {
   const char* name;
@@ -237,8 +237,8 @@ std::optional<TimeColumn> WindowColumns::of(const duckdb::Expression& expression
     const auto time = of_column(*call->GetChildren()[0]);
     if (!time || time->kind == TimeColumn::Kind::kKey) {
       throw duckdb::BinderException(
-          "a window goes by the event time of its source: the column that the option watermark of "
-          "its CREATE TABLE names");
+          "a window must use the event time of its source, which is the column named in the "
+          "table's option watermark");
     }
     const Time slide = constant_length(*call->GetChildren()[1]);
     // The new window may be based on a bound of an earlier window. That window emits its rows just

@@ -40,7 +40,7 @@ struct TimeColumn {
 class WindowColumns {
  public:
   void set(const duckdb::ColumnBinding& column, const TimeColumn& time) { times_[column] = time; }
-  // Turns those of `columns` that belong to any other window into ordinary columns.
+  // Stops treating those `columns` as window bounds that belong to a window other than `window`.
   void keep_only(const std::string& window, const duckdb::vector<duckdb::ColumnBinding>& columns);
   [[nodiscard]] std::optional<TimeColumn> of(const duckdb::ColumnBinding& column) const;
   // Classifies a column reference or a call of a window function. Throws if the window is not based
@@ -49,8 +49,8 @@ class WindowColumns {
   // Like of(), but returns nullopt unless the expression is a plain column reference.
   [[nodiscard]] std::optional<TimeColumn> of_column(const duckdb::Expression& expression) const;
   [[nodiscard]] bool is_event_time(const duckdb::ColumnBinding& column) const;
-  // Returns true if the expression computes a value from a pane column, instead of just passing it
-  // on.
+  // Returns true if the expression computes a value from a column that still identifies a pane (see
+  // TimeColumn::slide), instead of just copying that column.
   [[nodiscard]] bool computes_with_pane(const duckdb::Expression& expression) const;
 
   // Returns true if `keys` include a window bound, so that all rows with equal keys belong to one
@@ -98,7 +98,7 @@ struct Session {
   const duckdb::Expression& time;
   Time gap;
   const duckdb::Expression& key;
-  TimeColumn::Kind kind;  // which end of the session it gives
+  TimeColumn::Kind kind;  // whether the call returns the session's start or its end
 };
 [[nodiscard]] std::optional<Session> session_of(const duckdb::Expression& expression);
 

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-// AggregateOperator: GROUP BY, in panes of event time.
+// AggregateOperator: GROUP BY over event time windows. Rows are aggregated in time slices
+// ("panes").
 //
 //   rows ->  |pane|pane|pane|pane|      a pane is as long as the slide
-//            [   window     ]           a window merges copies of its panes when time passes its
-//            end
+//            [   window     ]           a window merges copies of its panes when it closes
 //                 [   window     ]
 //
 // A tumbling window is one pane, which is finalized without a copy. If checkpoints have moved many
@@ -29,7 +29,8 @@ namespace quorate::stream {
 
 class AggregateOperator final : public Operator {
  public:
-  // If `greatest` is set, only the rows with the maximum of that column in each window are needed.
+  // `greatest` optionally names a result column. The operator may then drop all result rows except
+  // those in which that column has its maximum within the window.
   AggregateOperator(std::shared_ptr<const kernel::Aggregation> aggregation, kernel::Window window,
                     std::optional<size_t> greatest)
       : Operator(1), aggregation_(std::move(aggregation)), window_(window), greatest_(greatest) {}

@@ -72,7 +72,7 @@ class TimedOperator final : public Operator {
   const kernel::Node& node_;
 };
 
-// Emits a row once for each sliding window that contains its pane.
+// Emits a row once for each sliding window that contains it.
 class ExpandOperator final : public Operator {
  public:
   ExpandOperator(kernel::Window window, std::vector<size_t> times)
@@ -140,7 +140,8 @@ Result<std::string> to_bytes(const std::vector<SavedOperator>& operators) {
       const auto piece = snapshot();
       RETURN_IF_ERROR(piece);
       if (piece->size() > bytes.capacity()) {
-        // Leave room for the small sections that follow, so that they do not copy a large one.
+        // Reserve extra space, so that appending the small sections that follow does not reallocate
+        // the buffer and copy this large section.
         bytes.reserve(bytes.size() + piece->size() + piece->size() / 8);
       }
       writer.u64(static_cast<uint64_t>(key.first));
@@ -153,12 +154,13 @@ Result<std::string> to_bytes(const std::vector<SavedOperator>& operators) {
 
 // The state of one operator, collected from a sequence of incremental states.
 struct FoundOperator {
-  std::string_view time;  // from the last state
+  std::string_view time;  // the serialized watermarks from the newest state
   FoundState state;
 };
 
-// The watermarks and values of the last state replace earlier ones. The pieces of a section
-// accumulate. A section that is missing from a later state has been dropped.
+// Combines a full state and the incremental states after it. For each operator, the newest
+// watermarks and scalar values win, and the snapshots of each section (see SavedState) are
+// collected in order. A section that is missing from a later state has been deleted.
 Result<std::vector<FoundOperator>> read_states(const std::vector<std::string_view>& states,
                                                size_t operators) {
   std::vector<FoundOperator> found(operators);
@@ -177,7 +179,7 @@ Result<std::vector<FoundOperator>> read_states(const std::vector<std::string_vie
       }
     }
     if (!reader.done()) {
-      return Status(Code::kCorrupted, "the state is damaged");
+      return Status(Code::kCorrupted, "the operator state is damaged");
     }
   }
   return found;

@@ -14,11 +14,12 @@ namespace quorate::stream {
 
 class Graph {
  public:
-  // The result goes to `sink`. The plan and the sink must outlive the graph.
-  // The windows of other graphs that read this one end at multiples of `grain`.
+  // The result goes to `sink`. The plan and the sink must outlive the graph. If other queries read
+  // the result as a materialized view, all their windows must end at multiples of `grain`.
   Graph(const kernel::Plan& plan, Operator& sink, Time grain = 0);
 
-  // Sends the result to `source` of another graph too, which must outlive the use of this one.
+  // Also sends the result to `source`, an input operator of another graph. `source` must stay alive
+  // while this graph runs.
   void share_with(Operator& source) const { operators_.back()->connect(source, 0); }
 
   // Returns the operator that receives the rows of a table, or null if the plan does not read it.
@@ -26,7 +27,7 @@ class Graph {
   [[nodiscard]] bool has_source() const { return !sources_.empty(); }
   [[nodiscard]] uint64_t late_rows() const;
   [[nodiscard]] uint64_t timeless_rows() const;
-  // The work of each operator since the last call, by node.
+  // Returns the rows and the time of each operator since the last call, indexed by plan node.
   [[nodiscard]] std::vector<Work> take_work() const;
   // The next six functions apply the function of Operator with the same name to all operators.
   [[nodiscard]] bool is_behind() const;
@@ -38,7 +39,7 @@ class Graph {
   // Returns true if the query has emitted all its rows. With a LIMIT, that can happen before its
   // sources end.
   [[nodiscard]] bool is_done() const { return operators_[last_]->is_done(); }
-  // The memory of each operator, by node.
+  // Returns the memory usage of each operator, indexed by plan node.
   [[nodiscard]] std::vector<size_t> bytes() const;
   // Runs the queries that read only ordinary tables, and so emit all their rows at the start. After
   // a restore, those that have already run do nothing.

@@ -9,8 +9,8 @@
 namespace quorate::stream {
 namespace {
 
-// After joining its buffered rows, the operator only buffers for this many times the duration of
-// that run. Joining thus takes about a quarter of the time.
+// After a run of the join, the next run waits for this many times the duration of that run, while
+// new rows are buffered. Joining thus takes about a quarter of the time.
 constexpr int kRestPerJoin = 3;
 // The join runs early once this many rows are buffered, or as many as it has stored if that is
 // more. Without this limit, each run during a backlog would take longer and so buffer more rows.
@@ -147,7 +147,8 @@ Status JoinOperator::forget() {
     std::vector<kernel::Rows> old = query_->make_inputs();
     forgotten_to_[side] = now() - keep;
     if (side == 1 && node_.versions) {
-      // The changes of a key must stay in order, so the newest old version is stored first.
+      // The versions of a key must stay in time order. So the newest expired version, which is
+      // still needed, is stored before the unexpired versions.
       auto recent = versions();
       RETURN_IF_ERROR(recent);
       RETURN_IF_ERROR(take_before(forgotten_to_[side], side, *recent, old[side]));

@@ -32,7 +32,7 @@ class JoinOperator final : public Operator {
   [[nodiscard]] Status push(size_t input, Batch& batch) override;
   [[nodiscard]] Status flush_deferred() override;
   // Buffered rows are normally joined when the watermark advances. If the inputs have no watermark,
-  // this periodic call does it, or they would wait for as long as the source keeps delivering rows.
+  // this periodic call joins the rows, which would otherwise wait until the source becomes idle.
   [[nodiscard]] Status update() override {
     return now() == kernel::kBeginOfTime ? flush_deferred() : Status::success();
   }
@@ -69,7 +69,7 @@ class JoinOperator final : public Operator {
   // Moves the rows of this side that are older than `time` from `rows` to `before`.
   [[nodiscard]] Status take_before(Time time, size_t side, kernel::Rows& rows,
                                    kernel::Rows& before) const;
-  // Returns the versions that the stored changes of a changing table make.
+  // For a temporal join: converts the stored changes of the right table into row versions.
   [[nodiscard]] Result<kernel::Rows> versions() const;
   [[nodiscard]] Status forget();
   // Stores the newest row of each key among these expired right rows again (for ASOF joins).
@@ -86,9 +86,9 @@ class JoinOperator final : public Operator {
   size_t arrived_ = 0;  // rows since the last run
 };
 
-// LookupOperator runs a clause that processes each row independently: a join with fixed tables, or
-// UNNEST. Each run reads these tables again, so it buffers rows between runs like JoinOperator. It
-// flushes the buffer at a barrier, and therefore has no state.
+// LookupOperator runs a clause that processes each row independently: a join with ordinary tables,
+// or UNNEST. Each run reads these tables again, so rows are buffered between runs, as in
+// JoinOperator. The buffer is flushed before a checkpoint, so there is no state to save.
 class LookupOperator final : public Operator {
  public:
   // All windows of the query end at multiples of `grain`. The buffer is flushed before the

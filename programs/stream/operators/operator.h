@@ -22,8 +22,8 @@
 
 namespace quorate::stream {
 
-// Keys: counts keys in a sample of rows, to report hot keys. A job in which most rows have the same
-// key is slow however many threads it has.
+// Keys: counts the keys in a sample of rows, to report hot keys. If most rows have the same key,
+// more threads do not make the job faster.
 class Keys {
  public:
   struct Hot {
@@ -36,7 +36,7 @@ class Keys {
   [[nodiscard]] Hot hottest() const;
 
  private:
-  // Only this many distinct keys are counted. A frequent key is almost certainly among the first.
+  // Only this many distinct keys are counted. A hot key almost certainly appears before the limit.
   static constexpr size_t kKeysMax = 1'000;
   static constexpr uint64_t kRowsLeast = 50;
   std::map<std::string, uint64_t> rows_;
@@ -46,8 +46,8 @@ class Keys {
 // Truncates a long text at a UTF-8 character boundary.
 [[nodiscard]] std::string shortened(std::string text);
 
-// Samples one row in 256 on average. The distances are random, because keys may repeat
-// periodically.
+// Samples one row in 256 on average. The gaps between samples are random, because a fixed gap would
+// be biased if keys repeat periodically.
 class Sample {
  public:
   template <class Visit>
@@ -151,7 +151,7 @@ class Operator {
   // state has sections need to override it.
   [[nodiscard]] virtual Result<std::string> join_pieces(const SavedState::Key&,
                                                         const kernel::Pieces&) const {
-    return Status(Code::kCorrupted, "this operator keeps nothing");
+    return Status(Code::kCorrupted, "the checkpoint has state for a stateless operator");
   }
   // Visits the state of an input as readable rows, for export. Groups have their current aggregate
   // values.

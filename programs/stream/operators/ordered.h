@@ -19,10 +19,9 @@ class OverOperator final : public RoundOperator {
 
  private:
   [[nodiscard]] Status round() override;
-  // Returns the records that the watermark has passed, sorted by time, and buffers the others
-  // again.
+  // Returns the records that the watermark has passed, sorted by time. The rest stay buffered.
   [[nodiscard]] std::string take_ready(uint64_t hash, std::string_view records);
-  // Returns those of the records that future rows still need.
+  // Returns the records that window functions still need as context for future rows.
   [[nodiscard]] std::string needed(std::string_view records) const;
 };
 

@@ -22,8 +22,8 @@
 namespace quorate::stream {
 
 // HashIndex: maps a hash to a position in a list, by open addressing. A lookup is one memory
-// access, which can be prefetched. A node-based map takes three, which would dominate the cost of a
-// running total.
+// access, which can be prefetched. A node-based map needs three accesses, which would dominate the
+// cost of updating a running total.
 class HashIndex {
  public:
   static constexpr size_t kNone = SIZE_MAX;
@@ -114,8 +114,8 @@ class Partitions {
   void replace(uint64_t hash, std::string_view records, kernel::Time time);
   // Removes the first equal record for each of `records`. Returns false if any is missing.
   [[nodiscard]] bool remove(uint64_t hash, std::string_view records, kernel::Time time);
-  // Like remove(), but it does not scan the partition each time. Snapshots omit the records at
-  // once, but find() and all() still have them until the next remove() for this hash.
+  // Like remove(), but defers the scan of the partition. Snapshots omit the removed records at
+  // once, but find() and all() still return them until the next remove() for this hash.
   [[nodiscard]] bool remove_lazily(uint64_t hash, std::string_view records, kernel::Time time);
   // Removes and returns all partitions.
   [[nodiscard]] List drain();
@@ -143,7 +143,7 @@ class Partitions {
   // The state of remove_lazily() for one partition.
   struct Garbage {
     std::string records;
-    HashIndex counts;          // by the hash of a record, how many copies of it are not removed
+    HashIndex counts;          // maps a record's hash to the number of its remaining copies
     size_t counted_bytes = 0;  // the records after this offset are not yet in `counts`
   };
 

@@ -18,7 +18,7 @@ constexpr Time kSweepsPerTtl = 4;
 }  // namespace
 
 void Difference::add(std::string_view row, int64_t count) {
-  // If another row has the same hash, the next number is tried.
+  // On a hash collision with a different row, probe hash + 1, hash + 2 and so on.
   for (uint64_t hash = std::hash<std::string_view>()(row);; ++hash) {
     const size_t position = index_.insert(hash, entries_.size());
     if (position == entries_.size()) {
@@ -72,9 +72,10 @@ Status RoundOperator::apply(const Changes& changes, uint64_t hash, Partitions& k
                                : kept.remove(hash, changes.removed, now());
   return has_all
              ? Status::success()
-             : Status(Code::kInvalidArgument,
-                      "cannot find the row to update: a function or a fixed table of this query "
-                      "has returned different results for the same input");
+             : Status(
+                   Code::kInvalidArgument,
+                   "cannot find the row to update: a function or an ordinary table of this query "
+                   "has returned different results for the same input");
 }
 
 std::vector<uint64_t> RoundOperator::expired(size_t kept, Time ttl) {

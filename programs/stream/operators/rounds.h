@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
 // RoundOperator: buffers rows, and processes them together in a round (a micro-batch).
 //
-// An updating result is a stream of insertions and retractions. The operators of a graph run their
-// rounds in topological order. After that, the result reflects exactly the input so far. The order
-// of rows within a round has no meaning.
+// A query that can revise its earlier output emits a stream of insertions and retractions. The
+// operators of a graph run their rounds in topological order. After that, the result reflects
+// exactly the input so far. The order of rows within a round has no meaning.
 //
-// An operator with final output also runs a round on its own when the watermark advances. It holds
-// the watermark back while it has buffered rows.
+// An operator with append-only output also starts a round itself when the watermark advances. It
+// does not pass the watermark downstream while it has buffered rows.
 //
 // In a reader thread (parts.h), rows are only buffered. They are passed to the main job as part of
 // the saved state, and the main job processes them.
@@ -99,7 +99,7 @@ class RoundOperator : public Operator {
   std::vector<Partitions> waiting_;  // for each input, the rows buffered for the next round
   std::vector<Partitions> kept_;
   size_t arrived_ = 0;  // rows since the last round
-  // stored and new rows that the last round passed to the query
+  // The number of rows, stored and new, that the last round passed to the query.
   size_t reread_ = 0;
   bool is_first_ = true;                 // no round has run in this process yet
   Time done_to_ = kernel::kBeginOfTime;  // watermark at the last round
@@ -112,7 +112,7 @@ class RoundOperator : public Operator {
   [[nodiscard]] Status run_round();
 
   Clock::time_point next_;
-  // when expired() last scanned each element of kept_
+  // For each element of kept_, the event time at which expired() last scanned it.
   std::unordered_map<size_t, Time> last_sweep_;
   std::string record_;
 };

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 // UniqueOperator: checks that keys are unique before rows are upserted into a table.
 //
-// The rows of windows that end together have no order, so two of them with the same key are an
-// error. A window emits all its rows between two barriers, so the seen keys need no checkpoint.
+// The rows of windows that end together have no order, so two such rows with the same key are an
+// error. No checkpoint is taken while a window emits its rows, so the seen keys need not be saved.
 // However, the inputs of a union close their windows at different points. In that case, rows are
 // buffered here until the watermark reaches their window end.
 #pragma once

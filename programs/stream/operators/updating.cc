@@ -24,7 +24,8 @@ constexpr SavedState::Key kFreshGroups = {2, 0};
 // A round is forced once this many groups have new rows, so that their hash table does not grow
 // much larger than the CPU caches.
 constexpr size_t kFreshGroupsMax = 262'144;
-// A smaller group is recomputed, which is faster than the two queries that adjust its sums.
+// The sums of a group are updated incrementally only if its stored rows have at least this size.
+// That takes two queries, so recomputing a smaller group is faster.
 constexpr size_t kAdjustedBytesMin = 65'536;
 
 void add_marked(char mark, std::string_view bytes, std::string& records) {
@@ -326,8 +327,9 @@ Status PartitionsOperator::each_result(const std::vector<Rows>& inputs, const Ea
   });
 }
 
-// A group is recomputed once a third of its stored rows are garbage. That frees them, and it means
-// that an adjusted group is never empty. The first round may recompute a group in any case.
+// Returns true if the group's sums should be updated incrementally instead of recomputed. A group
+// is recomputed once a third of its stored rows are removed but not yet freed. That frees them, and
+// ensures that an incremental update never empties a group. The first round always recomputes.
 bool PartitionsOperator::should_adjust(uint64_t hash, const Changes& changes) const {
   if (node_.sums.empty() || is_first_) {
     return false;
@@ -500,9 +502,8 @@ Status ChangesOperator::round() {
   }
   const Rows gone = difference.rows(true);
   const Rows added = difference.rows(false);
-  // Retracted keys are collected first. A new row with such a key is an update, and the keys that
-  // remain are deletions.
-  // For each retracted key, its hash and the index of its row in `gone`.
+  // `freed` maps each retracted key to its hash and to the index of its row in `gone`. A new row
+  // with such a key is an update. The keys that remain afterwards are deletions.
   std::unordered_map<std::string, std::pair<uint64_t, size_t>> freed;
   RETURN_IF_ERROR(each_key(gone, [&](size_t row, uint64_t hash, const std::string& key) {
     freed[key] = {hash, row};

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// The operators with updating output. When a key expires, they retract its rows. So downstream
-// operators need no TTL of their own, and the result is always consistent with some input.
+// The operators that can retract or replace rows which they emitted earlier. When a key expires,
+// they retract its rows. So downstream operators need no TTL of their own, and the result is the
+// same as if the expired input rows had been deleted.
 #pragma once
 
 #include <map>
@@ -92,8 +93,8 @@ class UpdatingJoinOperator final : public RoundOperator {
   [[nodiscard]] Status add_join(const Keys& keys, bool is_after, Difference& difference);
 };
 
-// UpsertOperator stores the newest row of each key of a changing table, and retracts the row that
-// it replaces.
+// UpsertOperator reads a changelog table. It stores the newest row of each key, and retracts that
+// row when a newer one replaces it.
 class UpsertOperator final : public RoundOperator {
  public:
   explicit UpsertOperator(const kernel::Node& node) : RoundOperator(node, 1) {}
@@ -104,8 +105,9 @@ class UpsertOperator final : public RoundOperator {
   [[nodiscard]] Status round() override;
 };
 
-// ChangesOperator is the last operator of an updating query. If the sink has a key, it emits a
-// retraction only if no new row replaces the old one, and fails if two rows have the same key.
+// ChangesOperator is the last operator of a query that can retract rows. If the sink has a key, the
+// operator emits a retraction only if no new row replaces the old one, and fails if two rows have
+// the same key.
 class ChangesOperator final : public RoundOperator {
  public:
   explicit ChangesOperator(const kernel::Node& node) : RoundOperator(node, 1) {}

@@ -32,7 +32,7 @@ std::string option_of(const kernel::PythonFunction& function, const std::string&
   return found == function.options.end() ? "" : found->second;
 }
 
-// The child gets only what Python needs, since any other variable may be a secret.
+// Returns the environment variables that Python needs. Others are withheld, as they may be secrets.
 std::vector<char*> child_environment() {
   constexpr std::string_view kPassed[] = {"PATH=", "HOME=",   "LANG=",  "LC_",
                                           "TZ=",   "TMPDIR=", "PYTHON", "LD_LIBRARY_PATH="};
@@ -68,10 +68,11 @@ Status PythonProcess::check(const kernel::PythonFunction& function) {
                           (name == "step" && is_utf8(value)) ||
                           (name == "timeout" && read_whole(value, seconds) && seconds > 0);
     if (!is_right) {
-      return Status(Code::kInvalidArgument,
-                    "there is no option " + name + " = '" + value +
-                        "'. There are on_error ('fail' or 'skip'), batch (true or false), and "
-                        "timeout (a number of seconds)");
+      return Status(
+          Code::kInvalidArgument,
+          "there is no option " + name + " = '" + value +
+              "'. The options are on_error ('fail' or 'skip'), batch (true or false), and "
+              "timeout (a number of seconds)");
     }
   }
   return is_utf8(function.source) ? Status::success()

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// The description of streams for the list of services.
+// Declares the ServiceInfo of the stream processing service, which manages SQL jobs. The server
+// registers the service through this description (see server/all_services.h).
 #pragma once
 
 #include "verb/service_info.h"
