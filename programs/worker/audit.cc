@@ -121,7 +121,8 @@ Result<TestExit> show_output(const runner::Store& store, const TestOptions& opti
                   "no worker has run " + options.words[0] + " in the run " + past->id);
   }
   if (!past->words.empty() && past->words.front() == "pytest") {
-    std::cout << found->output;  // pytest captures the output, so the worker has no more of it
+    // pytest captures a test's output itself, so the worker has nothing beyond this saved text.
+    std::cout << found->output;
     return TestExit::kPassed;
   }
   const Result<client::Options> cluster = cluster_of_run(options, *past);

@@ -199,7 +199,7 @@ client::Answered<V> Calls::wait(const V& verb, Duration wait) {
   }
   const client::Call how = {.idempotent = true, .reads = true, .waits = true, .is_over = is_over_};
   client::Answered<V> said = client::ask(*waiting_, verb, how, client::waiting_for(wait));
-  // The node may hang without closing its connections, so the next poll starts with another node.
+  // After a failure, poll another node first: this one may hang without closing its connections.
   if (!said.ok()) {
     waiting_.reset();
     std::rotate(options_.nodes.begin(), options_.nodes.begin() + 1, options_.nodes.end());

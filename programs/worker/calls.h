@@ -159,7 +159,7 @@ class Calls {
   [[nodiscard]] Result<RunEvents> events(const NewRun& run, uint64_t after, Duration wait);
   // Like events(), but only for tasks that have ended.
   [[nodiscard]] Result<RunEvents> ends(const NewRun& run, uint64_t after, Duration wait);
-  // Returns the task with its output and its earlier or superseded attempts.
+  // Returns the task with its output and its other attempts, such as those that failed earlier.
   [[nodiscard]] Result<runner::TaskUpdate> details(const NewRun& run, runner::TaskPosition task);
   // Returns the address that serves the task's complete output, or "" if its worker is gone.
   [[nodiscard]] Result<std::string> address_of_output(const NewRun& run, runner::TaskPosition task);

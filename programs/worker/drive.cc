@@ -116,8 +116,7 @@ class Drive {
     machine.signals = &signals_;
     machine.pytest.workers = run_.slots();
     machine.pytest.whole = options_.whole;
-    // pytest must not count failures for --fail-fast if retries are on: a failed test may pass
-    // later.
+    // With retries, pytest must not count failures for --fail-fast: a failed test may pass later.
     machine.pytest.failures_max = run_.has_retries() ? 0 : run_.failures_max();
     machine.pytest.folder = options_.folder;
     machine.pytest.run = std::to_string(getpid()) + "-" + std::to_string(began_.nanos());

@@ -29,9 +29,9 @@ struct DriveOptions {
   std::optional<runner::Command> pytest;
   bool whole = false;    // each pytest process imports all test files before it runs a test
   bool divides = false;  // the tests of a file may run in different processes
-  // Adds the files that pytest has found to the run.
+  // Called with the test files that pytest has found. It must add them to the run.
   std::function<void(const std::vector<std::string>&)> on_files;
-  bool is_plain = false;  // the user has asked for one plain pytest
+  bool is_plain = false;  // the user has asked for a single, ordinary pytest process
 };
 
 struct Driven {

@@ -259,7 +259,7 @@ class Conversation {
           copy_output();
         }
       } else if (left() == Duration()) {
-        (void)calls_.cancel(remote_.run, "no worker in time").ok();
+        (void)calls_.cancel(remote_.run, "timed out waiting for a worker").ok();
         const Result<runner::TaskUpdate> last = calls_.details(remote_.run, 1);
         return fail(
             last.ok() && !last->worker.empty()

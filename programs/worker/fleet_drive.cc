@@ -420,7 +420,8 @@ class FleetDrive {
     const TestOptions& test = options_.test;
     const Project& project = options_.project;
     std::vector<std::string> more = test.tool == "gtest" ? test.words : std::vector<std::string>();
-    for (const std::string& lock : project.setup.locks) {  // lock files may be ignored by git
+    // Send lock files even if git ignores them.
+    for (const std::string& lock : project.setup.locks) {
       more.push_back(project.setup.folder + "/" + lock);
     }
     // If pytest's rootdir lies above the project root, the files are sent from there.

@@ -30,7 +30,8 @@ struct FleetOptions {
   const runner::Found* found = nullptr;
   std::optional<runner::Command> pytest = {};
   Project project = {};
-  std::string pytest_root = {};  // for a plain pytest: runner::PlainRun::root
+  // The directory of pytest's configuration, if all tests run in a single pytest process.
+  std::string pytest_root = {};
 };
 
 struct FleetRun {

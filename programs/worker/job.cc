@@ -160,7 +160,8 @@ runner::Command Job::complete(runner::Command command) const {
   std::vector<std::string> lines = shared_.environment;
   lines.insert(lines.end(), environment_.begin(), environment_.end());
   lines.insert(lines.end(), command.environment.begin(), command.environment.end());
-  // A variable that only this worker has could make pytest skip tests that fail on the client.
+  // Hide the worker's own environment variables from pytest. A variable that only this worker has
+  // could make pytest skip tests that fail on the client.
   const bool is_pytest = !shared_.pytest.empty() || command.adapter == "pytest";
   for (const std::string& own : tasks::environment_to_send(is_pytest ? "all" : "none")) {
     const std::string name = own.substr(0, own.find('=') + 1);

@@ -39,7 +39,7 @@ namespace quorate::tasks {
 inline constexpr std::string_view kPieceMark = "ok ";
 inline constexpr std::string_view kDefectText = "defect";
 
-// Aborts the blocking socket calls of other threads.
+// Hangup: lets one thread abort the blocking socket calls of other threads.
 class Hangup {
  public:
   // Shuts down all current and future connections that use this object.

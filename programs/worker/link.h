@@ -142,7 +142,7 @@ class Link {
   uint64_t instance_ = 0;
   Instant heard_at_;     // time of the last successful heartbeat
   Instant replaced_at_;  // when another process last took this worker's name
-  int replaced_ = 0;     // number of recent replacements
+  int replaced_ = 0;     // how often another process has recently taken this worker's name
   bool drains_ = false;
   bool ends_ = false;
   bool is_away_ = false;  // the cluster does not respond

@@ -62,10 +62,10 @@ class LiveOutput {
   Frames frames_;
 };
 
-// The output from a given offset on, as far as the cluster has it.
+// Rest: the part of a task's output after a given offset, taken from the cluster's truncated copy.
 struct Rest {
   std::string text;      // contains a marker line where bytes are missing
-  uint64_t missing = 0;  // bytes
+  uint64_t missing = 0;  // number of bytes that the cluster's copy lacks
 };
 // Returns a task's output from byte `from` on. `kept` is the cluster's copy, in which a marker line
 // replaces the middle of a long output. `size` is the size of the original output.

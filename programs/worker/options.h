@@ -24,7 +24,7 @@ struct TestOptions {
   std::vector<std::string> given;  // tool and arguments as typed, without --last-failed
   uint32_t slots = 1;
   bool has_slots = false;  // `slots` was set on the command line
-  bool is_plain = false;   // pytest runs as one plain process
+  bool is_plain = false;   // run all tests in a single, ordinary pytest process
   uint32_t retries = 0;
   size_t failures_max = 0;  // zero: run everything
   Duration time_limit;      // default limit per test; zero: none

@@ -24,7 +24,7 @@ namespace quorate::worker {
 namespace {
 
 constexpr auto kExitTimeout = std::chrono::seconds(30);
-// A client that is killed never ends its session, so the oldest is evicted at this limit.
+// A killed client never ends its session, so the oldest session is evicted at this limit.
 constexpr size_t kSessionsMax = 1'000;
 // The logs of a session must fit into one message of a KeyedStream.
 constexpr size_t kSessionLogBytesMax = 60 * 1024 * 1024;

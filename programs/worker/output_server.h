@@ -39,7 +39,8 @@ class Sessions {
   // Stores `text` under `name` until the run's client fetches it. An oversized text is dropped.
   void keep(const std::string& run, const std::string& name, std::string text);
   // Stores the log that a pytest process sent at the end of its session. A log that exceeds the
-  // size limit is dropped, and the client then treats that process's tests as unconfirmed.
+  // size limit is dropped. The client then cannot verify that session's teardown, and reruns its
+  // tests.
   void add_log(const std::string& run, const std::string& log);
   [[nodiscard]] bool must_end(const std::string& run) const;
   // `living` lists the runs that still have pytest processes. For all other runs, a connection
@@ -51,7 +52,7 @@ class Sessions {
   // ---- for the connection threads ----
   // Returns "" if the run has no session here.
   [[nodiscard]] std::string key_of(const std::string& run) const;
-  // Removes and returns a text. Returns "" if there is none.
+  // Removes and returns the text that keep() stored under `name`. Returns "" if there is none.
   [[nodiscard]] std::string extract_text(const std::string& run, const std::string& name);
   // Asks the run's pytest processes to exit and waits for them. Returns one line with their logs,
   // separated by spaces, followed by their errors.
@@ -63,7 +64,7 @@ class Sessions {
     std::string errors;
     std::string logs;
     std::map<std::string, std::string> texts;
-    uint64_t number = 0;  // when begin() was last called; the lowest number is evicted first
+    uint64_t number = 0;  // sequence number of the last begin(); the lowest is evicted first
     int wake = -1;
     bool must_end = false;
   };

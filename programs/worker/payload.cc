@@ -288,7 +288,7 @@ Status check_schema(const json::value& value, const Schema& schema) {
     }
   }
   return object.contains("input") && object.contains("input_base64")
-             ? Status(Code::kInvalidArgument, "has its \"input\" twice")
+             ? Status(Code::kInvalidArgument, "has both \"input\" and \"input_base64\"")
              : Status::success();
 }
 

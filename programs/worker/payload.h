@@ -36,7 +36,8 @@ struct Payload {
   // task's output.
   std::vector<runner::Test> group;
   uint32_t slots = 1;  // maximum number of concurrent tests of the group
-  // how often the worker retries a failed test of `group`, or a failed suite
+  // How often the worker retries a failed test of `group`, or a failed tool command such as `go
+  // test`.
   uint32_t retries = 0;
   std::vector<runner::ResourceGroup> resources;  // CTest's RESOURCE_GROUPS
   bool separates_errors = false;                 // keep stderr separate from stdout
@@ -51,7 +52,8 @@ struct Payload {
 struct Setup {
   std::string command;  // for the shell; empty: none
   std::string folder;
-  // Lock files. While they are unchanged, a cached result is copied instead of running the command.
+  // Dependency lock files, such as package-lock.json. While they are unchanged, a cached result is
+  // copied instead of running the command.
   std::vector<std::string> locks;
   // The names of the files or directories to cache, such as "node_modules". They match at any depth
   // below `folder`.
@@ -62,7 +64,7 @@ struct Shared {
   std::string folder;                    // default working directory
   std::vector<std::string> environment;  // "NAME=value", added to the worker's environment
   std::vector<std::string> pytest;       // the command that starts a pytest worker
-  // each pytest process imports all test files before it runs a test
+  // If true, each pytest process imports all test files before it runs a test.
   bool pytest_whole = false;
   Duration pytest_time_limit;  // per test, even if a task has several
   // The path of a temporary file on the client. A worker that can see it shares the client's

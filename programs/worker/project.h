@@ -30,7 +30,7 @@ class Marker {
 
 // The user's choice of which git-ignored files to send, from quorate-test.json.
 struct IgnoredFiles {
-  std::string folder;  // the globs are relative to it
+  std::string folder;  // the directory to which the globs below are relative
   std::vector<std::string> to_send;
   std::vector<std::string> to_omit;
 };
@@ -44,8 +44,8 @@ struct ProjectParts {
   // Names of directories that the setup command creates on workers, such as "node_modules". Such a
   // directory is not sent unless git tracks files in it.
   std::vector<std::string> left_out;
-  // The directory in which the setup command runs. Only a `left_out` directory directly in it is
-  // known to be generated. One with the same name deeper down may hold the user's own files.
+  // The directory in which the setup command runs. A directory named in `left_out` is known to be
+  // generated only if it is a direct child of this directory. Deeper down, it may hold user files.
   std::string setup_folder;
   IgnoredFiles ignored;
   std::vector<std::string> test_files;  // always sent

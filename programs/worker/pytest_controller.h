@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The pytest processes on the client that run no tests.
+// The two auxiliary pytest processes on the client. Neither of them runs tests.
 //
 // PytestController runs a pytest process that prepares the configuration for the processes that run
 // tests, and checks the session as a whole after they have ended. Its Python side is
@@ -29,7 +29,7 @@ class PytestController {
     bool is_remote = false;  // the tests run on a cluster
     bool divides = false;    // the tests of a file may run in different processes
     Instant deadline = Instant::never();
-    bool is_plain = false;  // it only prepares a plain run (runner::PlainRun)
+    bool is_plain = false;  // only prepare a run in a single pytest process (runner::PlainRun)
   };
 
   PytestController(Options options, runner::Signals& signals, Display& display);

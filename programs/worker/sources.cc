@@ -265,8 +265,8 @@ void prepare(Found& found, const TestOptions& options, const runner::Store& stor
     const History* const history = store.find(suite, test.name);
     test.expected = history == nullptr ? test.expected : history->mean;
     const auto& known = store.tests_of(suite);
-    // The history records the tests of a suite as "SUITE::TEST". Add their durations to the
-    // suite's.
+    // The history records the tests of a suite as "SUITE::TEST". The suite's expected duration
+    // includes the durations of all those tests.
     for (auto inner = known.lower_bound(test.name + "::");
          !test.command.adapter.empty() && inner != known.end() &&
          inner->first.starts_with(test.name + "::");

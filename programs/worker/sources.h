@@ -34,7 +34,7 @@ void prepare(runner::Found& found, const TestOptions& options, const runner::Sto
 // Returns the command that starts a pytest worker. Writes the plugins into `folder`.
 [[nodiscard]] Result<runner::Command> pytest_command(const TestOptions& options,
                                                      const std::string& folder);
-// Returns the suite that runs one plain pytest.
+// Returns a plan with one command, which runs all tests in a single, ordinary pytest process.
 [[nodiscard]] Result<runner::Found> plan_plain_pytest(const TestOptions& options,
                                                       const runner::PlainRun& plain);
 

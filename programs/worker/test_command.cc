@@ -133,7 +133,7 @@ Result<TestExit> show_flaky(const runner::Store& store, const TestOptions& optio
               << "\n";
   }
   if (tests.empty()) {
-    std::cout << "No test has failed first and passed when it ran again (--retries).\n";
+    std::cout << "No test has failed and then passed on a retry (--retries).\n";
   }
   return TestExit::kPassed;
 }
@@ -150,7 +150,7 @@ constexpr std::string_view kHelp =
 
 Usage: quorate test [TOOL [ARGUMENTS]] [FLAGS]
 
-Without a tool, the files of the current folder decide.
+If you name no tool, it is detected from the files in the current folder.
 
   pytest [ARGUMENTS OF PYTEST]   the tests that pytest would run
   go [ARGUMENTS OF GO TEST]      the tests of these packages, or of ./...
@@ -164,11 +164,11 @@ Without a tool, the files of the current folder decide.
   list FILE                      one command per line; it may report many tests
                                  as JUnit XML or TAP
 
-  --last-failed [RUN]            what failed in the last run, of whichever tool
-  rerun [RUN]                    what did not run, because the run was stopped
+  --last-failed [RUN]            reruns the tests that failed in the last run
+  rerun [RUN]                    runs the tests that an interrupted run left out
   results [RUN] [--failed|--flaky|--slowest|--json]
-  flaky                          tests that fail now and then
-  output TEST [RUN]              all that a test has written, from its worker
+  flaky                          lists tests that failed, then passed on a retry
+  output TEST [RUN]              fetches the full output of a test from a worker
   audit [RUN]                    proves that a run on a cluster lost no test
 
 With --node, or QUORATE_NODES in the environment, the tests run on the workers
@@ -417,8 +417,8 @@ int run_pytest(const TestOptions& options, Store& store, const std::string& fold
                                   : static_cast<int>(driven.exit);
 }
 
-// Returns the number of suites into which a tool should split its tests. With --shard, the number
-// must be the same on all shards.
+// Returns the number of commands ("suites") into which a tool such as go or jest should split its
+// tests. With --shard, the number must be the same on all shards.
 uint32_t count_parts(const TestOptions& options, const std::optional<client::Options>& cluster) {
   constexpr uint32_t kPartsPerWorker = 2;
   if (options.shards > 1 || !cluster || runner::find_adapter(options.tool) == nullptr) {
@@ -491,7 +491,8 @@ int run_tool(const TestOptions& options, Store& store) {
   if (!plain->reason.empty()) {
     std::cerr << "quorate: all tests run in one plain pytest, because " << plain->reason << "\n";
   }
-  TestOptions all = options;  // a selection of tests might hide a failure of the session
+  // Run all tests, because a subset might hide a failure of the pytest session as a whole.
+  TestOptions all = options;
   all.only.reset();
   all.earlier.clear();
   return run_found(all, store, scratch.path(), *cluster, plain);
@@ -550,7 +551,7 @@ int run_chosen(TestOptions options, Store& store) {
   if (code != 0 || adapter == nullptr || !adapter->hides_failures || !has_chosen_groups(options)) {
     return code;
   }
-  std::cerr << "quorate: these tests pass now. All tests follow, since " << options.tool
+  std::cerr << "quorate: these tests pass now. Running all tests, since " << options.tool
             << " may also have failed outside of them.\n";
   options.only.reset();
   options.last_failed = false;
@@ -617,7 +618,7 @@ int run_recognised(Store& store, Words flags) {
   }
   if (found->empty()) {
     std::cerr << kHelp << describe_flags(test_flags()) << kCodes
-              << "\nquorate: no file of this folder shows which tool runs its tests.\n"
+              << "\nquorate: cannot detect the test tool from the files in this folder.\n"
                  "Name the tool, for example: quorate test pytest\n";
     return static_cast<int>(TestExit::kUsage);
   }

@@ -229,7 +229,7 @@ struct ActiveJob {
 struct ActiveSetup {
   uint32_t process = 0;
   uint32_t slot = 0;
-  std::optional<runner::Report> report = {};  // set when it has ended
+  std::optional<runner::Report> report = {};  // set when the command has ended
 };
 
 // Machine numbers processes across the whole worker, while each Job numbers its own. This struct
