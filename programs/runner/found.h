@@ -13,7 +13,7 @@ namespace quorate::runner {
 
 struct Found {
   std::vector<Test> tests;
-  // the command of each GoogleTest program, by Test::family
+  // The command of each GoogleTest program, keyed by Test::family.
   std::map<std::string, Command> programs;
   Resources resources;
   std::vector<std::string> warnings;

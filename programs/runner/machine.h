@@ -40,7 +40,8 @@ class Machine {
   // which is started first if necessary.
   // REQUIRES: the slot is free, or holds a pytest process that is waiting for a file.
   void start(const Process& process);
-  // Starts a pytest process without giving it a file. It reports the test files that it finds.
+  // Starts a pytest process without a file to run. The process reports the test files that it
+  // finds.
   void open_pytest(uint32_t slot, const Command& command) {
     open_pytest(slot, command, options_.pytest);
   }

@@ -8,7 +8,7 @@
 namespace quorate::runner {
 
 [[nodiscard]] std::string host_name();
-// Respects the CPU affinity and the cgroup quota. Returns at least one.
+// Returns the number of usable CPUs, given the CPU affinity and the cgroup quota; at least 1.
 [[nodiscard]] uint32_t processors();
 
 }  // namespace quorate::runner

@@ -49,7 +49,8 @@ Report report_from(const json::object& message) {
   return report;
 }
 
-// Puts `value` in front of a list in the environment. The plugin restores the variable.
+// Prepends `value` to the list in the environment variable `name`. The old value is saved in
+// `settings`, so that our pytest plugin can restore the variable.
 void prepend(Environment& environment, const std::string& name, const std::string& value,
              char separator, json::object& settings) {
   const auto before = environment.find(name);
@@ -74,7 +75,7 @@ json::object settings_of(const PytestOptions& options, int reading, int writing)
           {"failures_max", options.failures_max}};
 }
 
-// Reads the file that the plugin's Observer has written.
+// Reads the results of a single-process pytest run, as written by Observer in quorate_pytest.py.
 class ObservedPytest final : public Reader {
  public:
   using Reader::Reader;
@@ -128,7 +129,8 @@ std::optional<PlainRun> find_plain_run(const std::string& folder) {
                                                "QUORATE_PYTEST_START=" + text_of(note, "start")});
 }
 
-// The plugin is not on the command line, because pytest-xdist would pass that on to its workers.
+// The plugin is loaded through the environment, because pytest-xdist would pass a command-line
+// option on to its worker processes.
 void observe_pytest(Environment& environment, const std::string& folder,
                     const std::string& report_path) {
   json::object settings;

@@ -38,16 +38,18 @@ enum class Fixtures : uint8_t {
 // start no more tests.
 [[nodiscard]] std::string stop_path(const std::string& folder);
 
-// PlainRun: the note of a pytest process which has found that the tests must not run in parallel.
+// PlainRun: says that all tests must run in a single, ordinary pytest process instead of in
+// parallel. Our pytest plugin writes this information to a file.
 struct PlainRun {
-  std::string reason;    // empty if the user has asked for a plain run
+  std::string reason;    // why parallel execution is unsafe; empty if the user disabled it
   std::string root;      // the directory of the project's pytest configuration, or ""
   std::string variable;  // "NAME=value": lets a worker compare its pytest with the client's
 };
-// Returns the note in the directory of the plugin, if there is one.
+// Reads the PlainRun file from the plugin's directory. Returns nullopt if there is no such file.
 [[nodiscard]] std::optional<PlainRun> find_plain_run(const std::string& folder);
 
-// Makes a plain pytest load the plugin from `folder`, which writes the results to `report_path`.
+// Changes `environment` so that an ordinary pytest process loads our plugin from `folder`. The
+// plugin then only records the results, in the file `report_path`.
 void observe_pytest(Environment& environment, const std::string& folder,
                     const std::string& report_path);
 
@@ -86,7 +88,7 @@ class PytestMonitor : public Monitor {
   std::string line_;           // an incomplete message
   std::deque<Process> files_;  // queued by give(); the first is running if has_begun_
   std::string name_;           // name of the running test
-  // output that bypassed pytest's capturing since the last test started
+  // The output that has bypassed pytest's capturing since the last test started.
   Output output_;
   bool has_begun_ = false;
   bool was_ready_ = false;  // the worker has sent "ready" at least once

@@ -13,7 +13,7 @@
 namespace quorate::runner {
 namespace {
 
-// The rest of a longer line is dropped.
+// Output lines are truncated to this length.
 constexpr size_t kSuiteLineBytesMax = 1024 * 1024;
 constexpr uint32_t kNotFoundCode = 127;  // as in shells
 

@@ -54,7 +54,7 @@ class SuiteMonitor : public Monitor {
   Files old_reports_;
   std::unique_ptr<Reader> reader_;
   std::string line_;
-  // the output, except for lines that the reader has consumed
+  // The command's output, except for the machine-readable lines that reader_ has consumed.
   Output output_;
   std::map<std::string, uint32_t> counts_;  // number of results per name
 };

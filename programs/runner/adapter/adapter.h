@@ -82,7 +82,8 @@ extern const Adapter kCargoAdapter;
 extern const Adapter kGoAdapter;
 extern const Adapter kJestAdapter;
 extern const Adapter kJunitAdapter;
-extern const Adapter kPytestAdapter;  // for one plain pytest; a parallel run has PytestMonitor
+// This adapter is for tests that all run in one pytest process. Parallel runs use PytestMonitor.
+extern const Adapter kPytestAdapter;
 extern const Adapter kTapAdapter;
 extern const Adapter kVitestAdapter;
 

@@ -18,7 +18,7 @@ namespace {
 // The test files of a project, and whether they can be split into shards.
 struct Division {
   std::vector<std::string> files;
-  std::string obstacle;  // why they cannot; empty if they can
+  std::string obstacle;  // why the files cannot be split; empty if they can
 };
 constexpr const char* kOfCoverage = "coverage is measured over all tests";
 constexpr const char* kOfSetup = "a global setup or teardown must run once";

@@ -105,7 +105,8 @@ class Progress {
   [[nodiscard]] virtual std::vector<WorkerState> workers() const { return {}; }
   // Returns how many tests there will be, or zero if that is not known yet.
   [[nodiscard]] virtual size_t planned() const = 0;
-  // Returns the number of pytest files and suites, whose tests are not known before they run.
+  // Returns the number of pytest files and suites (commands such as `go test`). Their tests are not
+  // known before they run, so progress is counted in these units.
   [[nodiscard]] virtual size_t files() const = 0;
   [[nodiscard]] virtual bool has_suites() const = 0;
   [[nodiscard]] virtual size_t files_done() const = 0;

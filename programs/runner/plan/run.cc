@@ -347,8 +347,7 @@ void Run::end_file(ProcessState& state, const Event& event) {
   const TestId test = state.process.tests.front();
   if (event.type == Event::Type::kEnded) {
     lose_file_tests(state, event);
-    // Fail the tests that have no result, unless the run was stopped: pytest skips them on purpose
-    // then.
+    // Fail the tests that have no result, unless the run was stopped and pytest skipped them.
   } else if (!is_stopped_) {
     for (const RecordId record_id : state.records) {
       if (!state.reports.contains(record_id)) {
@@ -433,7 +432,7 @@ void Run::report_in_suite(ProcessState& state, const std::string& name, const Ev
   state.has_failure = state.has_failure || is_failure(event.report.outcome);
   const Instant started = std::max(state.began, event.at - event.report.duration);
   state.results.emplace_back(name, Attempt{event.report, state.process.slot, started});
-  // In the last permitted run of a suite, results are final and can be shown immediately.
+  // If the suite has no retries left, its results are final and can be shown immediately.
   if (tests_[state.process.tests.front()].retries == options_.retries) {
     close_in_suite(state);
     stop_after_failures();
@@ -502,8 +501,8 @@ void Run::close_test(const ProcessState& state, TestId id, Report report, Instan
 void Run::close_in_file(const ProcessState& state, RecordId record_id, Report report, Instant now) {
   const bool failed = is_failure(report.outcome);
   // The test may have a final result already, because it is being repeated or because several
-  // processes report the same error of a file. Only a failure may then follow, and only after a
-  // pass.
+  // processes report the same error of a file. The new result then counts only if it turns a pass
+  // into a failure.
   const Record& record = ledger_.records()[record_id];
   const bool was_done = record.is_done;
   ran_in_[record.name] = state.process.tests.front();

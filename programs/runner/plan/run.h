@@ -115,11 +115,12 @@ class Run final : public Progress {
     FilePart part;  // only for a suite or a file
     bool is_over = false;
     bool is_repeated = false;  // this entry runs some tests of a pytest file again
-    // Its process has died from an unexplained SIGKILL once. That may have come from outside, so
-    // the test gets one more run before it is blamed.
+    // True if the test's process has died once from an unexplained SIGKILL. The signal may have
+    // come from outside, such as the OOM killer, so the test runs once more before it counts as
+    // failed.
     bool was_killed = false;
-    uint32_t followers = 0;  // unfinished tests that depend on it
-    uint32_t process = 0;    // its latest process; zero: none yet
+    uint32_t followers = 0;  // number of unfinished tests that depend on this test
+    uint32_t process = 0;    // ID of the test's latest process; zero: none yet
     uint32_t retries = 0;    // retries of a suite so far
     // For a suite that is being retried: the records of the tests that failed in earlier runs.
     std::map<std::string, RecordId> failed_before;

@@ -138,8 +138,8 @@ void Schedule::start(TestId id) {
   expected_left_ = expected_left_ - entry.expected;
 }
 
-// Adds more tests of the same family to a process that has one test so far. It takes the tests
-// listed next to that one, because they are likely to share expensive setup.
+// Adds more tests of the same GoogleTest program to a process that has one test so far. Neighbours
+// of that test in the list are chosen, because they are likely to share expensive setup.
 void Schedule::fill(Process& process) {
   const TestId first = process.tests.front();
   const Entry& model = entries_[first];

@@ -3,8 +3,8 @@
 // also has the functions that select and shard the tests of a plan.
 //
 // Tests without a recorded duration start first, and then the longest ones. This order keeps the
-// total time close to its lower bound (docs/guide/tests.md). Short tests of one family share a
-// process to save startup time.
+// total time close to its lower bound (docs/guide/tests.md). Short tests of one GoogleTest program
+// (a "family") share a process to save startup time.
 //
 // A test may start when all its dependencies have finished, its locks are free and enough slots are
 // free. Tests are numbered in the order of add(), and may depend on tests that are added later.
@@ -38,7 +38,7 @@ class Schedule {
   Schedule(uint32_t slots, Resources resources, Families families = Families::kDivided);
 
   TestId add(const Test& test);
-  // If there is a dependency cycle, returns a test that it blocks.
+  // If there is a dependency cycle, returns a test that can never start because of the cycle.
   // REQUIRES: all tests of the plan have been added.
   [[nodiscard]] std::optional<TestId> find_cycle() const;
   // Returns true if the machine, when idle, has enough resources for a test's RESOURCE_GROUPS.
@@ -48,8 +48,8 @@ class Schedule {
 
   // Returns a process with its tests and resources, or nullopt if no test can start now.
   [[nodiscard]] std::optional<Process> next_process();
-  // Returns a test that cannot run because a test that it needs has failed. The caller must pass it
-  // to finish().
+  // Returns a test that cannot run because one of its prerequisites has failed. The caller must
+  // pass the returned test to finish().
   [[nodiscard]] std::optional<TestId> take_blocked();
 
   // Records that the test has its final result.
@@ -62,7 +62,7 @@ class Schedule {
 
   [[nodiscard]] uint32_t slots() const { return slots_; }
   [[nodiscard]] size_t waiting() const { return waiting_; }  // tests that have not started
-  // the summed expected duration of the waiting tests
+  // Returns the total expected duration of the waiting tests.
   [[nodiscard]] Duration expected_left() const { return expected_left_; }
 
  private:

@@ -25,7 +25,7 @@ enum class Outcome : uint8_t {
   kFailed,
   kCrashed,  // the process ended before the test did
   kTimedOut,
-  kLost,  // the workers that ran it were lost
+  kLost,  // every worker that ran the test died or became unreachable
 };
 inline constexpr size_t kOutcomes = 8;
 
@@ -50,7 +50,7 @@ struct Rules {
 
 // How a process is started and judged.
 struct Command {
-  // the program and its arguments; empty if there is no program
+  // The program and its arguments. Empty if there is no program.
   std::vector<std::string> words;
   std::string folder;                      // working directory; empty: the current one
   std::vector<std::string> environment;    // "NAME=value", added to the inherited one
@@ -74,7 +74,7 @@ using TestId = uint32_t;
 // here, because its tests are not known until it runs.
 struct Test {
   std::string name;
-  // The command that runs only this test. If it is empty, the test runs in its family's program.
+  // The command that runs only this test. If empty, the program named by `family` runs the test.
   Command command;
   // Identifies the GoogleTest program that contains the test. Tests with the same family may share
   // a process. Empty if the test always runs in a process of its own.

@@ -229,7 +229,8 @@ void Tracker::close_records(const Task& task, const TaskUpdate& update, const Ba
       Report report;
       report.outcome = Outcome::kFailed;
       report.message = "the worker reported no result for this test";
-      // A worker skips a whole file if it lacks a package that the file takes by importorskip().
+      // If the worker has a result for the test's whole file, use that as the explanation. For
+      // example, pytest.importorskip() skips the file if the worker lacks a package.
       for (const Record& file : update.records) {
         if (file.is_done && ledger_.records()[test].name.starts_with(file.name + "::")) {
           report.message = "the worker could not collect its file: " + file.report().message;

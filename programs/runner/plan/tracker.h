@@ -5,8 +5,8 @@
 // attempts and verdicts of tests. Most tasks are a single test, but a task may also contain several
 // tests whose results only the worker can separate.
 //
-// The cluster leases short tasks in batches. The tasks of a batch have the same token and run
-// sequentially, so they share a slot in the timeline.
+// The cluster leases short tasks in batches. The tasks of a batch have the same lease token and run
+// sequentially, so they share a row in the timeline of the HTML report.
 #pragma once
 
 #include <cstdint>
@@ -128,9 +128,10 @@ class Tracker final : public Progress {
   std::map<std::string, Batch> batches_;   // by batch_of(); only batches with running tasks
   std::map<std::string, RecordId> names_;  // records by test name
   std::vector<WorkerState> workers_;       // sorted by name
-  // For each worker, the number of tasks that left it unfinished since the last take_workers(). The
-  // cluster may reassign the tasks of a lost worker before the list of workers shows the loss. This
-  // count lets the message about the loss still say how many tests were affected.
+  // For each worker, how many unfinished tasks were taken away from it since the last
+  // take_workers(). The cluster may reassign the tasks of a lost worker before the list of workers
+  // shows the loss. This count lets the message about the loss still say how many tests were
+  // affected.
   std::map<std::string, size_t> left_;
   size_t files_ = 0;
   size_t files_done_ = 0;

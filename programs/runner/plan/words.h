@@ -14,7 +14,7 @@ namespace quorate::runner {
 [[nodiscard]] std::string in_words(uint64_t count);       // "1,386"
 [[nodiscard]] std::string in_words(Duration duration);    // "0.01 s", "2.6 s", "41 s", "1 min 10 s"
 [[nodiscard]] std::string in_seconds(Duration duration);  // "2.605": at most 3 decimals
-// "1 test", "2 tests"
+// Returns the count with the noun in singular or plural: "1 test", "2 tests".
 [[nodiscard]] std::string in_words(uint64_t count, std::string_view noun);
 
 // Returns the number of UTF-8 characters.
