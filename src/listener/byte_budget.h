@@ -2,13 +2,13 @@
 // ByteBudget: limits the memory that one server uses for its clients, over all its connections. One
 // budget is for received requests, and one for responses that clients have not read yet.
 //
-// A request has a limit of its own, but thousands of clients may each be within it. So a connection
-// counts its memory by a ByteShare, and is refused when the budget is used up. A small amount per
-// connection is free, so that ordinary requests are served even while others fill the budget. The
-// limit of a server is
+// Each request has a size limit, but thousands of clients within that limit could still exhaust the
+// memory. So a connection reserves its memory through a ByteShare, and is refused when the budget
+// is used up. A small amount per connection is not counted, so that ordinary requests are served
+// even while others fill the budget. A server thus uses at most
 //   connections_max * kFreeBytes + bytes_max.
 //
-// It must only be used on one loop.
+// A budget is not thread-safe: it must only be used on one event loop.
 #pragma once
 
 #include <cstddef>
@@ -61,7 +61,7 @@ class ByteShare {
   }
   void drop() {
     const bool held = hold(0);
-    ASSERT(held, "less always has room");
+    ASSERT(held, "releasing memory must not exceed the budget");
   }
 
  private:

@@ -409,7 +409,7 @@ void Connection::linger() {
   read();
 }
 
-// ---- time and end -------------------------------------------------------------------------------
+// ---- timeouts and closing -----------------------------------------------------------------------
 
 void Connection::on_sweep(Instant now) {
   if (writing_ && now >= write_deadline_) {

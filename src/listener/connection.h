@@ -10,7 +10,7 @@
 // unread input.
 //
 //   input_   [consumed | input() | free]    a request may wait here for an earlier response
-//   output   responses in their order; those of one turn of the loop are sent in one write
+//   output   responses in request order; one write sends those of one event-loop iteration
 //
 // If a client does not read its responses, the server stops reading its requests (backpressure). A
 // client that sends many requests at once yields to others after kRequestsAtOnce of them.
@@ -37,9 +37,9 @@ namespace quorate::listener {
 //   pieces_  [being written ... | open for more]
 //             ^ offset_ bytes of the first one are sent
 //
-// Short responses are appended to the last piece, so that those of a whole turn are sent in one
-// write. A long one becomes a piece of its own and is never copied. While a write is in progress,
-// its pieces neither move nor change.
+// Short responses are appended to the last piece, so that all responses of one event-loop iteration
+// are sent in one write. A long one becomes a piece of its own and is never copied. While a write
+// is in progress, its pieces neither move nor change.
 class Output {
  public:
   // Returns a string to which the caller may append output. The reference is valid until the next
@@ -227,7 +227,8 @@ class Connection : public std::enable_shared_from_this<Connection> {
   const std::string peer_;
   const Instant since_;
   Instant used_at_;
-  // The time limit of the handshake, of lingering, or of whatever the protocol has set.
+  // When the current wait times out: the TLS handshake, the lingering close, or a wait for which
+  // the protocol has set a deadline.
   Instant deadline_ = Instant::never();
   Instant write_deadline_ = Instant::never();
   Phase phase_ = Phase::kHandshake;

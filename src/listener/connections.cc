@@ -134,7 +134,7 @@ void Connections::sweep() {
   }
 }
 
-// ---- turns --------------------------------------------------------------------------------------
+// ---- scheduling connections ---------------------------------------------------------------------
 
 void Connections::wake(std::shared_ptr<Connection> connection) {
   woken_.push_back(std::move(connection));

@@ -25,8 +25,9 @@ namespace quorate::listener {
 // Sweep: decides which connections of a server are checked next for timeouts.
 //
 // One timer serves all connections, so that a request needs no timer of its own. Checking thousands
-// of them at once would delay all clients. So each sweep checks a few, continues where the last one
-// ended, and runs so often that a round still takes one interval. A timeout may be one round late.
+// of connections at once would delay all clients. So each sweep checks a few, and continues where
+// the previous sweep ended. Sweeps are frequent enough that a round (one pass over all connections)
+// takes one check interval. A timeout may be detected one round late.
 //
 // Invariant: a connection that exists during a whole round is checked in it.
 template <class Key, class Connection>

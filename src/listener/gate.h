@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Gate: authenticates a client's credentials and returns its Caller; the same for every protocol.
 //
-// If a listener has no gate, access is not controlled and there are no callers.
+// If a listener has no gate, access control is off, and its requests carry no Caller.
 #pragma once
 
 #include <string>

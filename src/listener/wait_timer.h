@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// WaitTimer: the timer for an object that is polled (verb/polled.h), such as the clients
-// that wait for a service. It only fires when there is something to do, so a node without waiting
-// clients is not woken at all.
+// WaitTimer: calls the poll function of a verb::Polled object, such as a service's list of blocked
+// requests. The timer only fires when that object has work to do, so a node without waiting clients
+// is not woken at all.
 #pragma once
 
 #include <algorithm>
