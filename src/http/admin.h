@@ -38,8 +38,10 @@ struct NodeStatus {
   // The reason why this node must not be stopped now. It is empty if every group would keep a
   // majority of ready nodes without this node and the other nodes on its host.
   std::string must_run = {};
-  std::string version = {};           // of its release; empty if it is unknown
-  std::optional<uint8_t> level = {};  // the format level of its release, if it is alive
+  std::string version = {};  // of its release; empty if it is unknown
+  // The format level (the version of the replicated data formats) that the node's release supports.
+  // Unset unless the node is alive.
+  std::optional<uint8_t> level = {};
 };
 
 struct PeerStatus {
@@ -93,8 +95,9 @@ struct ClusterStatus {
   std::vector<NodeStatus> nodes;
   std::vector<GroupStatus> groups;
 };
-// Returns "finalized" if no live node has a release above the active level, "ready" if all nodes
-// have the same such release, and otherwise "in_progress".
+// Returns the state of a rolling upgrade. It is "finalized" if no live node supports a higher
+// format level than the active one, "ready" if all nodes support the same higher level, and
+// otherwise "in_progress".
 [[nodiscard]] std::string_view upgrade_state(const ClusterStatus& status);
 // The other nodes that are alive.
 [[nodiscard]] inline std::vector<NodeId> live_peers(const ClusterStatus& status) {
@@ -158,7 +161,7 @@ class Admin {
   virtual void rebalance(Done done) = 0;
   // Activates the format level of the nodes' release. Older releases cannot run afterwards.
   virtual void finalize_upgrade(Done done) = 0;
-  // Sets the number of replicas of each group. It is reached only if there are enough nodes.
+  // Sets the replication factor of all groups. A cluster with fewer nodes keeps fewer replicas.
   virtual void set_replication(uint32_t replicas, Done done) = 0;
   // Sets the preferred zones for leaders. The leadership of each group moves to the first of these
   // zones in which the group has a live voter.

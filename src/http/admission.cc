@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The part of a Connection that checks the sender of a request, and not its contents.
+// The part of a Connection that authenticates and authorizes the sender of a request.
 #include "http/arguments.h"
 #include "http/connection.h"
 #include "http/credentials.h"
@@ -62,9 +62,9 @@ bool changes_cluster(const LiveExchange& exchange) {
 
 }  // namespace
 
-// Authenticates the client before a large body is read, so that a stranger cannot make the node
-// buffer it. The credentials are checked again when the body has arrived, because the rights at
-// that time are the ones that count.
+// Authenticates the client before a large body is read, so that an unauthenticated client cannot
+// make the node buffer it. The credentials are checked again when the body has arrived, because the
+// rights at that time are the ones that count.
 void Connection::admit_sender() {
   enter(State::kAdmitting, shared_->options.body_timeout);
   const auto shown = parser_->get()[boost::beast::http::field::authorization];
@@ -127,7 +127,8 @@ void Connection::enter_gate(const std::shared_ptr<LiveExchange>& exchange) {
             return;
           }
         }
-        // Write the audit line before the call, because its outcome may never become known.
+        // Write the audit line before the handler runs, because the outcome of a destructive
+        // request may never become known.
         if (route.text.destroys) {
           gate->note((*caller)->name(), exchange->request().peer,
                      destruction_of(exchange->request()), "asked");

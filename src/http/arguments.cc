@@ -47,7 +47,7 @@ constexpr std::array<ConsistencyRow, 4> kConsistencies = {{
     {"eventual", state::Consistency::kEventual},
 }};
 
-// A hundred years: longer than any sensible value, and safe to add to any stamp.
+// A hundred years: longer than any sensible value, and safe to add to any timestamp.
 constexpr uint64_t kDurationMillisMax = 100ull * 366 * 86'400'000;
 
 std::string list_names(std::initializer_list<std::string_view> names) {

@@ -169,7 +169,7 @@ UniqueFunction<void(Status)> answer_done(const Responder& responder) {
   };
 }
 
-// ---- the verbs ---------------------------------------------------------------------------------
+// ---- handlers -----------------------------------------------------------------------------------
 
 template <AccessKind kind>
 Status list(AccessAdmin& access, const Request& request, const Responder& responder) {
@@ -275,7 +275,7 @@ Status who_am_i(AccessAdmin&, const Request& request, const Responder& responder
   return Status::success();
 }
 
-// ---- the table ---------------------------------------------------------------------------------
+// ---- the route table ----------------------------------------------------------------------------
 
 constexpr Parameter kAccessName[] = {{"name", In::kPath, "string", "Name of the user or token."}};
 constexpr Parameter kListed[] = {

@@ -31,7 +31,7 @@ struct AuditHead {
   std::string chain = {};
 };
 
-// The folder server implements this interface.
+// The operations on users and tokens that these routes need. server::NodeAccess implements them.
 class AccessAdmin {
  public:
   using Kind = meta::PrincipalKind;

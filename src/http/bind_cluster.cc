@@ -13,7 +13,7 @@
 namespace quorate::http {
 namespace {
 
-// ---- the pages ---------------------------------------------------------------------------------
+// ---- status, health and metrics -----------------------------------------------------------------
 
 void write_node(const NodeStatus& node, JsonWriter& json) {
   json.begin_object().field("id", node.id.value()).field("state", node.state);
@@ -175,7 +175,7 @@ Status get_metrics_json(Admin& admin, const Request&, const Responder& responder
   return Status::success();
 }
 
-// ---- the verbs ---------------------------------------------------------------------------------
+// ---- changes to the cluster ---------------------------------------------------------------------
 
 Admin::Done answer_with(const Responder& responder) {
   return [responder](Result<Changed> changed) {
@@ -370,7 +370,7 @@ Status set_leader_zones(Admin& admin, const Request& request, const Responder& r
   return Status::success();
 }
 
-// ---- the table ---------------------------------------------------------------------------------
+// ---- the route table ----------------------------------------------------------------------------
 
 constexpr Parameter kIdParameters[] = {{"id", In::kPath, "integer", "The node's number."}};
 constexpr Parameter kRemoveParameters[] = {

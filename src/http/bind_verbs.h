@@ -1,14 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
-// The HTTP API of all services with declared verbs: one route for each verb, with its
-// documentation.
+// Generates the HTTP API of the services: one documented route for each verb (a command or query
+// that a service declares, see verb/rules.h).
 //
 //   POST /v1/queues/{queue...}/extend      with the other fields as JSON; or as Verb::http says
 //
-// A GET or DELETE has its fields in the query string. A scope is always there. The common options
-// are the same for all verbs: `timeout`; Idempotency-Key and `fence` for commands; `consistency`
-// and `bound` for queries; and the field `wait` for verbs that may wait. A route that does not fit
-// this convention is written in the service's folder, such as service/queue/api, with the functions
-// below.
+// A GET or DELETE has its fields in the query string. A scope, such as a lock domain, is in the
+// query string for every method. The common options are the same for all verbs: `timeout`;
+// Idempotency-Key and `fence` for commands; `consistency` and `bound` for queries; and the field
+// `wait` for verbs that may wait. A route that does not fit this convention is written in the
+// service's folder, such as service/queue/api, with the functions below.
 #pragma once
 
 #include <span>

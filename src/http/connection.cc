@@ -15,7 +15,8 @@ namespace {
 
 namespace beast = boost::beast::http;
 
-// An idle connection costs this much of input buffer; a body is read in larger steps.
+// The size of the input buffer: small while the connection is idle, and larger while it reads a
+// body.
 constexpr size_t kInputBytesIdle = 4 * 1024;
 constexpr size_t kInputBytesBody = 64 * 1024;
 constexpr size_t kInputBytesSmallBody = 8 * 1024;

@@ -2,7 +2,7 @@
 // Connection: one client of the HTTP server. Internal to the folder.
 //
 //   idle -> head -> body -> handling -> idle ...      streaming -> idle
-//              \-> admitting -> body (a large one, where there is a gate)
+//              \-> admitting -> body (authenticates the sender before a large body is read)
 //
 // Any error ends the connection after its response.
 #pragma once

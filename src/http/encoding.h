@@ -3,7 +3,8 @@
 //
 // A request body may be a decompression bomb. So it is decompressed only after the request is
 // authorized, only up to the size limit of a body, and with a window of at most 8 MiB, regardless
-// of its header. Responses are compressed on the loop, and therefore only if that is quick.
+// of its header. Compressing a response blocks the event loop, so very large responses are sent
+// uncompressed.
 #pragma once
 
 #include <cstddef>

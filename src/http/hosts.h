@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Hosts: the host names that requests to a server without access control may have.
+// Hosts: the allowlist for the Host header, which a server checks if access control is off.
 //
 // A web page can make its own host name resolve to this machine (DNS rebinding). The browser then
 // treats the node as the page's own site, lets the page read every response, and sends no header

@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-// JsonSource: reads the fields of a verb from an HTTP request. A field comes from the path if the
-// pattern names it, otherwise from the JSON body, or, without a body, from the query string. A
-// scope, such as a domain of locks, is always in the query string.
+// JsonSource: reads the fields of a verb (a service's command or query) from an HTTP request. A
+// field comes from the path if the route's pattern names it. Otherwise it comes from the JSON body
+// or, without a body, from the query string. A scope, such as a lock domain, is always in the query
+// string.
 #pragma once
 
 #include <boost/json/object.hpp>
@@ -22,7 +23,7 @@ class JsonSource final : public verb::FieldSource {
  public:
   enum class In : uint8_t { kBody, kQuery };
 
-  // The request must outlive it.
+  // `request` must outlive this object.
   JsonSource(const Request& request, In in);
 
   std::optional<std::string_view> text(const verb::Field& field) override;
@@ -58,7 +59,7 @@ class JsonSource final : public verb::FieldSource {
 };
 
 // JsonSink: writes an answer as JSON. Bytes that are not text become "NAME_base64". Durations and
-// stamps become "NAME_ms", in milliseconds; Stamp::never() is null.
+// timestamps become "NAME_ms", in milliseconds; Stamp::never() is null.
 
 class JsonSink final : public verb::FieldSink {
  public:

@@ -54,7 +54,8 @@ struct Response {
 // `details` is a JSON object or empty.
 [[nodiscard]] Response error_response(const Status& status, std::string_view details = {});
 
-// A body whose end is not known yet: chunked, or server-sent events.
+// A response body that is sent in pieces, with an unknown total length: chunked data or server-sent
+// events.
 class BodyStream {
  public:
   virtual ~BodyStream() = default;

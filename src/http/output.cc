@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The responses of a Connection: heads, bodies, chunks.
+// The part of a Connection that writes responses: headers, bodies and chunks.
 #include <algorithm>
 #include <boost/beast/http/status.hpp>
 

@@ -66,7 +66,7 @@ struct RouteText {
   std::string_view body_more = {};
   bool answers_raw = false;  // it responds with the raw value, unless the client accepts JSON
   bool changes = false;      // a GET that modifies data
-  bool waits = false;        // it may block, so its latency says nothing about the server
+  bool waits = false;        // requests may block, so their latency says nothing about the server
   bool reads = false;        // a POST that modifies nothing
   bool administers = false;  // it configures or removes an object, so the audit log records it
   // The response is server-sent events. If its example is JSON, it may also be lines of JSON.
@@ -74,7 +74,8 @@ struct RouteText {
   bool destroys = false;  // it deletes a whole range of data, so the audit log records it
   // Like `body_more`, for the fields of the response that `answer_example` leaves out.
   std::string_view answer_more = {};
-  // A running backup or restore sends it all the time, so the audit log leaves it out.
+  // True for a route that a running backup or restore calls constantly. The audit log omits these
+  // calls.
   bool is_routine = false;
 };
 [[nodiscard]] constexpr RouteText waiting(RouteText text) {

@@ -1,15 +1,16 @@
 // SPDX-License-Identifier: Apache-2.0
-// Server: HTTP/1.1 on one loop: listeners, their connections, their limits.
+// Server: an HTTP/1.1 server on one event loop. It owns the listeners and their connections.
 //
 // Requests of one connection are handled one after the other, also pipelined ones, so that a client
 // sees its own writes in order. While a handler is busy, its connection is not read, which is the
 // back-pressure. Every slow action of a client has a timeout, and every input a limit; a client
 // that exceeds one gets an error response before the connection is closed.
 //
-// If there is a gate, a large body is only read after its sender has been admitted.
+// With access control, a large body is only read after its sender has been authenticated.
 //
-// Invariants: every request whose head was understood gets an answer; a connection holds at most
-// one request, limits::kHttpOutputBytesMax of answers (plus the last one) and one read buffer.
+// Invariants: every request with valid headers gets a response. A connection holds at most one
+// request, one read buffer, and limits::kHttpOutputBytesMax of unsent responses plus one more
+// response.
 #pragma once
 
 #include <boost/asio/io_context.hpp>

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Test support for bindings: passes a request to the router without a socket, and captures the
-// answer.
+// Test support for HTTP handlers: passes a request to the router without a socket, and captures the
+// response.
 #pragma once
 
 #include <map>
