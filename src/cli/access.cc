@@ -250,7 +250,7 @@ Exit show_self(Session& session) {
 // ---- the tables --------------------------------------------------------------------------------
 
 constexpr Flag kScopeFlag = {"--keyspace", "NAME",
-                             "limit the grants to this keyspace, which AUTH enters; '*': all"};
+                             "limit the grants to this keyspace, which AUTH selects; '*': all"};
 constexpr Flag kDenyFlag = {"--deny", "CATEGORY,...",
                             "dangerous: withhold FLUSHALL, KEYS and similar commands"};
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// quorate cluster: members, groups, leaders.
+// quorate cluster: shows and changes the nodes, groups and leaders of a cluster.
 #include <algorithm>
 #include <boost/json/array.hpp>
 #include <boost/json/object.hpp>

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// Files that users name on the command line. If the path is a directory, or the disk fails, the
-// error names the path and the reason; the text never just ends early.
+// Reads and writes the files that users name on the command line. If the path is a directory, or
+// the disk fails, the error names the path and the reason. A read error is never mistaken for the
+// end of the file.
 //
 // A path that cannot be read is kNotFound, and one that cannot be written is kInvalidArgument. If a
 // retry may help, as with a full disk, both are kUnavailable.

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Session: what every command of the command line needs: its arguments, a client for the cluster,
-// and two output formats, text for people and JSON for programs.
+// Session: the context of one command-line command. It has the parsed arguments and a client for
+// the cluster, and prints results as text or as JSON.
 #pragma once
 
 #include <boost/json/value.hpp>

@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-// Generates the commands of every service with declared verbs. Required fields are positional
-// arguments and the others are flags: "quorate queue extend JOBS RECEIPT... --lease 5m". A command
-// that does not fit this convention, for example because it reads files or prints a table, is
-// written in the service's folder, such as service/queue/api, and replaces the generated one.
+// Generates a command-line command for each verb (a command or query that a service declares).
+// Required fields are positional arguments and the others are flags: "quorate queue extend JOBS
+// RECEIPT... --lease 5m". A command that does not fit this convention, for example because it reads
+// files or prints a table, is written in the service's folder, such as service/queue/api, and
+// replaces the generated one.
 #pragma once
 
 #include <boost/json/object.hpp>

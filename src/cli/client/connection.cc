@@ -159,7 +159,8 @@ class SocketConnection : public Connection {
     loop_.run();
     return result;
   }
-  // Like wait(), but gives up when hope_() returns false.
+  // Like wait(), but periodically calls the function given to set_hope(), and aborts the operation
+  // if that function returns false.
   template <class Start>
   Error wait_in_hope(Start start) {
     Error result = asio::error::would_block;

@@ -331,7 +331,8 @@ Result<Answer> HttpClient::call(const Call& call) {
       if (attempt.refusal != Code::kOk) {
         return unknown_if(maybe_done, failure_of(attempt, asked));
       }
-      // The error of a node that answered is more useful than that of one that is down.
+      // Report the connection error only if no node has sent an error response, which is more
+      // informative.
       if (!was_told) {
         last = failure_of(attempt, asked);
       }

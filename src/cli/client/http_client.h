@@ -47,8 +47,8 @@ struct Options {
   std::string token = {};  // with access control: a token, or a user and password
   std::string user = {};
   std::string password = {};
-  // If set, it discovers the nodes that are not in `nodes`. They are used while none of `nodes`
-  // responds, unless that would send them a password or token without TLS.
+  // If set, this object discovers the nodes that are not listed in `nodes`. The client falls back
+  // to those while no listed node responds, but never sends them a password or token without TLS.
   std::shared_ptr<OtherNodes> others = {};
   // Called before each pause between attempts, with the error of the last attempt and the time
   // since the call began.
@@ -60,11 +60,11 @@ struct Call {
   std::string target = "/";
   std::string body = {};
   std::vector<std::pair<std::string, std::string>> headers = {};
-  // It may be sent twice, because it only reads or has an Idempotency-Key.
+  // True if the request is safe to send twice, because it only reads or has an Idempotency-Key.
   bool idempotent = false;
-  bool reads = false;  // it changes nothing, though it is a POST
-  // If this call repeats an earlier one with the same idempotency key, the time since that one
-  // began.
+  bool reads = false;  // true for a POST that changes nothing
+  // If this call repeats an earlier call with the same idempotency key, this is the time since the
+  // earlier call began.
   Duration age = {};
   // True for a call that blocks in the cluster, such as acquiring a lock. A timeout or a deadlock
   // is then the result of the call, and is not retried. The node is probed while the call waits;

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-// LeaseClock: the clock by which a client measures its leases. It never goes back, and it runs
-// while the machine sleeps, as the cluster's clocks do (docs/decisions/time.md).
+// LeaseClock: the clock by which a client measures its leases. It is monotonic, and keeps running
+// while the machine is suspended, because the cluster's time runs on too (docs/decisions/time.md).
 //
-// A wait by std::condition_variable does not notice that the machine slept: check the clock
-// afterwards.
+// A timed wait on a std::condition_variable does not count the time for which the machine was
+// suspended, so check this clock again after the wait.
 #pragma once
 
 #include <chrono>

@@ -18,8 +18,8 @@ namespace quorate::client {
 
 // Identity: pins the cluster that a program talks to. The first response identifies it, and nodes
 // of any other cluster reject the requests from then on. If most of the configured addresses lead
-// to the same other cluster, that one has replaced the first, as after a restore, and the program
-// switches to it.
+// to the same other cluster, the program assumes that its cluster was replaced, as after a restore,
+// and pins the new identity.
 class Identity {
  public:
   // Returns the value of the header Quorate-Cluster for the next request: the pinned identity, or

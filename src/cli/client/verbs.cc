@@ -89,8 +89,8 @@ void drop_defaults(Given& given, const Given& defaults) {
   for (Given& field : given.parts) {
     const auto usual = std::ranges::find(defaults.parts, field.name, &Given::name);
     field.is_optional = usual == defaults.parts.end();
-    // A field with a preset is always sent: if it were left out, the node would use the preset and
-    // not the struct's default value.
+    // A preset is the value that the node uses if a request omits the field. It may differ from the
+    // struct's default value, so a field with a preset is always sent.
     if (!field.is_optional && field.rule->preset == 0) {
       field.is_required =
           usual->number + usual->text.size() < field.rule->min && !field.rule->or_zero;
@@ -116,7 +116,8 @@ Given given_of(const Fields& fields, const Texts& more = {}) {
   drop_defaults(given, defaults);
   for (const auto& [name, text] : more) {
     std::erase_if(given.parts, [&name = name](const Given& field) { return field.name == name; });
-    // The fence parameters are not fields of the verb. Their rule sends them in the query string.
+    // The fence parameters are not fields of the verb, so they have no rule of their own. kInQuery
+    // puts them into the query string.
     const auto known = std::ranges::find(defaults.parts, name, &Given::name);
     const verb::Rule* const other = name.starts_with("fence") ? &kInQuery : &verb::kAnyValue;
     given.parts.push_back(

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// The typed client: sends a declared verb (verb/rules.h), and reads the response into its Answer.
+// The typed client: sends a verb (a command or query that a service declares, see verb/rules.h),
+// and decodes the response into the verb's Answer struct.
 //
 //   const auto taken = client::ask(http, task::Take{.worker = name, .held = held});
 //   for (const task::Lease& lease : taken->tasks) ...
@@ -143,7 +144,7 @@ template <class T>
   return answer;
 }
 
-// ---- both ---------------------------------------------------------------------------------------
+// ---- sending a request and reading its response -------------------------------------------------
 
 // Sends a verb and reads its answer. `http` is an HttpClient, or any object with the same call().
 template <verb::Declared V, class Http>
