@@ -275,8 +275,9 @@ void NodeAdmin::list_groups(http::ClusterStatus& status) const {
   }
 }
 
-// The node takes its own status once a second for its log, so it sees a new leader within that time
-// even if no client asks.
+// Sets how long each group has had its current leader, counted from when this function first saw
+// that leader. The node calls status() once a second for its own log, so the result is accurate to
+// a second even if no client asks.
 void NodeAdmin::update_leader_uptimes(http::ClusterStatus& status) {
   const Instant now = parts_.clock.now();
   for (http::GroupStatus& group : status.groups) {
@@ -690,12 +691,12 @@ void NodeAdmin::collect() {
   collect_damage();
   collect_layout();
   const wal::Stats wal = parts_.node.storage().wal().stats();
-  set_counter(metrics, "quorate_wal_flushes_total", "Writes of the log.", wal.flushes);
+  set_counter(metrics, "quorate_wal_flushes_total", "Flushes of the write-ahead log.", wal.flushes);
   set_counter(metrics, "quorate_wal_syncs_total", "Syncs of the log.", wal.syncs);
   set_counter(metrics, "quorate_wal_written_bytes_total", "Bytes written to the log.", wal.bytes);
   metrics.histogram("quorate_disk_sync_seconds", "How long the disk took to make writes durable.",
                     Unit::kNanos) = parts_.disk.counters().syncs_took;
-  metrics.gauge("quorate_wal_segments", "Files of the log in use.")
+  metrics.gauge("quorate_wal_segments", "Segment files of the write-ahead log in use.")
       .set(static_cast<int64_t>(wal.segments));
   collect_net(parts_.net.counters(), metrics);
   parts_.services.collect(metrics);
@@ -751,13 +752,15 @@ void NodeAdmin::collect_layout() {
             "Round-trip time to the farthest node; 0 within a data center.",
             static_cast<uint64_t>(parts_.node.round_trip().millis()));
   set_gauge(metrics, "quorate_node_lease_too_short",
-            "1 if leases end before the farthest node can renew them.", is_lease_short() ? 1 : 0);
+            "1 if leases expire before the farthest node can renew them.",
+            is_lease_short() ? 1 : 0);
   set_counter(metrics, "quorate_net_saved_bytes_total", "Bytes that compression has saved.",
               parts_.packing.saved_bytes());
 }
 
 void NodeAdmin::update_lag() {
-  // The leaders' reports of this node's lag are a second old, so CatchUp verifies them.
+  // Leaders report in which groups this node lags. Those reports are about a second old, so CatchUp
+  // checks each of these groups before the lag can make the node unready.
   if (view_ != nullptr) {
     const std::set<GroupId> behind = view_->behind_of(parts_.node.id());
     catch_up_.doubt({behind.begin(), behind.end()}, parts_.clock.now() + kBehindGrace);

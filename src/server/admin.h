@@ -153,7 +153,7 @@ class NodeAdmin final : public http::Admin {
   bool stopping_ = false;
   bool is_rebuilt_ = false;
   // False until all groups have a leader, and false again after a group has had none for too long.
-  // When it becomes true, is_level() checks anew that the local replicas have caught up.
+  // When it becomes true, is_level() checks again that the local replicas have caught up.
   bool has_served_ = false;
   CatchUp catch_up_;
   const ClusterView* view_ = nullptr;

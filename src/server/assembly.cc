@@ -84,7 +84,9 @@ listener::TlsFiles client_tls(const Config& config) {
   return {config.tls_certificate, config.tls_key, required ? config.tls_authority : ""};
 }
 
-// The rest of the memory is for fragmentation, snapshots, the log's cache and connections.
+// Returns the memory limits for the state of one process. The processes of a machine together get
+// half of the available memory by default, and at most three quarters. The rest is for
+// fragmentation, snapshots, the log's cache and connections.
 MemoryWatch::Limits memory_limits(const Config& config) {
   const uint64_t available = os::memory_for_process();
   const uint64_t configured = config.state_memory_max > 0 ? config.state_memory_max : available / 2;
@@ -121,8 +123,8 @@ node::Options::Progress progress_logger(const Log& log, const env::Clock& clock)
   };
 }
 
-// The operator creates the file "skip-GROUP-INDEX-POSITION" in the data directory to skip a
-// command.
+// To make the node skip a command of the Raft log, such as one that crashes it, the operator
+// creates the file "skip-GROUP-INDEX-POSITION" in the data directory.
 constexpr std::string_view kSkipPrefix = "skip-";
 
 Result<node::CommandId> command_to_skip(const std::string& file_name) {
@@ -254,8 +256,8 @@ Status Assembly::prepare_crash_guard(node::Options& options) {
   }
   Result<std::unique_ptr<os::MappedFile>> file =
       os::MappedFile::open(config_.data + "/crashes", sizeof(node::CrashFile));
-  // Start without counting crashes. The node is still useful, for example to delete data from a
-  // full disk.
+  // Without this file the node cannot detect a crash loop. Start it anyway, because it is still
+  // useful, for example to delete data from a full disk.
   if (!file.ok()) {
     log_.warning("recovery", {{"note", "crash loop detection is off: " + file.status().message()}});
     return Status::success();
@@ -553,9 +555,9 @@ void Assembly::watch() {
 // logged only if the node stays unready for kUnreadyTimeout.
 void Assembly::tell_ready(bool ready, const std::string& why) {
   const Instant now = clock_.now();
-  // The reason may contain the progress of a rebuild, which changes all the time. A change does not
-  // restart the wait while the previous reason is not logged yet, so a line appears every few
-  // seconds.
+  // The reason may contain a progress number that changes at every call. If each change restarted
+  // the kUnreadyTimeout wait, nothing would ever be logged. So a change is ignored until the
+  // previous reason has been logged.
   const bool is_same = why == why_ || (!ready && !why_.empty() && !is_told_);
   if (!is_same) {
     why_ = why;

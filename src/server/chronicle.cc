@@ -131,7 +131,7 @@ void Chronicle::observe_clock(const env::Clock& clock) {
   const Instant now = clock.now();
   const Duration offset = Duration::micros(clock.wall().micros()) - Duration::nanos(now.nanos());
   if (clock.now() - now > kStepMin / 10) {
-    return;  // the process was suspended between the two readings
+    return;  // the process was suspended between the clock readings, so they are not comparable
   }
   const Duration step = offset - std::exchange(clock_offset_, offset).value_or(offset);
   if (step >= kStepMin || step <= Duration() - kStepMin) {

@@ -652,7 +652,7 @@ std::vector<std::string> doubts_about_variables(const std::vector<std::string>& 
     // prefix, as Kubernetes does for a service named quorate.
     const std::string meant(closest(variable, {names.begin(), names.end()}));
     if (!meant.empty()) {
-      doubts.push_back("the variable " + variable + " sets nothing; did you mean " + meant + "?");
+      doubts.push_back("the variable " + variable + " is ignored; did you mean " + meant + "?");
     }
   }
   return doubts;

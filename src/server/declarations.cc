@@ -17,7 +17,8 @@ namespace quorate::server {
 namespace {
 
 constexpr Duration kDeclareRetryPause = Duration::seconds(1);
-// A step may fail a few times because other nodes apply the same file.
+// Only every tenth failure of a step is logged. A few failures are normal, because other nodes
+// apply the same file concurrently.
 constexpr uint64_t kFailuresPerWarning = 10;
 
 constexpr std::string_view kEvictionPolicies[] = {"noeviction",      "allkeys-lru",  "allkeys-lfu",
@@ -26,7 +27,8 @@ constexpr std::string_view kEvictionPolicies[] = {"noeviction",      "allkeys-lr
 
 Status invalid(std::string text) { return Status(Code::kInvalidArgument, std::move(text)); }
 
-// The group may read such a file, because Kubernetes mounts secrets that way.
+// Fails if a file with a password is accessible to all users. Access by the file's Unix group is
+// allowed, because Kubernetes mounts secrets that way.
 Status check_private(const std::string& path) {
   struct stat about {};
   return ::stat(path.c_str(), &about) == 0 && (about.st_mode & S_IRWXO) != 0
@@ -129,7 +131,8 @@ Result<Declarations::User> read_user(const std::string& name, const SectionKeys&
     return invalid("'deny' must be a list of categories: dangerous");
   }
   const std::string scope = keys.contains("keyspace") ? keys.at("keyspace").values[0] : "";
-  // Without this check, an unset variable of a template would grant access to everything.
+  // An empty keyspace probably comes from an unset variable in a template. Reject it, because it
+  // would grant access to everything.
   if (keys.contains("keyspace") && (scope.empty() || kv::database_named(scope) != 0)) {
     return invalid("'keyspace' must not be empty or name a database");
   }
@@ -181,7 +184,8 @@ Result<Declarations> read_declarations(const Config& config) {
   const auto add_problem = [&problems](const std::string& origin, const std::string& problem) {
     problems += (problems.empty() ? "" : "\n") + origin + ": " + problem;
   };
-  // The parser quotes a value that lacks its quotes, and that value may be a password.
+  // The parser's message for an unquoted value repeats that value. Replace the message if the value
+  // is a password, so that it is not printed.
   for (const FileProblem& problem : file.problems) {
     add_problem(problem.origin, problem.name.ends_with(".password")
                                     ? "'password' must be one text in quotes"
@@ -281,8 +285,8 @@ void Declarer::store_settings(const Declarations::Keyspace& wanted) {
   });
 }
 
-// An unchanged password keeps its hash. A new salt would make every node check the password again
-// for the open connections.
+// Creates or updates a user. An unchanged password is not hashed again: the new salt would change
+// the hash, and every node would have to repeat the slow password check for its open connections.
 void Declarer::declare_user(const Declarations::User& wanted) {
   const std::optional<meta::Principal> found =
       parts_.placement.state()->principal(meta::PrincipalKind::kUser, wanted.name);

@@ -44,14 +44,15 @@ struct Declarations {
 // keyspace has its quota and eviction policy.
 class Declarer {
  public:
-  // All parts must outlive this object, and the node must end its requests before that.
+  // All parts must outlive this object. The node must complete or fail its pending requests before
+  // this object is destroyed, because their callbacks refer to it.
   struct Parts {
     kv::Api& kv;
     kv::Keyspaces& keyspaces;
     node::Placement& placement;
     NodeAccess& access;
     PasswordWorker& passwords;
-    listener::Gate* gate;  // null without access control, and so without users
+    listener::Gate* gate;  // null without access control; the file then declares no users
     const Log& log;
   };
   Declarer(const Parts& parts, Declarations declarations)
@@ -68,10 +69,10 @@ class Declarer {
 
   Parts parts_;
   const Declarations all_;
-  size_t step_ = 0;  // counts the keyspaces, and then the users
+  size_t step_ = 0;  // index of the current step: first the keyspaces, then the users
   bool is_running_ = false;
   Instant begun_;
-  uint64_t failures_ = 0;  // of the current step
+  uint64_t failures_ = 0;  // failed attempts of the current step
   uint64_t refused_ = 0;   // steps that cannot succeed
 };
 

@@ -176,7 +176,8 @@ std::string quoted_for_shell(std::string_view word) {
   return text + "'";
 }
 
-// The variables with which the command line reaches the cluster from any working directory.
+// Returns the contents of client.env: the environment variables with which the command line reaches
+// the cluster from any working directory.
 std::string client_variables(const NewCluster& cluster) {
   std::string nodes;
   for (size_t index = 0; index < cluster.machines.size(); ++index) {
@@ -244,7 +245,8 @@ int init_main(const Words& words) {
     return failed(status);
   }
   if (const Status status = write_cluster_files(cluster); !status.ok()) {
-    std::error_code ignored;  // the directory is ours, and would block the next attempt
+    // Remove the directory that this command has created, because it would block the next attempt.
+    std::error_code ignored;
     std::filesystem::remove_all(cluster.directory, ignored);
     return failed(status);
   }

@@ -57,13 +57,13 @@ uint64_t copied_in(const kv::Run& run, const kv::State& state, Stamp now) {
       }
     }
   }
-  // A pipeline pauses once it has copied that many bytes. Its remaining commands are then submitted
-  // again, and get their own estimate.
+  // A pipeline pauses once it has copied limits::kValueBytesMax bytes. Its remaining commands are
+  // then submitted again, and get their own estimate.
   return run.kind == kv::Run::Kind::kPipeline ? std::min<uint64_t>(bytes, limits::kValueBytesMax)
                                               : bytes;
 }
 
-// ---- verbs --------------------------------------------------------------------------------------
+// ---- queries ------------------------------------------------------------------------------------
 
 // Read estimates the bytes of the values in the result of a query. For a paged query, it applies
 // the same byte limit as the query itself.

@@ -21,13 +21,14 @@ constexpr Duration kIdleAfter = Duration::seconds(1);
 // A poll visits every group, so the pause between polls grows with the number of groups.
 constexpr Duration kPausePerGroup = Duration::micros(250);
 
-// Commands that drain queues may exceed the limit by this fraction of it, but at least by the
-// writes that may be accepted between two polls.
+// Commands that drain queues are accepted until the state exceeds the limit by a reserve. The
+// reserve is 1/kDrainReserveParts of the limit, but at least kDrainReserveBytesMin, which covers
+// the writes that may be accepted between two polls.
 constexpr uint64_t kDrainReserveParts = 8;
 constexpr uint64_t kDrainReserveBytesMin = 32 * 1024 * 1024;
 
-// One poll asks for a limited amount of eviction, so that little is lost if the operator raises the
-// limit again.
+// One poll evicts at most this many bytes. If the limit was set too low by mistake, the operator
+// can then raise it before all keys are gone.
 constexpr uint64_t kShrinkStepBytes = 256 * 1024 * 1024;
 constexpr Duration kShrinkTimeout = Duration::seconds(2);
 constexpr Duration kConfirmationLifetime = Duration::seconds(1);
@@ -145,8 +146,8 @@ void MemoryWatch::update_limit() {
 }
 
 // Returns true if a linearizable read has recently returned the limit, and starts the next read
-// when one is needed. The local catalogue is not good enough for evicting: after a restart or a
-// partition it may have an earlier, lower limit.
+// when one is needed. Eviction must not rely on the local replica of the meta group: after a
+// restart or a partition it may have an earlier, lower limit.
 bool MemoryWatch::confirm_limit() {
   if (now_ + kConfirmationLifetime / 2 >= confirmed_until_ &&
       !std::exchange(is_confirming_, true)) {
@@ -168,15 +169,16 @@ bool MemoryWatch::confirm_limit() {
                     confirmed_until_ = asked_at + kConfirmationLifetime;
                   }
                 });
-    update_limit();  // the callback may have run already
+    update_limit();  // the read may have completed synchronously with a new limit
   }
   return now_ < confirmed_until_;
 }
 
-// ---- enforcing it -------------------------------------------------------------------------------
+// ---- enforcing the limit ------------------------------------------------------------------------
 
 // The limit applies to the memory that the state uses, and not to the resident size of the process.
-// The heap retains some freed memory, so deleting or evicting keys would not end a shortage.
+// The heap retains some freed memory, so deleting or evicting keys might not bring the resident
+// size below a limit.
 MemoryWatch::Usage MemoryWatch::measure(const std::vector<GroupId>& groups) const {
   Usage usage;
   for (const GroupId id : groups) {
@@ -185,7 +187,8 @@ MemoryWatch::Usage MemoryWatch::measure(const std::vector<GroupId>& groups) cons
     const uint64_t allocated = machine.memory_bytes();
     usage.allocated += allocated;
     usage.used += allocated;
-    // A backup that is being restored counts as keys, whose limit the restore obeys.
+    // The data of a restore in progress counts as memory of the key-value service, because a
+    // restore is refused when that service is short of memory.
     usage.of_service[static_cast<size_t>(state::ServiceId::kKv)] += machine.staged_bytes();
     for (const verb::ServiceInfo& service : all_services()) {
       const state::Hosted* const hosted = machine.service(service.id);
@@ -204,16 +207,16 @@ MemoryWatch::Usage MemoryWatch::measure(const std::vector<GroupId>& groups) cons
   return usage;
 }
 
-// Each group contributes in proportion to its evictable keys. A follower asks too, because its node
-// may have less memory than the leader's. A node that is still replaying its log does not, because
-// its state is out of date.
+// Asks the groups to evict keys, each in proportion to its evictable bytes. The node also asks
+// groups in which it is a follower, because it may have less memory than their leaders. A node that
+// is still replaying its log requests no eviction, because its state is out of date.
 void MemoryWatch::evict(const std::vector<GroupId>& groups) {
   const bool is_replaying = parts_.node.peers().report_of(parts_.node.id()).is_behind &&
                             parts_.node.replicas().halted().empty();
   if (usage_.used <= bytes_max_ || usage_.evictable == 0 || is_replaying) {
     return;
   }
-  // The confirmation may raise the limit.
+  // Compare again, because confirm_limit() may have found a higher limit.
   if (!confirm_limit() || usage_.used <= bytes_max_) {
     return;
   }
@@ -238,7 +241,8 @@ void MemoryWatch::evict(const std::vector<GroupId>& groups) {
   }
 }
 
-// While eviction can restore the limit, the groups delay writers instead of rejecting them.
+// Returns the services whose writes must be refused for lack of memory on this node. Evictable keys
+// do not count: while eviction can free enough, the groups delay writers instead of rejecting them.
 node::NodeReport::Memory MemoryWatch::own_shortage() const {
   const uint64_t kept = usage_.used - (cannot_confirm_ ? 0 : usage_.evictable);
   const uint64_t reserve = std::max(bytes_max_ / kDrainReserveParts, kDrainReserveBytesMin);
@@ -249,7 +253,8 @@ node::NodeReport::Memory MemoryWatch::own_shortage() const {
   return {services.to_ullong(), kept <= bytes_max_ + reserve};
 }
 
-// A write through this node also fills the other replicas, so their shortage counts too.
+// Refuses the writes that need more memory if this node or any live peer is over its limit. Peers
+// count because a write through this node is also stored on their replicas.
 void MemoryWatch::refuse_growth() {
   node::NodeReport::Memory shortage = own_shortage();
   parts_.node.report_memory(shortage);
@@ -284,8 +289,9 @@ void MemoryWatch::refuse_growth() {
                      {{"state_bytes", usage_.used}, {"limit", bytes_max_}, {"what", what}});
 }
 
-// A burst of writes and the snapshots that it causes leave free buffers all over the heap, although
-// the state has not shrunk. They are returned when the node has become idle.
+// Returns free heap memory to the system after the state has shrunk. A burst of writes and the
+// snapshots that it causes leave free buffers all over the heap, although the state has not shrunk.
+// They are returned when the node has become idle.
 void MemoryWatch::return_freed() {
   peak_ = std::max(peak_, usage_.allocated);
   const node::Storage& storage = parts_.node.storage();

@@ -6,7 +6,8 @@
 // A service that uses little memory is exempt, so that a queue's backlog blocks neither locks nor
 // small keys.
 //
-// The limit comes from the node's configuration, unless CONFIG SET has stored one in the catalogue.
+// The limit comes from the node's configuration, unless CONFIG SET has stored one in the catalogue
+// (the replicated state of the meta group).
 #pragma once
 
 #include <array>
@@ -40,7 +41,7 @@ class MemoryWatch {
   };
   struct Limits {
     uint64_t configured = 0;
-    uint64_t highest = 0;  // the most that the machine and the control group have room for
+    uint64_t highest = 0;  // upper bound for any limit, from the machine's or cgroup's memory
   };
   // The objects in `parts` must outlive this one. If `returns_memory` is true, freed heap memory is
   // returned to the system. It is false for an embedded node, whose heap belongs to the host
@@ -91,8 +92,10 @@ class MemoryWatch {
   Instant now_;                 // the time of the last poll
   Instant confirmed_until_;     // see confirm_limit()
   bool is_confirming_ = false;
-  bool cannot_confirm_ = false;    // the last attempt has failed, so this node does not evict
-  Instant peers_are_stale_until_;  // their reports may still refer to a lower limit
+  bool cannot_confirm_ = false;  // confirm_limit() has failed, so this node does not evict
+  // Until this time, the memory shortages that peers report are ignored, because they may still
+  // refer to the previous, lower limit.
+  Instant peers_are_stale_until_;
   uint64_t bytes_max_ = 0;
   Usage usage_;
   node::Node::ServiceSet refused_;

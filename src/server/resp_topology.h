@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// RespTopology: the slot map of Redis Cluster, from this node's groups and its copy of the meta
-// map.
+// RespTopology: provides the slot map for Redis Cluster clients. It builds the map from this node's
+// groups and its copy of the cluster map.
 #pragma once
 
 #include <string>

@@ -142,10 +142,12 @@ Log::Sink sink_of(const Config& config) {
   };
 }
 
-// Lets the crash guard record the current log entry before a fatal signal has its usual effect.
+// Installs a handler for fatal signals. It lets node::CrashGuard record which log entry was being
+// applied, so that a crash loop can be detected, and then raises the signal again.
 void intercept_fatal_signals() {
   static std::array<struct sigaction, NSIG> previous;
-  // After a stack overflow, the handler needs a stack of its own. A sanitizer has installed one.
+  // After a stack overflow, the handler needs an alternate stack. Install one, unless a sanitizer
+  // has already done so.
   static std::array<char, 64 * 1024> memory;
   if (stack_t stack{}; sigaltstack(nullptr, &stack) == 0 && stack.ss_flags == SS_DISABLE) {
     stack = {.ss_sp = memory.data(), .ss_flags = 0, .ss_size = memory.size()};
@@ -247,7 +249,8 @@ std::vector<std::string> doubts_of(const Config& config, const ConfigSources& so
       !status.ok() && days.ok() && *days >= 0) {
     doubts.push_back(status.message());
   }
-  // Redirects and Sentinel replies send clients to the advertised addresses.
+  // Check that the certificate covers the advertised hosts, because redirects and Sentinel replies
+  // send clients there.
   std::set<std::string> hosts;
   for (const std::optional<Address>& address :
        {config.http_advertise, config.resp_advertise, config.sentinel_advertise}) {

@@ -41,7 +41,7 @@ class Services {
   node::Node& node_;
   std::vector<verb::AnyApi> apis_;
   std::map<state::ServiceId, std::unique_ptr<verb::Companion>> companions_;
-  // Poll the waiting calls and the companions.
+  // These timers poll the services' blocked requests and their background tasks (verb::Companion).
   std::vector<std::unique_ptr<listener::WaitTimer>> timers_;
 };
 

@@ -187,7 +187,8 @@ void Audit::note(const AuditEvent& event) {
   };
   if (event.outcome == "asked" && !repeats_.contains(key_of(event)) &&
       !take_request_token(event.caller, second)) {
-    // Only the command or the HTTP method is kept, so that further requests are exact repetitions.
+    // The caller has exceeded its rate limit. Log only the Redis command name or the HTTP method.
+    // Further requests then look identical, so they are counted instead of getting a line each.
     constexpr std::string_view kResp = "resp ";
     const size_t end = event.action.find(' ', event.action.starts_with(kResp) ? kResp.size() : 0);
     summary = std::string(event.action.substr(0, end)) + " (details omitted)";
@@ -202,7 +203,8 @@ void Audit::note(const AuditEvent& event) {
   }
 }
 
-// A request is logged before its rights are checked, so any user could otherwise fill the disk.
+// Takes a token from the caller's token bucket, and returns false if it is empty. A request is
+// logged before its rights are checked, so without this rate limit any user could fill the disk.
 bool Audit::take_request_token(std::string_view caller, int64_t second) {
   int64_t& full_at = requests_full_at_[std::string(caller)];
   full_at = std::clamp(full_at, second, second + kRequestsAtOnce);

@@ -42,7 +42,8 @@ class Audit {
   static constexpr uint64_t kFileBytesMax = 64 * 1024 * 1024;
   // The burst size of the rate limit for denials. The sustained rate is one per second.
   static constexpr int64_t kRefusalsAtOnce = 100;
-  // The same for the details of each caller's events with the outcome "asked".
+  // The burst size of each caller's rate limit for requests that are logged before they run
+  // (outcome "asked"). Beyond the limit, such requests are logged without their details.
   static constexpr int64_t kRequestsAtOnce = 1'000;
 
   // Opens `directory`/audit.log and continues at its end. Returns kCorrupted if the last line is

@@ -33,8 +33,8 @@ bool CertificateWatch::poll(Instant now) {
 
 void CertificateWatch::retry_later(Instant now) { retry_at_ = now + kCertificateRetryInterval; }
 
-// Unlike the modification time, the change time cannot be preserved by a copy. It also reveals a
-// chown or chmod that makes a file readable.
+// Returns a summary of the files' metadata, which differs after any change. It uses ctime, because
+// a copy can preserve mtime. ctime also reveals a chown or chmod that makes a file readable.
 std::string CertificateWatch::fingerprint() const {
   std::string text;
   for (const std::string& path : paths_) {

@@ -104,7 +104,7 @@ Result<Certificate> draft(EVP_PKEY* key, const std::string& name, int days) {
   Certificate certificate(X509_new());
   unsigned char serial[16];
   if (certificate == nullptr || RAND_bytes(serial, sizeof serial) != 1) {
-    return failed("a new certificate");
+    return failed("creating a certificate");
   }
   serial[0] &= 0x7f;  // a serial number must be positive
   BIGNUM* const number = BN_bin2bn(serial, sizeof serial, nullptr);
@@ -121,7 +121,7 @@ Result<Certificate> draft(EVP_PKEY* key, const std::string& name, int days) {
                      X509_time_adj_ex(X509_getm_notAfter(certificate.get()), days, 0, nullptr);
   if (!numbered || !named || !dated || X509_set_version(certificate.get(), 2) != 1 ||
       X509_set_pubkey(certificate.get(), key) != 1) {
-    return failed("a new certificate");
+    return failed("creating a certificate");
   }
   return certificate;
 }
@@ -200,7 +200,7 @@ Status ensure_authority(const std::string& directory) {
   }
   const Key key(EVP_EC_gen("P-256"));
   if (key == nullptr) {
-    return failed("a new key");
+    return failed("generating a private key");
   }
   const Result<Certificate> certificate = draft(key.get(), "Quorate authority", kAuthorityDays);
   RETURN_IF_ERROR(certificate);
@@ -232,7 +232,7 @@ Status make_certificate(const std::string& directory, const CertificateRequest& 
   RETURN_IF_ERROR(authority_key);
   const Key key(EVP_EC_gen("P-256"));
   if (key == nullptr) {
-    return failed("a new key");
+    return failed("generating a private key");
   }
   const Result<Certificate> certificate = draft(key.get(), request.name, kCertificateDays);
   RETURN_IF_ERROR(certificate);

@@ -12,13 +12,14 @@ namespace {
 
 constexpr size_t kRememberedMax = 10'000;
 // The maximum numbers of queued password checks: in total, for one client address, and for one user
-// at that address. Behind a load balancer, all clients share an address. So the queue is long
-// enough that the connections of an attacker delay a login, instead of taking all the places.
+// at that address. Behind a load balancer, all clients share an address. The limits are therefore
+// high, so that an attacker behind it only delays other logins, and does not fill the queue.
 constexpr size_t kChecksMax = 2'048;
 constexpr size_t kChecksPerAddress = 1'024;
 constexpr size_t kChecksPerUser = 256;
-// A guess that the full queue refuses has cost no check, but has shown that it is not the cached
-// password. So for this time, the logins of that user from that address bypass the cache.
+// If the queue is full, a wrong password is refused at once, while the right one would be accepted
+// from the cache. An attacker could thus test guesses without the slow hash. So after a refusal,
+// the logins of that user from that address bypass the cache for this long.
 constexpr Duration kUncachedAfterRefusal = Duration::seconds(1);
 
 // A dummy hash for unknown users, so that the response time does not reveal which users exist.
@@ -135,7 +136,9 @@ const NodeGate::Known* NodeGate::find(Kind kind, const std::string& name) {
   return &fresh;
 }
 
-// Without a user "default", its secrets count as tokens, so a wrong one costs no password check.
+// Returns true if the secret must be checked as a token, not as a password. Redis's "AUTH secret"
+// implies the user "default", and may carry either. If that user does not exist, the secret is
+// always treated as a token, so that a wrong secret costs no slow password check.
 bool NodeGate::is_token(const listener::Credentials& credentials) {
   if (credentials.user != listener::Credentials::kDefaultUser) {
     return credentials.user.empty();
@@ -158,7 +161,8 @@ void NodeGate::admit(const listener::Credentials& credentials, std::string_view 
     done(Status(Code::kUnavailable, "this node does not know the cluster's users yet"));
   } else if (std::max(credentials.user.size(), credentials.secret.size()) >
              NodeAccess::kPasswordBytesMax) {
-    done(wrong_credentials());  // this bounds the memory of the queued checks
+    // Oversized credentials are rejected at once, which bounds the memory of the queued checks.
+    done(wrong_credentials());
   } else {
     admit_user(credentials, peer, std::move(done));
   }
@@ -228,7 +232,8 @@ void NodeGate::admit_user(const listener::Credentials& credentials, std::string_
 
 void NodeGate::start_check() {
   const auto on_checked = [this](bool matches) {
-    // A user that was just created through another node may have arrived here during the check.
+    // The user may have been created or changed through another node during the check. If the
+    // stored hash is different now, check the password again.
     Check& check = checks_.front();
     const Known* const known = find(Kind::kUser, check.credentials.user);
     if (!matches && known != nullptr && known->hash != check.hash) {
@@ -241,7 +246,8 @@ void NodeGate::start_check() {
                              on_checked)) {
     return;
   }
-  // The worker's queue is full of new passwords to hash.
+  // The PasswordWorker has refused the job, because its queue is full of new passwords to hash.
+  // Fail all waiting logins.
   for (Check& check : std::exchange(checks_, {})) {
     for (Admitted& done : check.waiting) {
       done(too_many_checks());

@@ -54,7 +54,8 @@ class NodeGate final : public listener::Gate {
              Admitted done) override;
   void note(std::string_view caller, std::string_view peer, std::string_view action,
             std::string_view outcome) override;
-  // The home is the keyspace of the first grant that covers keys.
+  // Returns the keyspace that a Redis connection selects at login: the keyspace of the caller's
+  // first grant that covers keys.
   [[nodiscard]] std::string home_of(const listener::Credentials& credentials,
                                     const Caller& caller) override;
   [[nodiscard]] Status may_change() const override;
@@ -90,7 +91,7 @@ class NodeGate final : public listener::Gate {
   std::unordered_map<std::string, std::string> verified_;
   // Maps an address and a user to the time until which their logins must not use verified_.
   std::map<std::pair<std::string, std::string>, Instant> uncached_until_;
-  // Clients with the same credentials share one password check.
+  // A queued password check. Concurrent logins with the same credentials share one check.
   struct Check {
     std::string fingerprint;
     std::string address;
@@ -98,7 +99,7 @@ class NodeGate final : public listener::Gate {
     std::string hash;
     std::vector<Admitted> waiting = {};
   };
-  std::list<Check> checks_;  // the PasswordWorker has only the first one
+  std::list<Check> checks_;  // a queue; only its first check is with the PasswordWorker
 };
 
 // Converts a stored user or token to a Caller. Its grants name objects such as keyspaces, and those

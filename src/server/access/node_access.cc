@@ -28,8 +28,8 @@ Status check_name(std::string_view name) {
 
 }  // namespace
 
-// The password of "default" may be short, because it is an existing `requirepass` that programs
-// already use.
+// The user "default" may have a short password, so that applications that migrate from Redis can
+// keep their `requirepass`.
 Status NodeAccess::check_user(std::string_view name, std::string_view password) {
   const bool is_short = !password.empty() && password.size() < kPasswordBytesMin &&
                         name != listener::Credentials::kDefaultUser;

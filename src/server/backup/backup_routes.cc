@@ -16,7 +16,8 @@ using http::Responder;
 using ReadKind = Backups::Read::Kind;
 using StepKind = state::RestoreStep::Kind;
 
-// A larger piece would occupy the event loop of every replica for too long.
+// A restore sends the state of a group in pieces of at most this size. Applying a larger piece
+// would block the event loop of every replica for too long.
 constexpr size_t kRestorePieceBytesMax = 1024 * 1024;
 
 // Reads a query parameter that is a number up to `max`. A missing one is zero.
@@ -168,7 +169,7 @@ Status restore_step(Backups& backups, const Request& request, const Responder& r
   return Status::success();
 }
 
-// ---- the table ----------------------------------------------------------------------------------
+// ---- the route table ----------------------------------------------------------------------------
 
 constexpr http::Parameter kOfGroup = {"group", In::kQuery, "integer", "The Raft group (0)."};
 constexpr http::Parameter kOfBackup = {"backup", In::kQuery, "integer",

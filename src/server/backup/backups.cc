@@ -16,11 +16,13 @@ constexpr Duration kReadTimeout = Duration::seconds(3);
 constexpr Duration kReadersInterval = Duration::millis(500);
 // A backup may stall for this long, for example behind a slow upload, before its files are closed.
 constexpr Duration kBackupSilenceMax = Duration::seconds(600);
-// Each backup keeps old snapshot files on the disk. A further one replaces the longest silent one.
+// The maximum number of concurrent backups, each of which keeps old snapshot files on the disk. One
+// more backup evicts the backup that has been idle for longest.
 constexpr size_t kBackupsMax = 8;
-// A backup waits this long for its group to begin a snapshot, plus the time of other snapshots.
+// How long a backup waits for a group to start a new snapshot before it uses the existing one. The
+// wait restarts while the node is writing the snapshot of another group.
 constexpr Duration kSnapshotStartTimeout = Duration::seconds(2);
-// The status warns about an archive that lags by this much.
+// The cluster status has a warning for an archive that lags by this much.
 constexpr Duration kArchiveLagWarned = Duration::seconds(900);
 
 constexpr std::string_view kArchivePrefix = "archive/";
@@ -85,8 +87,9 @@ uint64_t Backups::cluster() const {
 
 // ---- positions ----------------------------------------------------------------------------------
 
-// The meta group is read before and after the data groups. If it has not changed in between, the
-// catalogue matches the data, as it would after a crash.
+// The log index of the meta group is read before and after those of the data groups. If it has not
+// changed in between, the backup's metadata, such as the list of keyspaces, is consistent with its
+// data. Otherwise the call fails, and the client retries.
 void Backups::find_position(bool is_survivor, UniqueFunction<void(Result<Position>)> done) {
   if (cluster() == 0) {
     return done(Status(Code::kUnavailable, "this node has not loaded the cluster map yet"));
@@ -125,7 +128,7 @@ void Backups::ask_data_groups(Position position, UniqueFunction<void(Result<Posi
       Gathering{std::move(position), std::move(done), parts_.node.groups()});
   const auto finish = [all](Result<Index> meta) {
     if (meta.ok() && *meta != all->position.indexes[0]) {
-      meta = Status(Code::kUnavailable, "the catalogue is changing");
+      meta = Status(Code::kUnavailable, "the cluster's metadata is changing; try again");
     }
     const Status failure = all->failure.ok() ? meta.status() : all->failure;
     all->done(failure.ok() ? Result<Position>(all->position) : Result<Position>(failure));
@@ -141,7 +144,8 @@ void Backups::ask_data_groups(Position position, UniqueFunction<void(Result<Posi
   }
 }
 
-// The answer to any linearizable query names an index that covers all acknowledged writes.
+// Finds a log index that covers all acknowledged writes of the group. The response to any
+// linearizable query has such an index, so this sends an empty query.
 void Backups::ask_index(GroupId group, UniqueFunction<void(Result<Index>)> done) {
   const std::string nothing = state::encode_ready_query({});
   parts_.node.query({.group = group,
@@ -187,8 +191,9 @@ std::vector<NodeId> Backups::sources_of(GroupId group) const {
   return nodes;
 }
 
-// Tries the nodes in turn. If all fail, an error that may go away is preferred, because that node
-// may have the entries that the others have dropped.
+// Tries the nodes in turn. If all fail, kUnavailable is reported in preference to other errors, so
+// that the client retries: the unavailable node may still have entries that the others have
+// dropped.
 void Backups::read_from(const Read& read, std::vector<NodeId> nodes, Status failure,
                         Answered done) {
   if (nodes.empty()) {
@@ -281,7 +286,8 @@ Result<std::string> Backups::open(const Read& read, node::Group& group) {
     backups_.erase(
         std::ranges::min_element(backups_, {}, [](const auto& each) { return each.second.ends; }));
   }
-  // This may be the first base of a new archive, and the snapshot must not free the archive's log.
+  // An archive may have been registered just now. Retain its log first, because the snapshot below
+  // would otherwise let the node compact that log.
   update_readers();
   Backup& backup = backups_[read.backup];
   backup.ends = now_ + kBackupSilenceMax;
@@ -307,8 +313,9 @@ Result<std::string> Backups::open(const Read& read, node::Group& group) {
   return answer;
 }
 
-// Any snapshot and the log after it make a backup. But a new snapshot keeps the backup small and
-// its restore fast, so one is taken unless the disk is nearly full or the attempt fails.
+// Returns true if the backup should wait for a new snapshot, and starts one if necessary. An old
+// snapshot and the log after it would also do, but a new snapshot keeps the backup small and its
+// restore fast. The old one is used if the disk is nearly full or the attempt fails.
 bool Backups::awaits_new_snapshot(Snapshot& snapshot, node::Group& group) {
   const bool is_disk_short = parts_.node.peers().report_of(parts_.node.id()).is_short_of_disk;
   if (is_disk_short || snapshot_index(group.id()) >= snapshot.wanted) {
@@ -322,7 +329,7 @@ bool Backups::awaits_new_snapshot(Snapshot& snapshot, node::Group& group) {
   } else if (now_ >= snapshot.give_up_at) {
     return false;
   } else if (group.start_snapshot()) {
-    snapshot.give_up_at = now_;  // one attempt is enough
+    snapshot.give_up_at = now_;  // if this snapshot fails, use the old one
   }
   return true;
 }
@@ -415,7 +422,8 @@ void Backups::poll(Instant now, uint64_t log_bytes_max) {
   update_readers();
 }
 
-// After a start, the local catalogue may lack an archive until it has replayed its log.
+// Copies the positions of the archives from the local replica of the meta group. After a restart,
+// it waits until that replica has replayed its log, because an archive could be missing before.
 void Backups::load_archives() {
   const meta::State* const catalogue = parts_.placement.state();
   const node::Group* const group = parts_.node.group(meta::kMetaGroup);
@@ -448,7 +456,7 @@ void Backups::update_readers() {
       }
     }
   }
-  // Until the archives are known, assume that one of them needs everything.
+  // Until the archives are loaded, retain the whole remaining log, because an archive may need it.
   for (const GroupId group : knows_archives_ ? std::vector<GroupId>() : parts_.node.group_ids()) {
     readers.emplace(group, parts_.node.storage().wal().compacted(group));
   }
@@ -468,7 +476,7 @@ void Backups::update_readers() {
 
 void Backups::collect(Metrics& metrics) const {
   set_gauge(metrics, "quorate_backup_log_bytes",
-            "Log that this node keeps only for backups and archivers.",
+            "Bytes of log that this node keeps only for backups and archivers.",
             parts_.node.storage().retention().retained_bytes());
   set_gauge(metrics, "quorate_backup_log_bytes_max", "The limit of quorate_backup_log_bytes.",
             log_bytes_max_);
@@ -479,7 +487,7 @@ void Backups::collect(Metrics& metrics) const {
   for (const auto& [name, archive] : archives_) {
     metrics
         .gauge("quorate_archive_lag_seconds",
-               "Age of the newest moment that the archive is known to contain.",
+               "Age of the latest point in time that the archive is known to contain.",
                {{"archive", name}})
         .set(std::max<int64_t>(now.millis() - archive.position.at.millis(), 0) / 1'000);
     metrics
@@ -521,7 +529,8 @@ void Backups::find_revision(GroupId group, UniqueFunction<void(Result<Revision>)
 }
 
 void Backups::restore(GroupId group, const state::RestoreStep& step, uint8_t level, Done done) {
-  // The reserve leaves room for a cache that was full when it was backed up.
+  // A restore may exceed the memory limit by the node's reserve. Otherwise a cache that was at the
+  // limit when it was backed up could not be restored.
   if (!step.bytes.empty() && parts_.node.is_short_of_memory(state::ServiceId::kKv) &&
       !parts_.node.has_memory_reserve()) {
     return done(Status(Code::kQuotaExceeded,

@@ -5,11 +5,10 @@
 // A client may talk to any node. That node reads from its own replica if it can, and otherwise
 // forwards the request to a node that has one. There are two kinds of readers:
 //
-//   a backup      opens the snapshot of each group on one node. That node keeps the file and the
-//   log
-//                 after it, in memory only, until the backup ends or has been silent for too long.
-//   an archiver   stores its position in the catalogue. So every node keeps the log for it, also
-//                 across restarts and changes of leaders.
+//   a backup      opens the snapshot of each group on one node. That node retains the snapshot file
+//                 and the log after it, until the backup ends or times out, or the node restarts.
+//   an archiver   stores its position in the catalogue (the meta group's state). So every node
+//                 retains the log for it, even across restarts and leader changes.
 //
 //   page of the log = entries, each: kind u8, stamp u64, payload bytes
 //   archive object  = complete until u64, last gap u64, an index varint for each group
@@ -64,7 +63,8 @@ class Backups {
     uint64_t from = 0;
     Index through = {};
     Stamp stamp = {};  // unless zero, the entry at `from` must have this timestamp
-    // The majority is lost: take no snapshot, and include entries that may not be committed.
+    // True for `quorate backup --survivor`, which copies one node after the majority was lost. The
+    // node then takes no new snapshot, and includes entries that may not be committed.
     bool is_survivor = false;
   };
   using Done = UniqueFunction<void(const Status&)>;
@@ -86,11 +86,12 @@ class Backups {
   void remove_archive(const std::string& name, Done done);
   // Finds the current revision of a group's keys. That of the meta group is zero.
   void find_revision(GroupId group, UniqueFunction<void(Result<Revision>)> done);
-  // `level` is the format level of the image that is being restored.
+  // Proposes one step of a restore to the group. `level` is the format level of the image (the
+  // group's serialized state) that is being restored.
   void restore(GroupId group, const state::RestoreStep& step, uint8_t level, Done done);
 
-  // Frees the log that no reader needs, and whatever exceeds `log_bytes_max`. Should be called
-  // several times a second.
+  // Releases the log that no backup or archiver still needs. If more than `log_bytes_max` remains,
+  // it also drops log that they have not read. Should be called several times a second.
   void poll(Instant now, uint64_t log_bytes_max);
 
   void collect(Metrics& metrics) const;
@@ -102,11 +103,13 @@ class Backups {
  private:
   // The snapshot of one group that a backup reads.
   struct Snapshot {
-    Index wanted;        // a snapshot that is older than this should be replaced first
-    Instant give_up_at;  // the time at which an older one is accepted
+    Index wanted;        // a new snapshot is taken if the newest is below this index
+    Instant give_up_at;  // when to stop waiting for the new snapshot to start
     bool is_open = false;
     std::unique_ptr<wal::SnapshotReader> file = {};  // null if the log begins at index 1
-    bool needs_log = true;                           // a backup reads the log before the snapshot
+    // True while the log after the snapshot must be retained. A backup reads that log first, and
+    // the snapshot afterwards.
+    bool needs_log = true;
   };
   struct Backup {
     Instant ends;

@@ -78,7 +78,9 @@ void Console::list_slow_commands(const http::Responder& responder) {
     json.begin_object().key("nodes").begin_array();
     for (const auto& [node, commands] : *logs) {
       json.begin_object().field("node", node.value());
-      if (commands.starts_with('[')) {  // an older release responds with its sample
+      // Accept only a JSON array: an older release does not know this request, and responds with
+      // other data.
+      if (commands.starts_with('[')) {
         json.key("commands").raw(commands);
       }
       json.end_object();

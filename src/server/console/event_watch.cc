@@ -243,8 +243,8 @@ void EventWatch::check_incidents(StatusUpdate& update) {
   std::map<Place, Led> before = std::exchange(led_, {});
   for (const auto& [place, total] : update.incidents) {
     const auto known = before.find(place);
-    // This node has just become the leader. The previous leader has recorded the existing
-    // incidents.
+    // On the first poll after this node became the leader, the existing incidents are only counted,
+    // because the previous leader has already recorded them as events.
     const bool is_first = known == before.end();
     Led& led = led_[place];
     if (!is_first) {

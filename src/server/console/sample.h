@@ -61,14 +61,15 @@ inline constexpr uint8_t kAsksForClients = 5;   // the lines of CLIENT LIST
 inline constexpr uint8_t kAsksForMetrics = 6;   // the text for Prometheus
 inline constexpr uint8_t kAsksForCursor = 7;    // a SCAN cursor (u64); returns its position
 inline constexpr uint8_t kAsksForSentinel = 8;  // returns the address of the Sentinel port
-// CLIENT PAUSE: the milliseconds (varint), and whether reads wait too (u8). Returns this kind.
+// Forwards CLIENT PAUSE. The request has the milliseconds (varint), and whether reads pause too
+// (u8). The response is the single byte kAsksForPause.
 inline constexpr uint8_t kAsksForPause = 9;
 inline constexpr uint8_t kAsksForBackup = 10;   // server/backup/backups.h
 inline constexpr uint8_t kAsksForSlowLog = 11;  // returns a JSON array
 // Kind 4 is kAsksForCache (server/node_caches.h).
 
 struct SampleQuestion {
-  Stamp started;       // start time of the process that `known` refers to
+  Stamp started;       // the asked node's start time, since event numbers restart with it
   uint64_t known = 0;  // the last event number already received
 };
 

@@ -54,9 +54,9 @@ std::optional<Traffic> traffic_of_command(std::string_view command) {
     }
     const std::string_view word = command.substr(service.name.one.size() + 1);
     const std::span<const verb::VerbInfo> verbs = service.verbs();
-    // A command blocks if its verb may wait. Verbs are matched by prefix, because the variant for
-    // several names has a longer word (lock.acquiremany). lock.call can run any verb, so it blocks
-    // if any does.
+    // Decide whether this is a blocking command, from the service's declared operations (verbs).
+    // They are matched by prefix, so that lock.acquiremany matches "acquire". lock.call can run any
+    // verb, so it counts as blocking if any verb does.
     return Traffic{service.id, std::any_of(verbs.begin(), verbs.end(), [&](const auto& verb) {
                      return (verb.may_wait || verb.verb.waits) &&
                             (word == "call" || word.starts_with(verb::word_of(verb.verb)));
