@@ -28,7 +28,8 @@ uint64_t number_in(std::string_view name, std::string_view prefix, std::string_v
   return fits ? number : 0;
 }
 
-// A missing or damaged file is no error, but one of another format is.
+// Reads the file `archived`. Returns nullopt if it is missing or damaged, and an error if it has an
+// unsupported format version.
 Result<std::optional<Archived>> read_archived(const std::string& path) {
   Result<BlockReader> file = BlockReader::open(path);
   if (file.status().code() == Code::kPreconditionFailed) {

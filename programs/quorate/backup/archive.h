@@ -1,9 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
-// Archive: the files in the directory of an archive. They share one sequence of numbers.
+// Archive: the directory that `quorate backup follow` writes for point-in-time recovery. Its base
+// backups and log files are numbered in one sequence.
 //
-//   base-00000002.qb   a backup
-//   log-00000003.ql    the log entries of all groups that follow
-//   archived           how far the log has reached the disk; it reveals a lost end of the archive
+//   base-00000002.qb   a base backup: the full state at one point in time
+//   log-00000003.ql    the later log entries of all groups
+//   archived           how far the log is synced to disk, so that missing last files are detected
 #pragma once
 
 #include <cstdint>
@@ -19,15 +20,18 @@ namespace quorate::cli {
 // The contents of the file `archived`.
 struct Archived {
   std::string cluster = {};
-  std::string name = {};  // by which the cluster knows this archive
+  std::string name = {};  // the name under which the cluster retains its log for this archive
   uint64_t timeline = 0;
-  uint64_t gap_ms = 0;    // when the archiver last found a gap
-  Position reached = {};  // its time is that of the last mark; its indexes may be beyond that mark
-  std::vector<uint64_t> stamps = {};  // of the entries at those indexes; zero if unknown
+  uint64_t gap_ms = 0;  // when the archiver last found a gap
+  // The indexes are those of the last archived entries. The time is that of the last mark (a
+  // position that all groups have reached), so the indexes may be ahead of it.
+  Position reached = {};
+  std::vector<uint64_t> stamps = {};  // timestamps of the entries at `reached`; zero if unknown
 };
 
 struct Archive {
-  // Lists the files. `archived` is read first, so it never promises more than they contain.
+  // Lists the files. `archived` is read before the listing, so that it cannot refer to a log file
+  // that a running archiver has added since.
   [[nodiscard]] static Result<Archive> open(const std::string& directory);
 
   // These return the path for a new file, and reserve its number.

@@ -18,7 +18,8 @@ constexpr std::chrono::milliseconds kAskInterval{500};
 constexpr std::chrono::milliseconds kSyncInterval{400};
 constexpr std::chrono::seconds kReportInterval{10};
 constexpr std::chrono::milliseconds kRetryPause{500};
-// The log and a base backup take turns for this long, so that neither starves the other.
+// The archiver alternates between copying the log and copying a base backup, in time slices of this
+// length, so that neither starves the other.
 constexpr std::chrono::milliseconds kTurnLength{100};
 // A new log file is started at this size, so that tools which copy the archive skip the old ones.
 constexpr uint64_t kLogFileBytesMax = 64ull * 1024 * 1024;
@@ -85,7 +86,8 @@ Status Archiver::open() {
   return check_files();
 }
 
-// Makes sure that the newest base and the logs after it are there, without reading their data.
+// Checks that the newest base backup and the log files after it are complete, without reading their
+// data. If they are not, it arranges for a new base backup.
 Status Archiver::check_files() {
   if (archive_.bases.empty()) {
     return Status::success();
@@ -102,7 +104,9 @@ Status Archiver::check_files() {
   }
   written_.cluster = plan->header().cluster;
   if (archive_.archived.has_value() && plan->header().timeline != written_.timeline) {
-    return Status::success();  // the gap is known, and the base after it was interrupted
+    // An earlier run has already reported a gap, and was interrupted before it had finished the new
+    // base backup.
+    return Status::success();
   }
   base_ms_ = plan->header().position.at_ms;
   if (const Status status = plan->extend(archive_, number, {}, Plan::Depth::kSkip, silent_);
@@ -178,7 +182,9 @@ Status Archiver::begin_timeline(const FileHeader& cluster) {
   return Status::success();
 }
 
-// Nothing that could be restored is lost if the timeline has no base yet.
+// Handles missing log entries by starting a new timeline (a series of files without a gap). The gap
+// is reported only if the old timeline has a base backup, because otherwise nothing could have been
+// restored from it.
 void Archiver::note_gap(const std::string& why) {
   if (base_ms_ != 0 || damaged_base_ != 0) {
     gap_ = Status(Code::kCorrupted, why);
@@ -256,7 +262,8 @@ Status Archiver::report() {
       session_.call({.method = "PUT",
                      .target = "/cluster/backup/archives/" + percent_encode(written_.name),
                      .body = boost::json::serialize(body)});
-  // These two mean that an earlier attempt has arrived at the same time.
+  // These two errors mean that the request raced with an earlier attempt of itself. That is
+  // harmless, because the next round reports again.
   const Code code = answer.status().code();
   if (code == Code::kPreconditionFailed || code == Code::kAlreadyExists) {
     return Status::success();
@@ -293,7 +300,8 @@ Status Archiver::copy_base() {
     const Result<bool> is_complete = base_->step();
     const Code code = is_complete.status().code();
     if (code == Code::kNotFound || code == Code::kPreconditionFailed || code == Code::kCorrupted) {
-      // A node has lost a snapshot or the log after it. Another attempt gets a new snapshot.
+      // A node has lost a snapshot or the log after it. Return a retryable error, because the next
+      // attempt opens a new snapshot.
       return Status(Code::kUnavailable, is_complete.status().message());
     }
     RETURN_IF_ERROR(is_complete);
@@ -307,8 +315,9 @@ Status Archiver::copy_base() {
   return Status::success();
 }
 
-// Keeps the newest base that is older than the period, and everything after it. The oldest files go
-// first, so that an interruption leaves no gap.
+// Deletes the files that --keep no longer needs. It keeps the newest base backup from before the
+// retention period, and all later files. The oldest files are deleted first, so that an
+// interruption leaves no gap.
 Status Archiver::prune() {
   if (options_.keep_ms == 0 || written_.reached.at_ms < options_.keep_ms) {
     return Status::success();
@@ -322,7 +331,8 @@ Status Archiver::prune() {
       first_kept = number;
     }
   }
-  // An older base stands in for a damaged one, so it must stay until an intact one replaces it.
+  // Verify the oldest base backup that will remain. If it is damaged, nothing is deleted, because a
+  // restore then needs an older base backup.
   if (first_kept != 0 && first_kept != files->bases.begin()->first && first_kept != damaged_base_) {
     const Result<Plan> plan =
         Plan::of_base(files->bases[first_kept], Plan::Depth::kVerify, silent_);

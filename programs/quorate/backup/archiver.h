@@ -2,12 +2,15 @@
 // Archiver: keeps an archive up to date. It copies the committed log of every group, takes a new
 // base backup now and then, and removes what is no longer needed.
 //
-// It asks the cluster for its position, copies the logs up to there, and writes that position as a
-// mark. Only what has been synced is reported to the cluster, which keeps the log after it.
+// In each round, the archiver asks the cluster for the current log index of every group, and copies
+// the logs up to there. It then writes a mark: a block that records this position and its time. It
+// reports only synced positions to the cluster, which retains the log after them.
+//
+// A timeline is a series of files without a gap. The invariants are:
 //
 //   1. The file `archived` never names an entry that is not durable in a log file.
 //   2. The entries after a base are in log files with higher numbers.
-//   3. If entries are lost, the archiver says so and begins a new timeline with a new base.
+//   3. If entries are lost, the archiver reports that and starts a new timeline and base backup.
 #pragma once
 
 #include <chrono>
@@ -28,7 +31,7 @@ class Archiver {
     std::string directory;
     uint64_t base_every_ms = 0;
     uint64_t keep_ms = 0;  // zero: keep everything
-    bool once = false;     // end when the archive has everything up to the start
+    bool once = false;     // exit once the archive has all writes from before this run
   };
 
   Archiver(Session& session, Options options) : session_(session), options_(std::move(options)) {}
@@ -41,7 +44,7 @@ class Archiver {
 
   [[nodiscard]] Status open();
   [[nodiscard]] Status check_files();
-  // Returns true if there is nothing more to do for the moment.
+  // Does one round of work. Returns true if the archive is up to date and has a base backup.
   [[nodiscard]] Result<bool> turn();
   [[nodiscard]] Status ask_target();
   [[nodiscard]] Status begin_timeline(const FileHeader& cluster);
@@ -64,7 +67,7 @@ class Archiver {
   bool needs_timeline_ = false;
   Status gap_;
   std::optional<Position> target_;  // the position up to which the log is being copied
-  uint64_t marks_ = 0;              // written by this process
+  uint64_t marks_ = 0;              // marks since the last rollback or new timeline
   std::optional<BlockWriter> log_;
   Progress silent_;
   std::unique_ptr<BackupJob> base_;

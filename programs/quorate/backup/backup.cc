@@ -65,12 +65,14 @@ Exit create(Session& asked) {
   if (path == "-" && asked.io().out_is_terminal) {
     return asked.usage_error("standard output is a terminal; redirect it, or name a file");
   }
-  // The client must not fail over from a survivor to a node whose replicas are older or empty.
+  // With --survivor, use only the named node. A failover could reach a node whose replicas are
+  // older or empty.
   options.others = is_survivor ? nullptr : options.others;
   Io io = asked.io();
   io.out = path == "-" || path == "/dev/stdout" ? io.error : io.out;
   Session session(asked.arguments(), options, "backup help create", io);
-  (void)std::signal(SIGPIPE, SIG_IGN);  // so that the nodes are told to release their snapshots
+  // Survive a closed output pipe, so that the nodes can still be told to release their snapshots.
+  (void)std::signal(SIGPIPE, SIG_IGN);
   const Result<Written> written = write_backup(session, path);
   if (!written.ok()) {
     const Status& status = written.status();
@@ -150,7 +152,8 @@ void print_range(Session& session, uint64_t from_ms, uint64_t to_ms) {
                     : "intact from " + time_text(from_ms) + " to " + time_text(to_ms) + "\n");
 }
 
-// Checks each base, and the logs from it to the next base. Prints the ranges that can be restored.
+// Verifies each base backup, and the log from there to the next base backup. Prints the time ranges
+// that can be restored.
 Status verify_archive(Session& session, const std::string& path, Progress& progress) {
   const Result<Archive> archive = Archive::open(path);
   RETURN_IF_ERROR(archive);
@@ -174,7 +177,8 @@ Status verify_archive(Session& session, const std::string& path, Progress& progr
         is_last ? std::nullopt : std::optional(std::next(at)->second.as_of_ms());
     const Status status =
         plan.extend(*archive, at->first, until_ms, Plan::Depth::kVerify, progress);
-    // The log may not have reached a new base yet.
+    // kPreconditionFailed is not a gap: the archiver has not yet copied the log up to the time of
+    // the next base backup.
     const bool is_joined = status.ok() || status.code() == Code::kPreconditionFailed;
     problem = is_joined || !problem.ok() ? problem : status;
     if (is_last || !status.ok()) {
@@ -203,7 +207,7 @@ Exit verify(Session& session) {
   return Exit::kDone;
 }
 
-// ---- the table ---------------------------------------------------------------------------------
+// ---- the command table --------------------------------------------------------------------------
 
 constexpr Flag kCreateFlags[] = {
     {"--survivor", "", "copy the data of one node after a majority was lost for good"}};
@@ -231,7 +235,7 @@ const Command kCommands[] = {
      "  quorate backup rescue.qb --survivor --node 10.0.0.1:8001",
      kCreateFlags, 1, 1, with_local_path<create>},
     {"follow", "DIR", "Keep an archive: a backup, and the log of every change since then.",
-     "You can restore any moment since the first base: quorate restore DIR --at TIME. While no\n"
+     "You can restore any time since the first backup: quorate restore DIR --at TIME. While no\n"
      "archiver runs, the cluster keeps the log for it, up to storage.backup_log_max. Examples:\n"
      "  quorate backup follow /var/backups/quorate --keep 7d\n"
      "  quorate backup follow /var/backups/quorate --once    # from cron",
@@ -249,13 +253,13 @@ const Command kCommands[] = {
     {"verify",
      "FILE|DIR|-",
      "Check every checksum of a backup or an archive, and that nothing is missing.",
-     "It prints which moments can be restored, and fails if an archive has a gap. Examples:\n"
+     "It prints which time ranges can be restored, and fails if an archive has a gap. Examples:\n"
      "  quorate backup verify monday.qb\n  quorate backup verify /var/backups/quorate",
      {},
      1,
      1,
      with_local_path<verify>},
-    {"restore", "FILE|DIR|-", "Restore a backup, or a moment of an archive, into an empty cluster.",
+    {"restore", "FILE|DIR|-", "Restore a backup, or an archive at any time, into an empty cluster.",
      "The cluster can have any number of nodes. Existing users and tokens are not changed. Stream\n"
      "jobs do not run until you call 'quorate stream resume'. With -, the backup is read from\n"
      "standard input into a temporary file in $TMPDIR or /var/tmp.\n"

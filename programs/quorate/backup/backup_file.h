@@ -80,7 +80,7 @@ class BlockWriter {
   BlockWriter& operator=(BlockWriter&&) = delete;
   ~BlockWriter();
 
-  // REQUIRES: it is called first, and only once.
+  // REQUIRES: nothing has been written to the file yet.
   [[nodiscard]] Status write_header(const FileHeader& header);
   [[nodiscard]] Status write(const Block& block);
   [[nodiscard]] Status sync();
@@ -108,7 +108,8 @@ class BlockReader {
   // Reads the header. "-" is standard input, which supports neither kSkip nor seek().
   [[nodiscard]] static Result<BlockReader> open(const std::string& path);
 
-  // Returns nothing at the end of the file. A mark always comes with its body.
+  // Returns the next block, or nullopt at the end of the file. The body of a kMark block is always
+  // read, whatever `depth` is.
   [[nodiscard]] Result<std::optional<Block>> next(Depth depth);
   [[nodiscard]] Status seek(uint64_t offset);
   [[nodiscard]] uint64_t offset() const { return offset_; }

@@ -80,9 +80,10 @@ Result<bool> BackupJob::step() {
   return false;
 }
 
-// A node releases its snapshots if it gets no request for ten minutes, and copying the groups of
-// other nodes may take longer. Opening a snapshot again would not do: a node that was restarted
-// would take a new one. A failure is ignored here, because it shows when that node's turn comes.
+// Sends a small log read to the other nodes once a minute, because a node releases the backup's
+// snapshots after ten minutes without a request. Repeating the "open" request would be wrong: a
+// restarted node would open a different snapshot. Errors are ignored here, because they occur again
+// when that node's groups are copied.
 void BackupJob::keep_alive() {
   const auto now = std::chrono::steady_clock::now();
   if (now - kept_alive_at_ < std::chrono::minutes(1)) {

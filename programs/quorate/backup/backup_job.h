@@ -2,7 +2,7 @@
 // BackupJob: copies a running cluster into one backup file, in small steps.
 //
 //   1. Each group opens a snapshot on some node.
-//   2. The cluster reports one position in all logs. That is the moment of the backup.
+//   2. The cluster reports the current index of every log. That is the backup's point in time.
 //   3. The log from each snapshot up to that position is copied, and then the snapshots.
 //
 // So the amount to copy is fixed after step 2, however fast clients keep writing.
@@ -20,7 +20,8 @@
 
 namespace quorate::cli {
 
-// Returns the identity, the shape and the current position of the cluster.
+// Returns the cluster's identity, its number of partitions, and the current log index of each
+// group.
 [[nodiscard]] Result<FileHeader> ask_position(Session& session, bool is_survivor = false);
 
 // A kLog block as a node has sent it, and the timestamp of its last entry.
@@ -77,7 +78,9 @@ class BackupJob {
   std::chrono::steady_clock::time_point kept_alive_at_ = std::chrono::steady_clock::now();
   Phase phase_ = Phase::kStart;
   uint32_t group_ = 0;
-  uint64_t copied_ = 0;  // entries or bytes of the current group in this phase; or attempts to open
+  // The progress of the current group in this phase: attempts to open its snapshot (kOpen), entries
+  // copied (kLog), or bytes copied (kSnapshots).
+  uint64_t copied_ = 0;
 };
 
 }  // namespace quorate::cli

@@ -29,14 +29,16 @@ namespace queue = service::queue;
 namespace stream = service::stream;
 using state::ServiceId;
 
-// Runs a query on a rebuilt machine. REQUIRES: the query cannot fail.
+// Runs a query on a state machine that was rebuilt from the backup. REQUIRES: the query cannot
+// fail.
 template <class M, class V>
 typename V::Answer query_of(const M& machine, const V& query, Stamp now) {
   return std::get<typename V::Answer>(machine.query(query, now));
 }
 
-// Runs Redis commands in one keyspace of a rebuilt group, so that read_keys() can read it like a
-// server. They are applied instead of queried, because a query may not take long.
+// Runs Redis commands on a group that was rebuilt from the backup, so that read_keys() can read it
+// like a server. The commands are applied as log entries, because a query has a limit on its work
+// that a large key could exceed.
 class RebuiltPeer final : public Peer {
  public:
   RebuiltPeer(Rebuilt& group, kv::KeyspaceId keyspace, Stamp now)
@@ -123,8 +125,9 @@ constexpr int64_t kFieldExpiryMillisMax = (int64_t{1} << 46) - 1;  // the limit 
 constexpr int64_t kTemporaryTtlMillis = 24 * 3'600'000;
 constexpr int64_t kRemainderTtlMillis = 3'600'000;
 
-// If a temporary key is evicted, the next command creates it again, without a TTL. This gives such
-// a remainder a short TTL in the same request, so that it goes away even if the restore is killed.
+// RemainderExpirer adds a PEXPIRE NX for each temporary key of the AtomicWriter below to every
+// request. If such a key is evicted while it is being built, the next command recreates it without
+// a TTL. The PEXPIRE ensures that this partial key expires even if the restore is killed.
 class RemainderExpirer final : public Peer {
  public:
   explicit RemainderExpirer(Peer& target) : target_(target) {}
@@ -153,8 +156,8 @@ class RemainderExpirer final : public Peer {
 // AtomicWriter: writes keys into a cluster that may be in use, so that each appears as a whole or
 // not at all. A collection is built under a temporary name, and then renamed.
 //
-// The temporary key gets a long TTL once, when it is created. That removes it after an
-// interruption. And if it lacks the long TTL at the end, it was evicted meanwhile and is
+// The temporary key gets a long TTL once, when it is created, so that it expires if the restore is
+// interrupted. If the key lacks that TTL at the end, it was evicted and recreated meanwhile, and is
 // incomplete.
 class AtomicWriter final : public KeySink {
  public:
@@ -242,11 +245,11 @@ class AtomicWriter final : public KeySink {
  private:
   struct Staged {
     std::string key;
-    std::string name;  // the temporary one
+    std::string name;  // the temporary key under which the collection is built
     int64_t expires_millis = 0;
-    bool is_created = false;  // a hash is not, if all of its fields have expired
-    // These commands are sent last. Otherwise the first fields could expire, and take the key with
-    // them.
+    bool is_created = false;  // stays false for a hash whose fields have all expired
+    // The HPEXPIREAT commands of a hash, which are sent after all its fields. Otherwise the first
+    // fields could expire early, which would delete the then empty key.
     std::vector<Strings> field_expiries = {};
     int64_t last_field_expires_millis = 0;
     size_t fields = 0;
@@ -267,7 +270,7 @@ class AtomicWriter final : public KeySink {
     }
     const Result<std::vector<ReplyTree>> ttls = target_.run(std::exchange(commands, {}));
     RETURN_IF_ERROR(ttls);
-    std::map<size_t, const Staged*> renames;  // by the position of their command
+    std::map<size_t, const Staged*> renames;  // by the index of the RENAME in `commands`
     for (size_t at = 0; at < all.size(); ++at) {
       const Staged& staged = all[at];
       const bool is_whole = staged.is_created && (*ttls)[at].number > kRemainderTtlMillis;
@@ -342,8 +345,8 @@ class Copier {
   const Stamp then_;  // the moment of the backup
   const Stamp now_;   // the time against which TTLs are judged
   std::vector<kv::Keyspace> keyspaces_;
-  // These are set last: the data may exceed a limit, and must not be consumed before it is
-  // complete.
+  // The settings of the queues, which are applied after all messages are copied. The messages may
+  // exceed a queue's limits, and must not be consumed before all are there.
   std::map<std::string, queue::Settings> queue_settings_;
   std::set<std::pair<std::string, std::string>> indexes_;  // the keyspace and the request body
 };
@@ -557,7 +560,8 @@ Status Copier::copy_scripts(Rebuilt& group, const kv::Keyspace& keyspace) {
     }
   }
   if (kv::db_of(keyspace.id) != 0) {
-    return Status::success();  // the databases share the rest with their keyspace
+    // Databases 1 to 15 share the settings, scripts and functions of database 0.
+    return Status::success();
   }
   const std::string prefix = redis::meta_rows_prefix(keyspace.id.value());
   const std::string settings = prefix + static_cast<char>(redis::MetaRows::kSettings);
@@ -606,7 +610,8 @@ Status Copier::copy_queue(const queue::State& queues, const std::string& name) {
     const queue::Copied page = query_of(queues, copy, then_);
     queue::Restore all = restore_of(page, partitions < settings.partitions ? partitions : 0);
     all.queue = name;
-    // `through` advances the queue's counter, so it must come with the last messages.
+    // Send the messages first, and then the deduplication ids in batches. `all.through` advances
+    // the queue's message counter, so it must not arrive before the messages.
     const std::vector<queue::Restore::Id> ids = std::exchange(all.ids, {});
     Status status = ask(session_, all).status();
     for (size_t at = 0; status.ok() && at < ids.size(); at += limits::kBatchItemsMax) {
@@ -627,10 +632,10 @@ Status Copier::copy_queue(const queue::State& queues, const std::string& name) {
   return Status::success();
 }
 
-// Converts a page of a queue, without what has expired. `partitions` is the new number of
-// partitions, or zero if it is unchanged. The number of a deduplication id selects the partition
-// that stores it. With fewer partitions a producer's retry may reach any of them, so each gets the
-// id.
+// Converts a page of a queue to a Restore command, and drops expired messages and deduplication
+// ids. `partitions` is the new number of partitions, or zero if it is unchanged. If it has changed,
+// a producer's retry may reach any partition. So each deduplication id is added once per partition,
+// with a message number that selects that partition.
 queue::Restore Copier::restore_of(const queue::Copied& page, uint64_t partitions) const {
   const auto span = [](Stamp from, Stamp to) {
     return Duration::millis(std::clamp<int64_t>(to.millis() - from.millis(), 0,
@@ -668,7 +673,8 @@ queue::Restore Copier::restore_of(const queue::Copied& page, uint64_t partitions
   return restore;
 }
 
-// A job that exists is not replaced. A new one is held, and has no checkpoint.
+// Copies the stream jobs that the cluster does not have yet. A copied job has no checkpoint, and
+// does not run until the user resumes it.
 Status Copier::copy_jobs(const stream::State& jobs) {
   for (const stream::JobPage::Summary& each : query_of(jobs, stream::List(), then_).jobs) {
     const stream::JobDetails job = query_of(jobs, stream::Info{each.name, each.pool}, then_);
@@ -690,7 +696,7 @@ Status Copier::copy_jobs(const stream::State& jobs) {
   return Status::success();
 }
 
-// A cache that has settings keeps them.
+// Copies the settings of the caches, except for caches that are already configured in the cluster.
 Status Copier::copy_caches(const meta::State& catalogue) {
   for (const meta::Object& object : catalogue.objects(ServiceId::kCache)) {
     const Result<cache::Settings> settings = cache::decode_settings(object.options);
@@ -745,8 +751,8 @@ Strings selected_databases(const CopyOptions& options) {
 Status copy_into_cluster(Session& session, const Plan& plan, const CopyOptions& options,
                          Progress& progress, Restored& restored) {
   const Status status = Copier(session, plan, options, progress, restored).run();
-  if (exit_of(status.code()) ==
-      Exit::kUnavailable) {  // this code would claim that nothing was done
+  if (exit_of(status.code()) == Exit::kUnavailable) {
+    // That exit code means that nothing was done, but some keys may have been written.
     return Status(Code::kUnknownOutcome, "the restore is incomplete: " + status.message());
   }
   return status;

@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 // Copy: restores data by sending it to a cluster as a client would. That is much slower than
-// installing the images of groups, and it cannot restore versions, locks or tasks. But it works for
-// a part of a backup, in a cluster that is in use, and with another number of groups.
+// installing each group's whole state at once (see restore.h), and it cannot restore versions,
+// locks or tasks. But it works for a part of a backup, in a cluster that is in use, and with
+// another number of groups.
 #pragma once
 
 #include <cstdint>
@@ -17,11 +18,11 @@ namespace quorate::cli {
 
 struct CopyOptions {
   std::optional<std::string> keyspace = {};  // copy only the keys of this keyspace
-  std::optional<std::string> prefix = {};    // and only these, without any settings
+  std::optional<std::string> prefix = {};    // copy only the keys with this prefix, and no settings
   bool keeps_existing = false;
   bool shifts_ends = false;  // give keys and messages the TTL that they had left in the backup
   bool has_queues = true;
-  bool is_same_cluster = false;  // the backup was taken of the target
+  bool is_same_cluster = false;  // the backup is from the cluster that it is restored into
   uint32_t target_groups = 1;
   uint64_t target_partitions = 1;
 };
@@ -38,8 +39,8 @@ struct Restored {
   std::string first_failure = {};
 };
 
-// Returns the databases that `options.keyspace` selects. Without a prefix, a named keyspace stands
-// for all of its 16.
+// Returns the Redis databases that `options.keyspace` selects. Unless `options.prefix` is set, the
+// name of a keyspace selects all 16 of its databases.
 [[nodiscard]] std::vector<std::string> selected_databases(const CopyOptions& options);
 
 // Adds the names of a group's queues to `names`.

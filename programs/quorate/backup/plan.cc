@@ -28,7 +28,8 @@ uint64_t revision_of(const Rebuilt& rebuilt) {
   return rebuilt.service<kv::State>(state::ServiceId::kKv).revision().value();
 }
 
-// Ends an entry after the command that reaches a revision.
+// A log entry may contain several commands. UntilRevision stops applying them as soon as the group
+// has reached the given revision.
 class UntilRevision final : public state::Pace {
  public:
   UntilRevision(const Rebuilt& rebuilt, uint64_t revision)
@@ -100,7 +101,9 @@ Result<Plan> Plan::make(const std::string& path, const RestorePoint& point,
   if (point.revisions.empty()) {
     return make_for_time(*archive, point.at_ms, progress);
   }
-  // Only a replay reveals revisions. kAlreadyExists means that a base is beyond one of them.
+  // The files do not record revisions, so only a replay can find them. Try the base backups from
+  // the newest to the oldest. kAlreadyExists means that a base backup is already past a wanted
+  // revision.
   Status status;
   for (auto base = archive->bases.rbegin(); base != archive->bases.rend(); ++base) {
     Result<Plan> plan = of_base(base->second, Depth::kVerify, progress);
@@ -117,7 +120,8 @@ Result<Plan> Plan::make(const std::string& path, const RestorePoint& point,
   return Status(Code::kPreconditionFailed, status.message());
 }
 
-// If the best base is damaged, an older one and the logs after it can stand in for it.
+// Starts from the newest base backup that is not later than `at_ms`. If that backup is damaged, an
+// older one is used, with more log to replay.
 Result<Plan> Plan::make_for_time(const Archive& archive, std::optional<uint64_t> at_ms,
                                  Progress& progress) {
   Status failure;
@@ -202,8 +206,8 @@ bool Plan::add_block(const Block& block, Place place) {
   return true;
 }
 
-// Damage matters only if entries are missing as a result. The end of a file may be torn, because
-// the archiver was killed; the next file then begins early enough.
+// A damaged log file is an error only if entries are missing as a result. If the archiver was
+// killed, its last file may end in a torn write, but the next file repeats the lost entries.
 Status Plan::extend(const Archive& archive, uint64_t base, std::optional<uint64_t> until_ms,
                     Depth depth, Progress& progress) {
   progress.begin("verifying the archive");
@@ -273,7 +277,8 @@ Status Plan::add_log_file(const std::string& path, std::optional<uint64_t> until
   return Status::success();
 }
 
-// The other groups stop at the time when the last of the named ones has reached its revision.
+// Ends the plan at the revisions in `point`. A group for which `point` has no revision stops at the
+// time when the last of the other groups reaches its revision.
 Status Plan::stop_at_revisions(const RestorePoint& point, const std::string& keyspace,
                                Progress& progress) {
   uint64_t limit_ms = header_.position.at_ms;
@@ -281,7 +286,7 @@ Status Plan::stop_at_revisions(const RestorePoint& point, const std::string& key
     uint64_t group = named;
     if (group == 0 && kv::parent_name(keyspace) == kv::kDefaultKeyspace) {
       group = 1;
-    } else if (group == 0) {  // a keyspace begins in the group that owns the slot of its name
+    } else if (group == 0) {  // the keyspace's first group owns the hash slot of its name
       const Result<Rebuilt> meta = rebuild(0, progress);
       RETURN_IF_ERROR(meta);
       const meta::Map& map = meta->service<meta::State>(state::ServiceId::kMeta).map();
@@ -324,7 +329,7 @@ Result<uint64_t> Plan::find_revision(uint32_t group, uint64_t wanted, Progress& 
   return at_ms;
 }
 
-// ---- replaying them -----------------------------------------------------------------------------
+// ---- replaying the blocks -----------------------------------------------------------------------
 
 Result<Rebuilt> Plan::rebuild(uint32_t group, Progress& progress) const {
   Result<Rebuilt> rebuilt = load_snapshot(group, progress);

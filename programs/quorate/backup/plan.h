@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// Plan: the blocks of a backup or an archive that lead to one moment, and the replay that turns
-// them into the state of each group. Making a plan verifies all these blocks, so that damage is
-// found before anything is written to a cluster.
+// Plan: selects the blocks of a backup or an archive that are needed to restore one point in time,
+// and replays them to rebuild the state of each group. Making a plan verifies all these blocks, so
+// that damage is found before anything is written to a cluster.
 #pragma once
 
 #include <cstdint>
@@ -52,12 +52,12 @@ class Plan {
   // without a group refers to the keyspace `keyspace`.
   [[nodiscard]] static Result<Plan> make(const std::string& path, const RestorePoint& point,
                                          const std::string& keyspace, Progress& progress);
-  // Reads a backup file. The plan ends at the moment of that backup.
+  // Reads a backup file. The plan ends at the time when that backup was taken.
   [[nodiscard]] static Result<Plan> of_base(const std::string& path, Depth depth,
                                             Progress& progress);
-  // Adds the logs of the archive that follow the base with the number `base`, until the plan has
-  // reached `until_ms` or they end. Without `until_ms`, it fails unless they reach the end of the
-  // archive. The plan remains usable after a failure, up to as_of_ms().
+  // Adds the logs of the archive that follow the base backup with the number `base`, until the plan
+  // has reached `until_ms` or they end. Without `until_ms`, it fails unless they reach the end of
+  // the archive. The plan remains usable after a failure, up to as_of_ms().
   [[nodiscard]] Status extend(const Archive& archive, uint64_t base,
                               std::optional<uint64_t> until_ms, Depth depth, Progress& progress);
 
@@ -85,7 +85,7 @@ class Plan {
   };
   struct Revision {
     uint64_t wanted = 0;
-    uint64_t exceeded_at = UINT64_MAX;  // the index of the entry that goes beyond it
+    uint64_t exceeded_at = UINT64_MAX;  // index of the first entry that exceeds `wanted`
   };
   using OnBlock = std::function<Result<bool>(const Block& block)>;
   // Returns false to end the replay.
@@ -106,11 +106,11 @@ class Plan {
   [[nodiscard]] Status replay(uint32_t group, const Rebuilt& rebuilt, Progress& progress,
                               const OnEntry& on_entry) const;
 
-  FileHeader header_;  // of the base
+  FileHeader header_;  // the header of the base backup
   std::vector<std::string> files_;
   std::vector<Group> groups_;
-  Position end_;                      // no entry beyond it is applied
-  std::optional<uint64_t> limit_ms_;  // nor one with a later timestamp
+  Position end_;                      // the replay stops at these log indexes
+  std::optional<uint64_t> limit_ms_;  // if set, the replay also stops after this time
   std::map<uint32_t, Revision> revisions_;
 };
 

@@ -21,13 +21,15 @@
 namespace quorate::cli {
 namespace {
 
-// Installer: sends the images of groups to the cluster, which keeps them aside until commit().
+// Installer: sends the image (the serialized state) of each group to the cluster. The cluster
+// stages the images, and activates them only in commit().
 class Installer {
  public:
   Installer(Session& session, Progress& progress) : session_(session), progress_(progress) {
     progress_.on_progress = [this] { keep_alive(); };
   }
-  // Discards what was not committed. After a failure, the groups do so after a timeout.
+  // Tells the groups to discard their uncommitted images. If that request fails, they discard them
+  // after a timeout.
   ~Installer() {
     progress_.on_progress = nullptr;
     for (const auto& [group, sent] : groups_) {
@@ -65,8 +67,9 @@ class Installer {
     return Status::success();
   }
 
-  // All groups are asked once more, so that one which has come into use is noticed before any other
-  // has changed. The meta group goes last, because its catalogue makes the keyspaces visible.
+  // Activates the images. It first sends an empty piece to every group, which fails if clients have
+  // written to that group meanwhile; no group has been changed at that point. The meta group is
+  // committed last, because its state makes the keyspaces visible.
   Status commit() {
     for (const auto& [group, sent] : groups_) {
       RETURN_IF_ERROR(load_piece(group, {}, false));
@@ -74,7 +77,7 @@ class Installer {
     while (!groups_.empty()) {
       const uint32_t group = groups_.rbegin()->first;
       if (const Status status = send(target_of_step("commit", group)); !status.ok()) {
-        // Other codes would tell the caller that nothing has changed.
+        // Report an unknown outcome, because some groups may already have committed their images.
         return Status(Code::kUnknownOutcome, status.message() +
                                                  "; the cluster may have a part of the backup. " +
                                                  "Restore into an empty cluster again");
@@ -117,7 +120,8 @@ class Installer {
     }
     return status;
   }
-  // An empty piece restarts a group's timeout. A failure shows again at the group's next step.
+  // Sends an empty piece to each group now and then, so that its staged image does not time out.
+  // Errors are ignored, because the group's next real request reports them.
   void keep_alive() {
     const auto now = std::chrono::steady_clock::now();
     if (now - kept_alive_at_ >= std::chrono::nanoseconds(state::kRestoreTimeout.nanos() / 10)) {
@@ -131,7 +135,7 @@ class Installer {
   Session& session_;
   Progress& progress_;
   const uint64_t id_ = random_id();
-  std::map<uint32_t, Sent> groups_;  // those that have begun, and are not committed
+  std::map<uint32_t, Sent> groups_;  // the groups whose restore has begun but is not committed
   std::chrono::steady_clock::time_point kept_alive_at_ = std::chrono::steady_clock::now();
   bool is_reachable_ = true;
 };
@@ -152,16 +156,19 @@ uint64_t cancel_jobs(Rebuilt& group) {
   return commands.size();
 }
 
-// An empty cluster may have had writes, and may have watchers, subscribers and blocked clients.
-// They rely on a revision that never goes back, and a jump forward tells them that they have missed
-// changes.
+// Raises the revision of a rebuilt group far above the group's current revision in the cluster.
+// Even an empty cluster may have had writes, and may have watchers, subscribers and blocked
+// clients. These need a revision that never decreases, and the jump tells them that they have
+// missed changes.
 Status raise_revision(Session& session, uint32_t number, Rebuilt& group) {
-  // Covers the messages that are published until the restore is committed.
+  // The margin is large, because each PUBLISH until the restore commits raises the cluster's
+  // revision further.
   constexpr uint64_t kRevisionsSkipped = 100'000'000;
   const Result<client::Answer> answer =
       session.call({.target = "/cluster/restore/revision?group=" + std::to_string(number)});
   RETURN_IF_ERROR(answer);
-  // Until its first command, a group shares an empty machine with all others.
+  // Until its first command, a group shares one empty state machine with all other groups. Apply a
+  // no-op, so that the group has its own machine before it is modified.
   std::string nothing;
   kv::encode(kv::Command(kv::Sweep{.limit = 0}), nothing);
   (void)group.apply(state::ServiceId::kKv, nothing, group.stamp);
@@ -170,7 +177,9 @@ Status raise_revision(Session& session, uint32_t number, Rebuilt& group) {
   return Status::success();
 }
 
-// If a cluster lacks a user or token of its own backup, an administrator has revoked it since.
+// Removes all users and tokens from the rebuilt meta group, for a restore into the cluster that the
+// backup came from. If that cluster lacks one of them, an administrator has revoked it since, and
+// the restore must not bring it back.
 void remove_principals(Rebuilt& group) {
   const auto& catalogue = group.service<meta::State>(state::ServiceId::kMeta);
   for (const auto kind : {meta::PrincipalKind::kUser, meta::PrincipalKind::kToken}) {
@@ -191,7 +200,8 @@ void remove_principals(Rebuilt& group) {
 // at once, so the same background commands are applied here first.
 void count_keys(Rebuilt& group, Progress& progress, Restored& restored) {
   const auto& keys = group.service<kv::State>(state::ServiceId::kKv);
-  // At a whole millisecond, expiry goes before the cleanup that does not change the digest.
+  // Use a whole millisecond, at which due_command() returns expiry commands before cleanup
+  // commands. A cleanup may leave the digest unchanged, which would end the loop too early.
   const Stamp now =
       Stamp::from_millis(std::max(group.stamp.millis() + 1, static_cast<int64_t>(now_millis())));
   for (std::string previous; keys.next_due() <= now;) {
@@ -207,7 +217,7 @@ void count_keys(Rebuilt& group, Progress& progress, Restored& restored) {
     if (std::exchange(previous, bytes) == bytes && keys.digest() == digest) {
       break;
     }
-    progress.add(0);  // keeps the restore alive
+    progress.add(0);  // triggers Installer::keep_alive()
   }
   restored.keys += keys.usage().keys;
 }
@@ -246,8 +256,9 @@ Status check_groups_empty(Session& session, uint32_t groups, Progress& progress)
   return Status::success();
 }
 
-// Makes the cluster's fencing tokens larger than those of the old one. If the whole backup goes
-// into another cluster, this also installs the users.
+// Prepares a key-by-key restore. It makes the target's fencing tokens larger than those of the
+// cluster that was backed up. If the whole backup goes into another cluster, it also installs the
+// users.
 Status prepare_copy(Session& session, const Plan& plan, const CopyOptions& options,
                     Progress& progress) {
   Installer installer(session, progress);

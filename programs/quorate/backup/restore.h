@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// quorate restore: rebuilds the groups of a backup in this process (plan.h), one at a time. An
-// empty cluster of the same shape gets their images (state/restore.h). Any other gets a copy
+// quorate restore: rebuilds the state of each group from a backup in this process (plan.h), one
+// group at a time. An empty cluster with the same numbers of groups and partitions receives each
+// state whole, as an "image" (state/restore.h). Any other cluster gets the data key by key
 // (copy.h).
 #pragma once
 
