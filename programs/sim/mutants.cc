@@ -166,8 +166,8 @@ constexpr MutantRow kTable[] = {
      "19: the backing store accepts a delayed write from a deposed leader"},
     {"cache_takes_grants_of_others", "cached_heirs", 60,
      "17: a restarted node accepts a lease that its previous process requested"},
-    // Bugs in Redis commands: long commands that yield, speculative execution of scripts
-    // ("trials"), and retries.
+    // Bugs in Redis commands: long commands that yield, speculative execution of scripts (called
+    // "trials" in these names), and retries.
     {"reads_see_trials", "redis", 20, "a read sees the state of a paused or speculative command"},
     {"trials_answer_without_a_lease", "redis_leases", 20,
      "a leader serves a read-only script without confirming its leadership"},

@@ -228,8 +228,8 @@ void Observer::check_role(NodeId id, const node::Group& group, Seen& seen) {
   check_leases(id, group);
 }
 
-// No node may lead while the leader of an earlier term has a lease, because that one would still
-// answer reads.
+// No node may lead while the leader of an earlier term has a lease, because the old leader would
+// still serve reads.
 void Observer::check_leases(NodeId id, const node::Group& group) {
   for (const NodeId other : cluster_.ids()) {
     const node::Group* const peer =

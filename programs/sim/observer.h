@@ -10,8 +10,8 @@
 //   5. state machine safety  machines with the same applied index have equal digests
 //   6. monotonicity          the term and the commit index of a process never decrease
 //   7. leases                nobody begins to lead while the lease of an earlier term still runs
-//   8. promises              a vote and an acknowledgement outlive the process that gave them
-//   9. configurations        a replica uses the newest one in its log, committed or not
+//   8. promises              a vote or an acknowledgement that was sent still holds after a restart
+//   9. configurations        a replica uses the newest membership in its log, committed or not
 //  10. releases              only a node that was downgraded meets a command that it does not know
 // A violation ends the run; its text names the node, the group and the problem.
 #pragma once
@@ -34,8 +34,8 @@ namespace quorate::sim {
 // crash.
 //
 //   a vote              no other candidate gets it in that term, and a restart remembers it
-//   an acknowledgement  the entries are in the log of the next process, unless a later term's
-//                       leader had them replaced
+//   an acknowledgement  the entries are still in the log after a restart, unless the leader of a
+//                       later term has overwritten them
 //
 // Promises are read from the frames that leave a node, so they are exactly those on which its peers
 // rely. A broken promise only does harm if several things go wrong together, but this check finds

@@ -1,10 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-// Runs one plan with one seed, from an empty cluster to a verdict. A run has three phases:
+// Runs one plan (a scenario of workloads and faults, see world/plan.h) with one seed, from an empty
+// cluster to a verdict. A run has three phases:
 //
 //   faults and load      for the plan's duration; the observer checks the state after each event
 //   healing              no faults, no load: within the plan's time every group has a leader, every
 //                        member has applied everything, and their digests are equal
-//   last reads           every register once; then the histories are checked
+//   last reads           every register is read once; then the recorded histories are checked
 #pragma once
 
 #include <cstdint>

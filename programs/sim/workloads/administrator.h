@@ -5,7 +5,7 @@
 // drops it. Each request goes to a random node, and is repeated until it succeeds. A node routes by
 // its own copy of the settings, which may lag; the checks show that a client cannot notice that:
 //
-//   settings   every node shows the settings that were acknowledged, and the messages of all parts
+//   settings   every node shows the acknowledged settings, and the messages of all partitions
 //   purge      a purged queue has no messages
 //   drop       a dropped queue is not found
 //

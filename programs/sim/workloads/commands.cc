@@ -14,14 +14,14 @@ enum class Shape : uint8_t { kList, kHash, kSet };
 constexpr uint32_t kShapes = 3;
 constexpr uint32_t kNumberKeys = 2 * kShapes;
 constexpr int64_t kListStep = 100;
-constexpr int64_t kSetMembers = 140;  // too many for the compact encoding, so the set has rows
+constexpr int64_t kSetMembers = 140;  // too many for the compact encoding of small sets
 constexpr int64_t kPipelineCommandsMax = 48;
 constexpr Duration kAuditEvery = Duration::seconds(1);
 
 // A script that increments the field n, and exposes two kinds of bugs. The field is -1 while the
 // script runs, so a read of a half-done script is detected. The script also pops a random member of
-// a set, and the next run returns -2 if that member is still there, as on a replica that popped
-// another.
+// a set, and the next run returns -2 if that member is still there, which happens if a replica
+// popped a different member.
 constexpr char kAddingScript[] = R"(
   local sum = (redis.call('HGET', KEYS[1], 'n') or 0) + 1
   redis.call('HSET', KEYS[1], 'n', -1)
@@ -126,7 +126,7 @@ GroupId Commands::group_of(uint32_t key) const {
   return GroupId(1 + key % static_cast<uint32_t>(cluster_.plan().groups));
 }
 
-// ---- numbers ------------------------------------------------------------------------------------
+// ---- operations on one key ----------------------------------------------------------------------
 
 void Commands::operate(Client& client, uint32_t key) {
   Operation operation;

@@ -74,7 +74,8 @@ LockFrontend* Documents::any_lock_frontend() {
 }
 
 void Documents::begin(Client& client) {
-  // The watcher goes on, for writes acknowledged late.
+  // The watcher (client 0) never stops, because a write may still be acknowledged late, and the
+  // watch must then see it.
   if (stopped_ && idle() && client.number != 0) {
     return;
   }
@@ -195,7 +196,7 @@ void Documents::check_building() {
                     });
 }
 
-// ---- what an index gives -----------------------------------------------------------------------
+// ---- comparing an index with a scan -------------------------------------------------------------
 
 void Documents::compare(Client& client, LockFrontend& via) {
   const state::ReadMode mode = any_mode();
@@ -365,7 +366,7 @@ void Documents::restart_watch(Client& client, LockFrontend& via) {
                     });
 }
 
-// ---- the end -----------------------------------------------------------------------------------
+// ---- the end of the simulation ------------------------------------------------------------------
 
 bool Documents::idle() {
   return clients_.empty() || (compared_ && !watch_is_lost_ && watched_ >= newest_);

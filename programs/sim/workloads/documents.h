@@ -2,9 +2,9 @@
 // Documents: clients that write JSON documents with secondary indexes, and one client that watches
 // the changes.
 //
-// All keys are of one keyspace in one group. Each document has an owner, whom several share, and a
-// badge, which an index keeps unique; the index of owners is dropped and rebuilt now and then. The
-// checks, at any node and with any kind of read, are:
+// All keys are in one keyspace and one group. Each document has two indexed fields: "owner", which
+// several documents may share, and "badge", which has a unique index. The index on owners is
+// dropped and rebuilt now and then. The checks, at any node and with any consistency level, are:
 //
 //   entries     each document that an index returns has the value that was searched for
 //   complete    an index and a scan of one revision have the same documents, in order of values

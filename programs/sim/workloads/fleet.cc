@@ -130,7 +130,7 @@ void Fleet::cancel(uint64_t number) {
   }
 }
 
-// ---- who follows a run --------------------------------------------------------------------------
+// ---- clients that follow the events of a run ----------------------------------------------------
 
 void Fleet::follow(uint64_t number) {
   Run& run = runs_.at(number);

@@ -1,18 +1,19 @@
 // SPDX-License-Identifier: Apache-2.0
-// Fleet: users submit runs of tasks, and workers run them, through random nodes.
+// Fleet: the workload for the task service. Users submit runs (named sets of tasks), and workers
+// execute the tasks. Both use random nodes.
 //
 // A worker is a process outside the cluster. It takes tasks for which it has room, sends
 // heartbeats, and reports results until a node has confirmed them. Now and then it stalls, or dies
 // and comes back with the results that it had written to its disk. The checks are:
 //
-//   once         the result of a task counts once, and never that of an attempt with a successor
+//   once         at most one result of a task is accepted, and never from a superseded attempt
 //   no loss      a healed cluster ends every run, and each of its tasks has a verdict
-//   truth        the verdict is the one that was reported by the attempt that counts
-//   order        a task begins after those that it waits for
-//   capacity     no worker has more than it can hold; no two tasks or processes have the same lock,
-//                even if one of them is being stopped
+//   truth        a task's verdict is the one that its accepted attempt has reported
+//   order        a task starts only after its dependencies have ended
+//   capacity     no worker has tasks beyond its capacity; no two tasks or processes hold the same
+//                lock, even if one of them is being stopped
 //   events       a client that follows a run, at any nodes, sees the end of each task exactly once
-//   leases       a worker whose heartbeat arrived is not lost before its lease has expired
+//   leases       a worker whose heartbeat arrived is not declared dead before its lease expires
 //
 // Responses arrive in any order, so the checks order them by the log index at which they were
 // produced.

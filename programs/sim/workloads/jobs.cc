@@ -49,7 +49,7 @@ void Jobs::stop() {
   }
 }
 
-// ---- what people do -----------------------------------------------------------------------------
+// ---- users --------------------------------------------------------------------------------------
 
 // Submits a random job. The "steady" names are reused again and again. Only the jobs with unique
 // "brief" names are ever cancelled, because a delayed Cancel would otherwise hit the next job of
@@ -374,7 +374,7 @@ void Jobs::end(Worker& worker, Token token, Outcome outcome) {
       });
 }
 
-// ---- the truth ----------------------------------------------------------------------------------
+// ---- checks -------------------------------------------------------------------------------------
 
 void Jobs::note(uint64_t number, const Event& event) {
   Job& job = jobs_.at(number);

@@ -1,15 +1,16 @@
 // SPDX-License-Identifier: Apache-2.0
-// Jobs: users submit jobs, and workers run them, through random nodes.
+// Jobs: the workload for the stream service. Users submit jobs, and workers run them. Both use
+// random nodes.
 //
 // A worker is a process outside the cluster. It waits for jobs, sends heartbeats, and completes one
 // checkpoint after the other; now and then it stalls, dies or leaves. The result of its computation
 // does not matter here: the state of a checkpoint names the attempt that wrote it. The checks are:
 //
-//   one attempt  once a job was given to another worker, no request of the earlier one counts
+//   one attempt  once a job is reassigned, all requests of its previous worker are rejected
 //   no way back  every attempt begins with the newest complete checkpoint; their numbers only grow
 //   one state    a checkpoint is completed once, however often a worker reports it
-//   the end      a job that has finished, or that cannot work, is given to no worker
-//   leases       a worker whose heartbeat arrived is not lost before its lease has expired
+//   the end      a job that has finished or failed permanently is not assigned again
+//   leases       a worker whose heartbeat arrived is not declared dead before its lease expires
 //   no loss      a healed cluster brings every job to its end
 //
 // Responses arrive in any order, so the checks order them by the log index at which they were

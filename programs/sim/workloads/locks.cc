@@ -237,9 +237,9 @@ void Locks::check_lease(const Client& client, uint32_t domain, Instant sent) {
   }
 }
 
-// Extends the client's belief in its lease. If the lease had already expired, its locks stay lost:
-// the response may refer to a new owner of the same name, which the client's own acquire has
-// created.
+// Extends the time until which the client assumes that its lease is valid. If the lease had already
+// expired, its locks stay lost: the response may refer to a new owner of the same name, which the
+// client's own acquire has created.
 void Locks::renew(Client& client, uint32_t domain, Instant sent) {
   Instant& until = client.valid[domain];
   if (world_.now() >= until) {
@@ -490,7 +490,7 @@ bool Locks::is_given_first(const Client& client, Token token) {
   const bool is_entered =
       kind == Given::Kind::kEntered && (may_wait || client.queued == Instant::never());
   if (kind != Given::Kind::kNew && !is_entered) {
-    complain(client.owner + " got a token that was given before");
+    complain(client.owner + " got a fencing token that had already been granted");
   }
   return kind == Given::Kind::kNew;
 }
@@ -563,7 +563,7 @@ void Locks::abandon(Client& client) {
   });
 }
 
-// ---- the end -----------------------------------------------------------------------------------
+// ---- the end of the simulation ------------------------------------------------------------------
 
 bool Locks::has_fault(std::string_view kind) const {
   const std::vector<FaultRule>& faults = cluster_.plan().faults;
@@ -722,7 +722,7 @@ void Locks::check_domain(const Waits& waits) {
     complain(owner + " waits for a lock that is available");
   }
   for (const std::string& owner : waits.stuck()) {
-    complain("a deadlock within one domain, of " + owner + " and others");
+    complain("a deadlock within one lock domain involves " + owner + " and others");
   }
 }
 

@@ -9,22 +9,23 @@
 // A client "believes" that it holds a lock from the grant until it releases the lock, but for no
 // longer than one lease after it sent its last successful request. The checks are:
 //
-//   exclusion   no two clients believe in conflicting holds, and a token is larger than every token
-//               of that lock that a client had received when it was requested. So a resource that
-//               remembers the largest token refuses all clients that have lost the lock
-//   leases      a client that loses its lease had it for the promised time
-//   once        no token is granted twice; an owner that enters a lock that it still has receives
-//               it once more (Given)
-//   fencing     writes to keys under these tokens take effect in their order, however late they
-//               come (Fenced)
-//   fairness    owners in a queue are granted before those that request the same later
+//   exclusion   no two clients believe that they hold a lock in conflicting modes. A new fencing
+//               token exceeds all tokens of that lock that clients had received before the request,
+//               so a resource that remembers the largest token rejects all earlier holders
+//   leases      no lease expires early
+//   once        no token is granted twice, except to an owner that re-acquires a lock that it still
+//               holds (see Given)
+//   fencing     fenced writes take effect in the order of their tokens, however late they arrive
+//               (see Fenced)
+//   fairness    a queued request is granted before later requests that conflict with it
 //   no loss     no owner waits for a lock that is free
-//   deadlocks   never within a domain; across several, each ends in time (in plans without faults),
-//               and only an owner that was in one, or would have been, is refused as a victim
+//   deadlocks   none arises within a lock domain, and one across domains is resolved in time (in
+//               plans without faults). Only an owner that is or would be deadlocked gets a deadlock
+//               error
 //   no leak     when the clients are gone and their leases have expired, nothing is left
 //
-// Holders and queues are read from the replica of each group that has applied most. The graph of
-// who waits for whom is then computed by a rule that is not the service's own (waits.h).
+// Holders and queues are read from the replica of each group with the highest applied index. The
+// wait-for graph is then computed independently of the lock service (waits.h).
 #pragma once
 
 #include <cstdint>
@@ -50,11 +51,11 @@ namespace quorate::sim {
 // Fenced: checks fencing tokens. Lock clients write keys while they believe that they hold a lock,
 // and sometimes after they have lost it.
 //
-// Each write has a fence with the token of its lock, which is mostly in another group than the key.
-// The checks, of the writes that were acknowledged, are:
+// Each write carries the fencing token of its lock. The lock is usually in a different group than
+// the key. The checks are:
 //
-//   order     tokens never decrease in the order in which a key was written, however late a write
-//   cause     a write is only refused if a larger token was granted
+//   order     the tokens of the acknowledged writes to a key never decrease, in revision order
+//   cause     a write is only rejected if another write was sent with a larger token
 class Fenced {
  public:
   using LockKey = std::pair<uint32_t, std::string>;  // domain, name
@@ -91,8 +92,8 @@ class Fenced {
 //   owner    the same owner received the token before, and was not told since that it is lost
 //   locks    for each requested lock, the owner has received this token or a smaller one, and for
 //            one of them exactly this one. The same holds for permits, which are added up
-//   nobody   since then no client received a token of such a lock that excludes the owner's hold:
-//            that grant would have ended the hold, and the token with it
+//   nobody   no client has since been granted one of these locks in a conflicting mode, which would
+//            prove that the owner's hold had ended
 //
 // Only the answers to clients are examined, not the state of any replica.
 class Given {
@@ -117,7 +118,7 @@ class Given {
     std::string owner;
     service::lock::Mode mode = service::lock::Mode::kExclusive;
     Instant at;
-    bool is_over = false;  // the owner was told that it is lost
+    bool is_over = false;  // the owner has learned that its lease has expired
   };
   using Tokens = std::map<Token, Told>;
 
@@ -161,7 +162,7 @@ class Locks final : public Workload {
     std::map<uint32_t, Instant> valid;  // until when the client relies on its lease, by domain
     std::vector<Held> held;
     std::set<LockKey> parted;  // locks released in this session, which it will not request again
-    // The present acquire or upgrade.
+    // The acquire or upgrade request that is in progress.
     service::lock::Acquire asked;
     std::vector<std::string> names;  // owns the strings that `asked` points to
     bool is_upgrade = false;

@@ -17,7 +17,7 @@ constexpr uint64_t kPartitions = 2;
 constexpr uint64_t kDeliveriesMax = 3;
 constexpr uint64_t kQueueKeys = 3;
 constexpr std::string_view kLock = "leader";
-// Longer than any request: after this time the client repeats it.
+// A client repeats a request after this time, which is longer than any request should take.
 constexpr Duration kQueueTimeout = Duration::seconds(2);
 
 // Returns the body of a message. Most are too long to be stored inline, so that the spill files are

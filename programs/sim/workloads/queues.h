@@ -1,16 +1,16 @@
 // SPDX-License-Identifier: Apache-2.0
 // Queues: random producers and consumers that use random nodes.
 //
-// A producer repeats a message until it gets an answer, each time with the same id. A consumer
-// waits for messages, keeps them for a while, and acknowledges them, returns them, extends their
-// lease, or dies; some requests have a fence. The first queue never gives up a message. In the
-// second, a message that was delivered three times is dead until an operator sends it again. The
-// third has two partitions. The checks are:
+// A producer resends a message with the same deduplication id until it gets a response. A consumer
+// waits for messages and keeps them for a while. It then acknowledges them, returns them, extends
+// their lease, or dies. Some requests carry a fencing token. There are three queues. The first
+// redelivers without limit. The second dead-letters a message after three deliveries, until an
+// operator redrives it. The third has two partitions. The checks are:
 //
 //   no loss     an accepted message is delivered until it is acknowledged
-//   once        it is never delivered after that, and exists once, however often it was sent
+//   once        an acknowledged message is never delivered again, and a resend adds no duplicate
 //   order       messages of one key are delivered one after the other, as they were accepted
-//   receipts    a consumer cannot settle a message that another one has received since
+//   receipts    a receipt is rejected once the message has been delivered again
 //   fences      a consumer cannot acknowledge once a later token of its lock has been used
 //
 // Responses arrive in any order, so the checks order them by the log index at which they were

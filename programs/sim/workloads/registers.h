@@ -6,11 +6,12 @@
 // Most registers are keys of Redis. Their clients send RESP bytes to the real connection code:
 // single commands, pipelines, MULTI, WATCH, ONCE, and READ with each consistency. The others live
 // in the RegisterMachine and are reached through the node's Proposer. They test what Redis clients
-// cannot: commands of a newer release, commands without deduplication, and the origin of a read.
+// cannot: commands of a newer release, commands without deduplication, and the log index at which a
+// read was served.
 //
 // The checks:
-//   - The history of each register is linearizable. A bounded read takes part with its start moved
-//     back by its bound. When the cluster has healed, every register is read once more.
+//   - The history of each register is linearizable. A bounded read counts as if it had started
+//     earlier by its staleness bound. When the cluster has healed, every register is read again.
 //   - An eventual read returns a value that was written, and never goes back within one process.
 #pragma once
 

@@ -253,7 +253,8 @@ void Store::put(Client& client, kv::Api& api) {
 
 void Store::put_many(Client& client, kv::Api& api) {
   const std::string first = "k" + std::to_string(prng_.below(kStoreKeys));
-  const std::string last = first + "0";  // "k10" is also used by put(); the others only here
+  // The second key must differ from the first. Apart from "k10", put() never writes these keys.
+  const std::string last = first + "0";
   const std::string text = make(any_value());
   kv::PutMany command{.keyspace = keyspace_of(client.group)};
   const std::string other = make(any_value());
@@ -493,7 +494,7 @@ void Store::on_end(Watcher& watcher, const Status& status) {
   }
 }
 
-// ---- the end -----------------------------------------------------------------------------------
+// ---- the end of the simulation ------------------------------------------------------------------
 
 void Store::after_event(NodeId id) {
   node::Node* const node = clients_.empty() ? nullptr : cluster_.node(id);

@@ -4,8 +4,8 @@
 // Each group has a keyspace of its own with a quota and two indexes, one of them unique, that are
 // created before the first key; a third is created and dropped under load. Clients put, delete, put
 // many, write pairs in a transaction, read keys, search indexes and take tokens from buckets.
-// Watchers follow the changes, continue at another node when theirs fails, and start again when the
-// history does not reach back. store_judge.h checks the results.
+// Watchers follow the changes, continue at another node when theirs fails, and start again when
+// their revision has been compacted. store_judge.h checks the results.
 #pragma once
 
 #include <cstdint>

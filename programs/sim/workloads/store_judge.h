@@ -5,15 +5,15 @@
 // The reference is each group's own history of changes, taken from the replica that applies them
 // first. It determines the keys of a group at any revision. The checks run at the end:
 //
-//   writes    the answer to a write has the revision of that very change; a transaction is atomic
-//   reads     no older than the changes that any replica had applied when they began, and right at
-//             their revision; an index returns exactly the keys whose value has the field
-//   ends      no key expires early, nor is read after it has expired: by the stamps, and by the
-//             world's time to an eighth, which holds whatever the machines' clocks do
-//   unique    no two keys have the same value, and no valid write is refused
-//   quota     no more keys than the keyspace may have
-//   buckets   exactly as many tokens as there are
-//   watches   each change once, in order and without gaps, whichever nodes are used
+//   writes    the response to a write has the revision of that write; a transaction is atomic
+//   reads     a read sees all changes that any replica had applied when it began, and matches the
+//             state at its revision; an index returns exactly the keys whose value has the field
+//   expiry    no key expires early or is read after its expiry. This is checked against the log's
+//             timestamps, and against simulated time with a tolerance of about 1/8 of the TTL
+//   unique    no two keys have the same value in a unique index, and no valid write is refused
+//   quota     the number of keys never exceeds the keyspace's quota
+//   buckets   a rate limiter allows exactly as many requests as it has tokens
+//   watches   each change arrives once, in order and without gaps, whichever nodes are used
 //
 // A key that is about to expire may be missing in a read, because the reader's clock is unknown.
 #pragma once
@@ -156,7 +156,7 @@ class StoreJudge {
   [[nodiscard]] static std::string judge(const Case& it, const Refusal& refusal);
   [[nodiscard]] static std::string judge(const Case& it, const Watched& watched);
   [[nodiscard]] const StoreValue& value_of(const std::string& text) const;
-  // Zero for a key that never expires.
+  // Returns the TTL with which the key was written, or zero if it never expires.
   [[nodiscard]] static Duration life_of(const Event& event) {
     return event.expires == Stamp::never() ? Duration() : event.expires - event.at;
   }

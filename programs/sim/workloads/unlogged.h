@@ -1,11 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
-// Unlogged: clients of cached values that are in no log, and live only in the memory of a leader.
+// Unlogged: clients of cache values that are not written to the Raft log, and exist only in the
+// memory of a leader.
 //
 // Each client increments a key of its own and reads those of others, at any node. A value may be
 // lost when its leader changes. The check is that a read returns either nothing, or at least:
 //
 //   - the largest number that was acknowledged before the read began
-//   - the largest number that an earlier read has seen; if that one saw nothing, something newer
+//   - the largest number that an earlier read has seen
+//
+// Once a read has found nothing, the numbers that were acknowledged before it must not reappear.
 #pragma once
 
 #include <cstdint>

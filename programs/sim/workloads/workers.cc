@@ -98,7 +98,7 @@ void Fleet::enlist(Worker& worker) {
   });
 }
 
-// ---- taking -------------------------------------------------------------------------------------
+// ---- leasing tasks ------------------------------------------------------------------------------
 
 void Fleet::request_tasks(Worker& worker) {
   NodeId node;
@@ -210,7 +210,7 @@ void Fleet::check_locks(const Worker& worker, const Attempt& attempt) {
   }
 }
 
-// ---- the word that a worker is alive ------------------------------------------------------------
+// ---- heartbeats ---------------------------------------------------------------------------------
 
 void Fleet::beat(Worker& worker) {
   if (worker.instance.none()) {

@@ -182,8 +182,10 @@ void WrittenBack::read(Client& client, CacheFrontend& frontend) {
       });
 }
 
-// Checks that a read did not go back. A value from a leader's memory binds only the reads in the
-// same term. A value from the log has term zero in its version, and binds all later reads.
+// Checks that a read is not stale. `floors` has the smallest allowed value for each term. A value
+// that was only in a leader's memory may be lost with that leader, so it is a minimum only for
+// reads in the same term. A value from the log is recorded under term zero, and is a minimum for
+// all reads.
 void WrittenBack::judge(const Client& owner, const Floors& floors, Term term, uint64_t seen) {
   for (const auto& [floor_term, floor] : floors) {
     if ((floor_term == term || floor_term.none()) && seen < floor) {

@@ -116,8 +116,8 @@ node::Options Cluster::options_of(NodeId id, uint64_t start) const {
   options.snapshot_log_bytes = plan_.snapshot_log_bytes;
   options.snapshot_machine_percent = 0;
   options.snapshot_step_bytes = plan_.chunk_bytes;
-  // In every second process, even a few groups are processed in blocks, as thousands would be. Both
-  // code paths of the event loop are thus tested.
+  // A node with many busy groups processes them in blocks (node::Options::crowd). Force that mode
+  // in every second process, so that both code paths of the event loop are tested.
   if ((start + id.value()) % 2 == 0) {
     options.crowd = 1;
     options.block = 2;

@@ -1,15 +1,16 @@
 // SPDX-License-Identifier: Apache-2.0
-// Cluster: whole nodes, as in production, on virtual machines.
+// Cluster: runs the production code of whole nodes on simulated machines.
 //
 // A machine (clock, disk) outlives the processes that run on it. A process is a node::Node with its
-// own Clock, Timer, Net and Disk. A crash destroys the process between two events or, by a frozen
-// disk image, as if in the middle of one; a restart opens a new node on the same disk. A process
-// whose node reports a failure (a flush that failed) is ended and restarted, as by a supervisor.
+// own Clock, Timer, Net and Disk. A crash destroys the process between two events. A crash in the
+// middle of an event is simulated by freezing the disk (see disk.h). A restart opens a new node on
+// the same disk. A process whose node reports a failure (a flush that failed) is ended and
+// restarted, as by a supervisor.
 //
 // Replicas are placed in one of two ways. With `placement 1` each process runs node::Placement as
 // in production, machines are added and removed (admit, retire), and numbers are never reused.
-// Without it, the faults of a plan propose the members of a group, and the simulator creates the
-// replicas that they need: so changes can be tested that placement never makes.
+// Otherwise the fault injector proposes random membership changes, and the simulator creates the
+// replicas for the new members. That tests changes that node::Placement never makes.
 #pragma once
 
 #include <memory>

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// DiskImage: the contents of a machine's disk. Disk: the view of one process on it.
+// DiskImage: the contents of a simulated machine's disk. Disk: the env::Disk through which one
+// process accesses that image.
 //
 // The image has two versions of each file and of the directory tree: what a read returns now, and
 // what remains after a power cut. They differ by the changes that no completed sync covers. A crash

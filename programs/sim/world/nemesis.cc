@@ -371,7 +371,8 @@ void Nemesis::hunt_again(GroupId group, Term seen, Instant until) {
   world_.after(Duration::millis(1), [this, group, term, until] { hunt_again(group, term, until); });
 }
 
-// After `delay`, the node reaches only `told` other nodes. After `length`, it briefly loses power.
+// After `delay`, cuts the node's outgoing links to all but `told` random nodes. After a further
+// `length`, the node briefly loses power, and the links are restored.
 void Nemesis::silence(NodeId id, uint64_t told, Duration delay, Duration length) {
   std::vector<NodeId> others = cluster_.ids();
   std::erase(others, id);

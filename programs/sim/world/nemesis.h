@@ -7,7 +7,7 @@
 //
 //   - Raft must be safe under any loss of unsynced writes, messages or processes, and under any
 //     clock drift within the lease margin.
-//   - Synced bytes rot only on a minority of the machines, chosen once per run. An acknowledged
+//   - Bit rot hits only a minority of the machines, chosen once per run. An acknowledged
 //     write may be on no more than a majority, and one intact copy must remain.
 //
 // stop() repairs all faults: afterwards the cluster must recover by itself.

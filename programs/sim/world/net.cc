@@ -37,7 +37,8 @@ Net::Net(Network& network, NodeId self, LifeId life)
 
 Net::~Net() {
   network_.listening_.erase(Network::address_of(self_));
-  // The peers' transports see the connection reset, unless the network hides it.
+  // Each peer sees a connection reset shortly afterwards, unless a partition separates it from this
+  // node.
   for (auto& [address, net] : network_.listening_) {
     Net* peer = net;
     if (!network_.is_cut(self_, peer->self_)) {

@@ -1,11 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
-// Network: the links between virtual nodes. Net: the view of one process on them.
+// Network: the links between simulated nodes. Net: the env::Net through which one process uses
+// those links.
 //
 // A link has two directions, each with a state of its own:
-//   up / down     known to the processes (on_link); a down link refuses frames and loses those
-//                 under way; it is remade in the background
-//   open / cut    not known to them: a cut direction swallows frames. After a while the transport
-//                 notices that nothing is acknowledged, and the link goes down.
+//   up / down     The processes are notified of this state (on_link). A link that is down refuses
+//                 new frames, loses those in flight, and reconnects in the background.
+//   open / cut    The processes cannot see this state. A cut direction silently drops frames, until
+//                 the transport notices that nothing is acknowledged and the link goes down.
 // On an open link, a frame takes the transmission time of its bytes plus a random delay. It may be
 // reordered, lost or duplicated. Frames may even reach a later process of the same node, so no
 // protocol may rely on a connection.

@@ -21,7 +21,7 @@ Operator::Operator(Cluster& cluster)
   }
 }
 
-// ---- errands -----------------------------------------------------------------------------------
+// ---- starting tasks -----------------------------------------------------------------------------
 
 void Operator::join() {
   const meta::Map* const map = newest_map();
@@ -124,7 +124,7 @@ void Operator::begin(Kind kind, NodeId node, NodeId replaces) {
   say(errands_.back());
 }
 
-// ---- seeing them through -----------------------------------------------------------------------
+// ---- retrying tasks until they are complete -----------------------------------------------------
 
 void Operator::work() {
   if (const meta::Map* const map = newest_map()) {
@@ -201,8 +201,9 @@ void Operator::answered(const Errand& errand, const Status& status) {
   }
 }
 
-// Resumes each node that the cluster map shows as drained although its rest is over. A single
-// resume command would not do, because a delayed drain command may be applied after it.
+// Resumes each node that the cluster map shows as drained although its temporary drain (rest()) has
+// ended. A single resume command would not do, because a delayed drain command may be applied after
+// it.
 void Operator::resume_rested(const meta::Map& map) {
   for (const meta::Node& node : map.nodes) {
     const bool rests = std::find(resting_.begin(), resting_.end(), node.id) != resting_.end();

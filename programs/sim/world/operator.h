@@ -9,7 +9,7 @@
 //   leave            a node is drained and removed; then its machine is switched off
 //   rest             a node is drained, and takes its share again some time later
 //   replace          a machine is lost for good; a new one takes over its share
-//   lose_node        a machine is lost for good, and nobody does anything about it
+//   lose_node        a machine is lost for good, and the cluster must evict it by itself
 //   lose_directory   a machine loses its disk and comes back under its own number
 //
 // An acknowledged write is on a majority of the replicas, but perhaps on no more. So a disk may be

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Plan: the cluster, the load and the faults of a simulation, as a small text.
+// Plan: the scenario of a simulation, which is its cluster, its workloads and its faults. It is
+// parsed from a short text file:
 //
 //   # One setting per line; a comment begins with '#'.
 //   nodes 3                          machines at the start of the cluster
@@ -72,7 +73,7 @@ struct Plan {
   Duration attempt = Duration::millis(1500);  // how long a client waits for a node
   Duration duration = Duration::seconds(20);
   Duration heal = Duration::seconds(40);  // how long recovery may take after the last fault
-  // The world.
+  // The network, the disks and the clocks.
   LinkModel link;
   // The round-trip times between pairs of zones, in the order 1-2, 1-3, ..., 2-3, ... If the list
   // is empty, zones add no latency.

@@ -38,7 +38,7 @@ Result<RegisterCommand> RegisterMachine::decode_command(std::string_view bytes) 
   command.expected = static_cast<int64_t>(reader.u64());
   command.padding = reader.rest();
   if (!reader.ok() || kind > static_cast<uint8_t>(OpKind::kAdd)) {
-    return Status(Code::kInvalidArgument, "not a register command");
+    return Status(Code::kInvalidArgument, "cannot decode the register command");
   }
   return command;
 }
@@ -46,7 +46,7 @@ Result<RegisterCommand> RegisterMachine::decode_command(std::string_view bytes) 
 Result<RegisterCommand> OlderRegisterMachine::decode_command(std::string_view bytes) {
   Result<RegisterCommand> command = RegisterMachine::decode_command(bytes);
   if (command.ok() && command->kind == OpKind::kAdd) {
-    return Status(Code::kCorrupted, "a command of a newer release");
+    return Status(Code::kCorrupted, "the add command needs a newer release");
   }
   return command;
 }
@@ -67,7 +67,7 @@ Result<RegisterAnswer> decode_register_answer(std::string_view bytes) {
   answer.ok = reader.boolean();
   answer.value = static_cast<int64_t>(reader.u64());
   if (!reader.done()) {
-    return Status(Code::kCorrupted, "not a register answer");
+    return Status(Code::kCorrupted, "cannot decode the response to a register command");
   }
   return answer;
 }

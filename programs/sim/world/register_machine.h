@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // RegisterMachine: a minimal state machine with numbered registers: read, write, delete,
-// compare-and-swap and add. Values are padded so that logs and snapshots have a realistic size.
-// Unlike the real services, it exists in two releases.
+// compare-and-swap and add. Values are padded so that logs and snapshots have a realistic size. It
+// exists in an older and a newer version, so that rolling upgrades can be simulated.
 //
 //   command  = kind u8, key u32, argument u64, expected u64, padding (the rest)
 //   answer   = status, ok u8, value u64          (value: before a delete or swap, after an add)

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Workload: the clients of one service in a simulation, and the checks of its promises.
+// Workload: the clients of one service in a simulation, and the checks of that service's
+// guarantees.
 #pragma once
 
 #include <cstdint>

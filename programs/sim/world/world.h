@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// World: virtual time. One queue of events ordered by (time, number), one seed, one thread.
+// World: the discrete-event scheduler of the simulator. It runs one queue of events on one thread,
+// ordered by simulated time and then by sequence number.
 //
 // Everything that happens in a simulation is an event of this queue, and every random choice
 // derives from the world's seed. So a run is a function of its seed. A hash of all events, and of
@@ -57,7 +58,7 @@ class World {
   // Sets a hook that is called after each event, with the process to which the event belonged.
   void set_after_event(UniqueFunction<void(LifeId)> hook) { after_event_ = std::move(hook); }
 
-  // ---- lives --------------------------------------------------------------------------------
+  // ---- processes --------------------------------------------------------------------------------
   [[nodiscard]] LifeId begin_life();
   void end_life(LifeId life);
   void pause(LifeId life);
@@ -65,7 +66,7 @@ class World {
   [[nodiscard]] bool alive(LifeId life) const;
   [[nodiscard]] bool paused(LifeId life) const;
 
-  // ---- chance, hash, counters ---------------------------------------------------------------
+  // ---- random numbers, hash and counters --------------------------------------------------------
   [[nodiscard]] Prng fork_prng() { return prng_.fork(); }
   Prng& prng() { return prng_; }
   // Returns a random duration, uniform in [low, high], from the world's own generator.
