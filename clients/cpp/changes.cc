@@ -17,7 +17,7 @@ void Watch::State::deliver(Change change) {
     waiter = std::exchange(waiter_, nullptr);
     given_ = change.cursor;
   }
-  // Outside the lock, because this may resume a coroutine that calls next().
+  // Call fill() outside the lock, because it may resume a coroutine that calls next().
   waiter->fill(std::move(change));
 }
 

@@ -274,7 +274,7 @@ void Core::drop(const RequestRef& request) {
 
 void Core::flush() {
   for (auto* const links : {&links_, &own_links_}) {
-    // By index and with a copy of the pointer, because a callback may modify the list.
+    // Iterate by index and copy each pointer, because a callback may modify the list.
     for (size_t i = 0; i < links->size(); ++i) {
       if (const std::shared_ptr<Link> link = (*links)[i]; link != nullptr) {
         link->flush();
@@ -308,7 +308,8 @@ void Core::on_reply(const RequestRef& request, Parsed reply) {
     return end(request, std::move(reply));
   }
   request->doubtful = request->doubtful || !was_not_done;
-  // Only earlier attempts with an unknown outcome can have executed the request.
+  // The node has responded with an error. So the request can only have been executed if this
+  // attempt or an earlier one had an unknown outcome.
   request->reached = request->doubtful;
   router_.leave(request->node);
   retry(request, reply.status());
@@ -365,8 +366,8 @@ void Core::sweep() {
     const RequestRef request = *next++;
     if (request->deadline <= time) {
       const bool unknown = request->writes && request->reached;
-      // Use the same code that retry() would have returned if the last attempt had failed slightly
-      // earlier.
+      // After a failed attempt, report kUnavailable as retry() does. The error code then does not
+      // depend on whether the deadline passed during an attempt or between two attempts.
       const Code otherwise = request->tries > 0 ? Code::kUnavailable : Code::kTimeout;
       end(request,
           Status(unknown ? Code::kUnknownOutcome : otherwise,

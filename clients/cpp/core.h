@@ -49,8 +49,9 @@ class Core final : public Link::Owner {
   [[nodiscard]] Duration timeout() const { return options_.timeout; }
   [[nodiscard]] std::vector<Address> nodes();
   // Returns the hash slot by which to route a call on all keys with this prefix, or -1 for any
-  // node. Without a prefix, a named keyspace uses slot 0: it may be in a single group, whose leader
-  // any slot then leads to. The default keyspace is spread over all groups, so no node is better.
+  // node. Without a prefix, a named keyspace uses slot 0: if the keyspace is in a single group,
+  // every slot leads to that group's leader. The default keyspace may be spread over all groups, so
+  // any node will do.
   [[nodiscard]] int slot_of_all(std::string_view prefix) const;
 
  private:

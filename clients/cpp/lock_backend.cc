@@ -13,8 +13,9 @@ std::string new_key() { return client::new_idempotency_key(); }
 
 bool is_forgotten(const Status& status) { return status.reason() == Reason::kForgotten; }
 
-// Infers the outcome of a claim from the owner's current locks. The session held each lock
-// `item.held` times before the claim, so a higher count means that the claim was granted.
+// Infers the outcome of a claim (an acquire or upgrade request) from the owner's current locks. The
+// session held each lock `item.held` times before the claim, so a higher count means that the claim
+// was granted.
 Result<Backend::Fate> Backend::fate_of(const Claim& claim, Asker asker) {
   std::map<std::string, Owner::Hold> held;
   for (bool more = true; more;) {

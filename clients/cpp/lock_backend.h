@@ -25,7 +25,7 @@ struct Item {
   Mode mode = Mode::kExclusive;
   uint64_t permits = 0;  // `permits` and `limit` are set only for a semaphore
   uint64_t limit = 0;
-  uint64_t held = 0;  // how often the session held the lock before, or how many permits
+  uint64_t held = 0;  // the session's hold count (or permits) before this request
 };
 
 // Returns a new idempotency key.
@@ -79,8 +79,8 @@ struct Owner {
 
 // Asker: says on whose behalf a call is made, which determines its timeout. kSession is a call of
 // the application. kKeeper is the background thread that renews the lease; it calls renew() and
-// read_owner(), possibly during a kSession call. kSettler is cleanup, give_back() and
-// resolve_claim(), which runs on either thread but never on both at once.
+// read_owner(), possibly during a kSession call. kSettler marks the cleanup calls give_back() and
+// resolve_claim(), which run on either thread but never on both at once.
 enum class Asker : uint8_t { kSession, kKeeper, kSettler };
 
 class Backend {
@@ -127,11 +127,11 @@ class Backend {
     uint64_t ticket = 0;  // the pending wait; 0 if none
   };
   [[nodiscard]] Result<Fate> fate_of(const Claim& claim, Asker asker);
-  // Recovers a claim whose key the cluster has forgotten. Returns the token if it was granted.
-  // Otherwise returns 0 and gives the claim a new key, the remaining time and the ticket of its
-  // wait. Sending it again then continues that wait, returns a grant that has happened since, or
-  // begins a new wait. Fails with kTimeout after `end`, or with kUnknownOutcome if no node responds
-  // until then.
+  // Recovers a claim whose idempotency key the cluster has forgotten. Returns the token if it was
+  // granted. Otherwise returns 0 and gives the claim a new key, the remaining time and the ticket
+  // of its wait. Sending it again then continues that wait, returns a grant that has happened
+  // since, or begins a new wait. Fails with kTimeout after `end`, or with kUnknownOutcome if no
+  // node responds until then.
   [[nodiscard]] Result<uint64_t> resume(Claim& claim, client::LeaseClock::time_point end,
                                         const IsOver& is_over);
 };

@@ -55,7 +55,8 @@ class RemoteBackend final : public locks::VerbBackend<RemoteBackend> {
 
   // If a response is lost, the request is retried with its idempotency key, so its wait continues.
   // If the node cancelled the wait when the connection closed, a new wait begins with the remaining
-  // time. If the wait outlasts the cluster's memory of the key, resume() recovers it.
+  // time. If the wait lasts so long that the cluster has forgotten the key, resume() recovers the
+  // wait.
   Result<uint64_t> acquire(locks::Claim& claim, const IsOver& is_over) override {
     const Clock::time_point end = Clock::now() + nanos(claim.wait);
     for (;;) {

@@ -17,8 +17,9 @@ Grants::Grant Grants::add(const std::vector<std::string>& names, uint64_t count,
     grant->locks.push_back({name, found == own.end() ? token : found->second});
   }
   const std::lock_guard guard(mutex_);
-  // For several locks, `token` is only the largest of their tokens. It is then no evidence that an
-  // earlier grant of one of them was lost.
+  // A larger token shows that the earlier grants of a lock were lost, but only if it is that lock's
+  // own token. If several locks were acquired, `token` is just the largest of their tokens, so the
+  // check needs the individual ones in `own`.
   if (names.size() == 1 || !own.empty()) {
     for (const Held::Grant::Lock& lock : grant->locks) {
       mark_older(lock);
@@ -463,7 +464,7 @@ void Held::release() {
   }
 }
 
-// ---- recipes ------------------------------------------------------------------------------------
+// ---- elections and barriers ---------------------------------------------------------------------
 
 Result<uint64_t> Election::campaign(Duration wait) {
   Result<Held> held = session_.acquire(name_, {false, wait});
@@ -500,7 +501,7 @@ Result<uint32_t> Barrier::wait(Duration timeout) {
 }
 
 // ---- inspecting and breaking locks --------------------------------------------------------------
-//
+
 namespace {
 
 constexpr std::chrono::nanoseconds kLockPollInterval = std::chrono::milliseconds(250);

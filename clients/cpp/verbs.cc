@@ -11,7 +11,8 @@ namespace {
 void fill_tree(const Reply& reply, boost::json::value& tree) {
   if (reply.kind == Reply::Kind::kArray) {
     boost::json::array& items = tree.emplace_array();
-    // resize(0) would write to the empty storage that all arrays share, which is a data race.
+    // Use reserve() and not resize(). In Boost.JSON, resize(0) writes to storage that all empty
+    // arrays share, which is a data race.
     items.reserve(reply.items.size());
     for (const Reply& item : reply.items) {
       fill_tree(item, items.emplace_back(nullptr));

@@ -168,7 +168,8 @@ Result<std::string> Cache::get_or_load(std::string_view key,
       return known.ok() ? Result<std::string>(std::move(**known))
                         : Result<std::string>(known.status());
     }
-    // Ask for the right to load the key. If another client has it, this waits for its value.
+    // Request a lease for loading the key, so that only one client in the cluster loads it. If
+    // another client has the lease, this call waits for that client's value.
     const Result<Loaded> right = state_->ask<Loaded>(
         cached::Load{state_->name, key, options.lease}, {.until = deadline},
         [](const cached::Loaded& answer) {
@@ -180,7 +181,7 @@ Result<std::string> Cache::get_or_load(std::string_view key,
       return *right->value;
     }
     if (right->number == 0) {
-      break;  // another client held the right to load until the deadline
+      break;  // another client was still loading the key at the deadline
     }
     Result<std::string> value = load();
     RETURN_IF_ERROR(value);
@@ -190,8 +191,8 @@ Result<std::string> Cache::get_or_load(std::string_view key,
     if (stored.status().code() != Code::kPreconditionFailed) {
       return stored.ok() ? std::move(value) : Result<std::string>(stored.status());
     }
-    // The key was written or the right to load it has expired, so the loaded value may be stale.
-    // Start again.
+    // The key was written or the lease for loading it has expired, so the loaded value may be
+    // stale. Start again.
   }
   return Status(Code::kTimeout, "the value was not loaded in time");
 }

@@ -58,8 +58,8 @@ class Sink final : public kv::Watches::Sink {
   }
 
   [[nodiscard]] bool has_left() const override { return watch_->has_left(); }
-  // Calling takes_more() clears the queue's "full" flag, so the queue itself would never call
-  // on_room() for the pending wake-up. It is therefore called here.
+  // The queue calls on_room() only if its "full" flag is set, and takes_more() clears that flag. So
+  // on_room() is called here; otherwise the wake-up from notify_on_room() would be lost.
   [[nodiscard]] bool has_room() const override {
     const bool has_room = watch_->takes_more();
     if (has_room) {

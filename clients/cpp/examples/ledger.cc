@@ -43,7 +43,7 @@ Task<int64_t> clerk(Ledger& ledger, int number) {
                                         {"INCR", ledger.account(turn + number + 1)},
                                         {"INCR", ledger.moves()}}};
     const auto moved = co_await ledger.client.txn(move);
-    example::check(moved.ok(), "every move completes, even if a node dies");
+    example::check(moved.ok(), "every transfer completes, even if a node dies");
     ++done;
   }
   co_return done;
@@ -56,8 +56,9 @@ Task<int64_t> listener(quorate::Watch& watch) {
     const Result<quorate::Change> change = co_await watch.next();
     if (!change.ok() ||
         (change->kind == quorate::Change::Kind::kPut && change->value != std::to_string(number))) {
-      std::cerr << "instead of move " << number << ": "
-                << (change.ok() ? change->value : change.status().to_string()) << "\n";
+      std::cerr << "expected transfer " << number
+                << ", but got: " << (change.ok() ? change->value : change.status().to_string())
+                << "\n";
       std::exit(1);
     }
     if (change->kind == quorate::Change::Kind::kDelete) {
@@ -113,11 +114,11 @@ int main(int count, char** arguments) {
     moves += example::must(each.wait(), "a clerk");
   }
   const std::string counted = example::must(client->entry(ledger.moves()).wait(), "entry").value;
-  example::check(counted == std::to_string(moves), "each move was done once");
+  example::check(counted == std::to_string(moves), "each transfer was applied once");
   example::check(sum_of(ledger) == kAccounts * kEach, "the total number of coins is unchanged");
   example::must(client->remove(ledger.moves()).wait(), "remove");
   example::check(example::must(heard.wait(), "the listener") == moves,
-                 "the watch reported each move once");
+                 "the watch reported each transfer once");
   std::cout << "ledger: ok, " << moves << " moves\n";
   return 0;
 }

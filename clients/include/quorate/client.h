@@ -92,8 +92,9 @@ class Client {
   using Keys = std::vector<std::string>;
   using Pairs = std::vector<std::pair<std::string, std::string>>;
 
-  // Returns without waiting for the cluster; calls wait for it, up to their timeout. Fails only for
-  // invalid options: a node that is not host:port, certificates that cannot be read.
+  // Does not wait for the cluster to be up. Each later call waits for a connection, up to its
+  // timeout. Fails only for invalid options, such as an address that is not host:port or an
+  // unreadable certificate.
   [[nodiscard]] static Result<std::unique_ptr<Client>> connect(const ClientOptions& options);
   ~Client();
   Client(const Client&) = delete;

@@ -63,7 +63,7 @@ enum class LockMode : uint8_t { kExclusive, kShared, kPermits };
 struct LockState {
   std::string name = {};
   LockMode mode = LockMode::kExclusive;  // the first waiter's mode if there is no holder
-  uint64_t limit = 0;                    // total permits of a semaphore; `used` are taken
+  uint64_t limit = 0;                    // total permits of a semaphore; `used` counts those in use
   uint64_t used = 0;
   uint64_t holders = 0;
   uint64_t waiters = 0;
