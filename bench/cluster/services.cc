@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// bench services: locks, queues and the cache over HTTP at 1 to 9 nodes, under the loads of system
-// B of docs/originals.md. Clients connect to any node, as behind a load balancer.
+// bench services: locks, queues and the cache over HTTP at 1 to 9 nodes, with the published
+// workloads of another system, which docs/originals.md calls B. Clients connect to any node, as
+// behind a load balancer.
 //
 // Each service is first saturated, which gives its rate. Its latency is then measured at the rate
 // that B has published, because the latency of a saturated closed loop only reflects the number of
@@ -135,7 +136,8 @@ class ServicesBench {
             .seconds = seconds_};
   }
 
-  // A paced load has a backlog, so that the latency of a dequeue includes no wait for a message.
+  // At a fixed rate, the queues are filled with a backlog first, so that the latency of a dequeue
+  // includes no wait for a message.
   Loaded queue(double per_second) {
     QueueLoadOptions options = queue_options(per_second);
     options.stock = per_second > 0 ? 500 : 0;
@@ -150,7 +152,8 @@ class ServicesBench {
 
   Loaded cache(double per_second) {
     cache_.begin(kReadsPercent);
-    // The smallest size counts requests, because the proof needs at least one write.
+    // A smoke test (--smallest) runs a fixed number of requests instead of a fixed time, because
+    // find_written() needs at least one write to verify.
     const Extent extent = arguments_.smallest ? Extent{200, HUGE_VAL, per_second}
                                               : Extent{UINT64_MAX, seconds_, per_second};
     const Ran ran = run_closed_loop(ports_, kCacheClients, extent, cache_);
@@ -163,8 +166,9 @@ class ServicesBench {
 
   // ---- one client -------------------------------------------------------------------------------
 
-  // Times requests that pass through more and more of the server. Their differences, and those
-  // between one node and three, are the cost of each stage.
+  // Times requests that involve more and more layers of the server, from HTTP alone to a replicated
+  // write. The differences between their latencies, and between clusters of one and three nodes,
+  // show the cost of each layer.
   void measure_stages() {
     const uint64_t requests = arguments_.sized(5'000, 500, 5);
     const auto time = [&](const char* name, uint16_t port,
@@ -252,7 +256,9 @@ class ServicesBench {
                         {"duplicates", static_cast<double>(result.doubles), "messages"}},
                        result.proof());
     if (arguments_.smallest) {
-      return;  // this size does not wait for stable leaders, and the next loads do not retry
+      // A smoke test does not wait for leader balancing after a restart. The loads below do not
+      // retry, so they could fail while a leader moves.
+      return;
     }
     std::erase(ports_, QuorateStore::http_of(victim));
     add("failure_down_paced", "queues on the other two nodes", queue(kOfferedDuringFailure));

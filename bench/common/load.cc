@@ -153,7 +153,7 @@ void Child::start() { program_.emplace(arguments_of(options_), ""); }
 
 int node_main(int argc, char** argv) {
   if (argc < kNodeArguments) {
-    std::fprintf(stderr, "bench node is started by the bench itself\n");
+    std::fprintf(stderr, "'bench node' is internal: only a running bench starts it\n");
     return 2;
   }
   HostOptions options;

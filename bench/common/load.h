@@ -38,7 +38,7 @@ struct HostOptions {
   int priority = 0;
   int64_t spin_us = 200;
   int64_t snapshot_mb = 64;
-  bool is_smallest = false;  // for --smallest: no busy polling, long election timeouts
+  bool is_smallest = false;  // for a smoke test: no busy polling, long election timeouts
   uint32_t prefer = 0;       // a Child hands its leaderships to this node; 0: it keeps them
   // If true, Cluster's constructor waits until the nodes have preallocated their spare WAL
   // segments, so that this disk traffic does not disturb the measurement.

@@ -307,7 +307,7 @@ class LockLoad {
 
   const LockLoadOptions options_;
   const Time::duration hold_ = std::chrono::milliseconds(options_.hold_ms);
-  FixedRate rate_{options_.per_second / 2};  // of the acquires
+  FixedRate rate_{options_.per_second / 2};  // paces the acquires, half of all operations
   Prng prng_;
   std::vector<Resource> resources_;
   std::vector<Worker> workers_;

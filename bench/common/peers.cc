@@ -314,7 +314,8 @@ QuorateStore::QuorateStore(const Arguments& arguments, const std::string& direct
       relay_(relay),
       flags_(std::move(flags)) {
   if (is_smallest_) {
-    // These flags save CPU time, and keep a busy machine from causing an unwanted election.
+    // A smoke test (--smallest) measures nothing. These flags make it use less CPU time, and keep a
+    // busy machine from causing an unwanted election.
     flags_.insert(flags_.end(), {"--storage-segment-bytes", "1MiB", "--loop-spin", "0s",
                                  "--consensus-election-timeout-min", "1500ms",
                                  "--consensus-election-timeout-max", "2s"});
@@ -362,8 +363,9 @@ void QuorateStore::lose_node(uint16_t port) {
   std::filesystem::remove_all(directory_ + "/" + std::to_string(place_of(port) + 1));
 }
 
-// With --smallest, benches retry all requests after a restart, so they need not wait until the
-// leaders have stopped moving.
+// A request may fail while the leadership of its group moves, so this also waits for leader
+// balancing to end. A smoke test (--smallest) skips that wait to save time: its clients retry the
+// requests that fail after a restart.
 void QuorateStore::wait_until_stable() const {
   wait_until_ready();
   if (!is_smallest_) {

@@ -148,7 +148,8 @@ class QuorateStore final : public Store {
     wait_until_stable();
   }
   void launch_node(uint16_t port);
-  // Waits until all nodes are ready and the leaders have stopped moving.
+  // Waits until all nodes are ready and, except in a smoke test (--smallest), until leader
+  // balancing has ended.
   void wait_until_stable() const;
   // Sends SIGSTOP or SIGCONT. A paused node keeps its connections open.
   void pause_node(uint16_t port, bool pauses) const;
@@ -180,7 +181,8 @@ class QuorateStore final : public Store {
   std::shared_future<void> settled_;
 };
 
-// Measures the resources that the nodes use from its construction on. All nodes must be running.
+// Measures the resources that the nodes use after this object is created. All nodes must be
+// running.
 class UsageMeter {
  public:
   explicit UsageMeter(const QuorateStore& store);

@@ -30,8 +30,8 @@ namespace quorate::bench {
 // 2. Report::add() takes a Proof, which can be constructed only if the expected data was found on
 //    the server after the load. A measurement without that check does not compile.
 
-// A server that does not respond for this long has failed. No result depends on this limit, and
-// even a busy machine must not reach it.
+// The run fails if a server does not respond for this long. The limit only detects hangs, so it is
+// long enough for a heavily loaded machine.
 inline constexpr int kTimeoutSeconds = 120;
 
 // Prints `why` and exits with code 1. It may be called from any thread. The server processes die

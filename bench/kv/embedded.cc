@@ -264,7 +264,9 @@ void measure_embedded_sizes(Report& report, const Arguments& arguments,
       }
       bench.measure_rates();
     }
-    std::filesystem::remove_all(own);  // or the kernel would write it back during the next size
+    // Delete the files now, so that the kernel does not write their dirty pages to disk during the
+    // next measurement.
+    std::filesystem::remove_all(own);
   }
 }
 

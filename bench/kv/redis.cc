@@ -450,13 +450,13 @@ class RedisBench {
     const double full = state_bytes();
     const Time::time_point begin = Time::now();
     const double longest = longest_turn(port, [&] {
-      require(client.ask_number({"DEL", kSet.name}) == 1, "DEL has not found the set");
+      require(client.ask_number({"DEL", kSet.name}) == 1, "DEL did not find the set");
       if (!arguments_.smallest) {
         wait_for("the memory of the set to be freed", [&] { return state_bytes() < full / 2; });
         one().wait_until_idle();
       }
     });
-    require(client.ask_number({"SCARD", kSet.name}) == 0, "DEL has left members");
+    require(client.ask_number({"SCARD", kSet.name}) == 0, "the set has members after DEL");
     report_.add(
         {"turn_del",
          "longest wait of a PING during DEL of " + std::to_string(members) + " members, 1 node",

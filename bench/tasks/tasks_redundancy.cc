@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-// bench redundancy: clusters of several sizes as coordinators of distributed tests.
-// docs/originals.md compares the results with those of another such system, whose HTTP paths the
-// clients use. The ID of a row consists of its table, the number of nodes, and a name.
+// bench redundancy: measures the task service as a coordinator of distributed tests, at several
+// cluster sizes. docs/originals.md compares the results with those of another coordinator, whose
+// HTTP paths the clients use. The ID of a result consists of its table (a group of measurements,
+// such as "batch"), the number of nodes, and a name.
 #include <algorithm>
 #include <cmath>
 #include <map>
@@ -85,7 +86,7 @@ class RedundancyBench {
   struct Loaded {
     double per_second = 0;
     double median_millis = 0;
-    double per_cpu_second = 0;  // of all nodes together
+    double per_cpu_second = 0;  // operations per CPU second, over all nodes
 
     [[nodiscard]] std::vector<NamedValue> values() const {
       return {{"rate", per_second, "/s"},
@@ -195,7 +196,8 @@ class RedundancyBench {
 
   // ---- batching and concurrency -----------------------------------------------------------------
 
-  // Larger batches get fewer requests, so that they do not fill the cluster for the later tables.
+  // Larger batches get fewer requests, so that their tasks do not fill the cluster's memory for the
+  // later measurements.
   void measure_batches() {
     for (const uint64_t size : {1U, 10U, 50U, 100U, 500U}) {
       const uint64_t requests =
@@ -321,7 +323,9 @@ class RedundancyBench {
     const std::string local_read = http_request("GET", "/v1/runs/" + run + "?consistency=eventual");
     for (const uint16_t node : nodes) {
       const uint16_t port = QuorateStore::http_of(node);
-      http_insist({port}, http_request("GET", "/readyz"));  // until then it may forward the read
+      // Wait until the node is ready. Before that, it may forward the read instead of serving it
+      // from its own replica.
+      http_insist({port}, http_request("GET", "/readyz"));
       wait_for("a node to catch up", [&] {
         return json_number(http_insist({port}, local_read), "tasks") >= submitted_[run];
       });
@@ -339,7 +343,7 @@ class RedundancyBench {
   Report& report_;
   const Arguments& arguments_;
   const uint32_t nodes_;
-  std::optional<QuorateStore> store_;  // started by the first table that is wanted
+  std::optional<QuorateStore> store_;  // started by the first selected measurement
   std::string id_;                     // the prefix of the current table's rows
   uint64_t tasks_ = 0;
   std::map<std::string, uint64_t> submitted_;  // the number of tasks submitted to each run
