@@ -37,6 +37,9 @@ if(CMAKE_CXX_COMPILER_ID STREQUAL "GNU")
     add_compile_options(-munroll-only-small-loops)
   endif()
 else()
+  # Clang reports these on correct code: captures that only some instantiations use, names that a
+  # lambda cannot see, and the macros of OpenSSL.
+  add_compile_options(-Wno-unused-lambda-capture -Wno-shadow -Wno-cast-qual)
   # ccache cannot reuse a precompiled header that contains a timestamp.
   add_compile_options("SHELL:-Xclang -fno-pch-timestamp")
 endif()

@@ -318,10 +318,10 @@ int publish(const TestOptions& options, const runner::RunFacts& facts,
   const auto write = [&](const std::string& path, const auto& format) {
     return path.empty() || write_report(path, format(facts, records));
   };
-  // Bitwise &, so that all reports are written even if one fails.
-  const bool written = write(options.json, runner::json_lines) &
-                       write(options.junit, runner::junit_xml) &
-                       write(options.html, runner::html_page);
+  // All reports are written even if one fails.
+  bool written = write(options.json, runner::json_lines);
+  written &= write(options.junit, runner::junit_xml);
+  written &= write(options.html, runner::html_page);
   return static_cast<int>(exit == TestExit::kPassed && !written ? TestExit::kInfrastructure : exit);
 }
 
