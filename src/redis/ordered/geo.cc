@@ -337,7 +337,7 @@ constexpr Command kGeoCommands[] = {
     {"geohash", -2, kReadOnly, kOneKey, "geo", "3.2.0", kLevel0,
      "Returns the positions of members of a geospatial index as geohash strings.", geohash},
     {"geodist", -4, kMeasures, kOneKey, "geo", "3.2.0", kLevel0,
-     "Returns the distance between two members of a geospatial index.", geodist},
+     "Computes how far apart two members of a geospatial index are.", geodist},
     {"geosearch", -7, kMeasures, kOneKey, "geo", "6.2.0", kLevel0,
      "Returns the members of a geospatial index that lie within a circle or a box.",
      geosearch<Search::kByOptions>},

@@ -416,7 +416,7 @@ constexpr Command kSortedSetCommands[] = {
     {"zrem", -3, kWrite | kFast | kBlind, kOneKey, kSorted, "1.2.0", kLevel0,
      "Removes members from a sorted set.", zrem},
     {"zcard", 2, kReadFast, kOneKey, kSorted, "1.2.0", kLevel0,
-     "Returns the number of members in a sorted set.", zcard},
+     "Counts the members of a sorted set.", zcard},
     {"zscore", 3, kReadFast, kOneKey, kSorted, "1.2.0", kLevel0,
      "Returns the score of a member of a sorted set.", zscore},
     {"zmscore", -3, kReadFast, kOneKey, kSorted, "6.2.0", kLevel0,

@@ -487,9 +487,9 @@ constexpr Command kStreamCommands[] = {
      "Finds pending stream entries that have been idle, and transfers them to a consumer.",
      xautoclaim},
     {"xgroup", -2, 0, kNoKey, "stream", "5.0.0", kLevel0,
-     "A container for consumer group commands.", nullptr, kXgroupCommands},
+     "Manages the consumer groups of a stream.", nullptr, kXgroupCommands},
     {"xinfo", -2, 0, kNoKey, "stream", "5.0.0", kLevel0,
-     "A container for commands that inspect streams.", nullptr, kXinfoCommands},
+     "Describes a stream, its groups or their consumers.", nullptr, kXinfoCommands},
 };
 
 }  // namespace
