@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// The answers of the key-value state machine. Their encoding is derived from their fields()
-// (verb/bytes.h).
+// The answers of the key-value state machine: the typed results of its commands and queries. Each
+// struct lists its members in fields(), from which its encoding is generated (verb/bytes.h).
 //
 // Inside the state machine, the views of an answer point into the table. After decoding, they point
 // into the encoded bytes.
@@ -133,11 +133,13 @@ struct Ran {
   bool has_unacked_pop = false;
   uint64_t timeout_millis = 0;  // for kBlocked; 0 means no timeout
   std::string_view again = {};  // for kBlocked: the command to retry; empty if unchanged
-  redis::Lookups lookups = {};  // hits and misses of reads; at level 0, only in a query
+  // The keyspace hits and misses, for INFO. At format level 0, only a query reports them.
+  redis::Lookups lookups = {};
   // The names of commands such as FLUSHALL that scripts have called, for the audit log.
   std::vector<std::string_view> destructive = {};
-  // The changes of a write have the revisions from this one up to `revision`. It is 0 in a query,
-  // and below format level 1.
+  // The changes that this Run has made have the revisions `first_revision` to `revision`. CLIENT
+  // TRACKING with NOLOOP uses them to recognize a client's own writes. The field is 0 in a query,
+  // and at format level 0.
   Revision first_revision = {};
   static void fields(auto& self, auto& io) {
     io("end", self.end);

@@ -291,8 +291,8 @@ bool Api::shrinks(GroupId group, Checked<Put> command) {
   return before.found() && command->value.size() <= before.value_bytes;
 }
 
-// True if the local replica of the service that routed this request still has the routing's epoch,
-// so that the routing is not outdated. REQUIRES: the local replica may be read.
+// True if the request was routed with the same version (epoch) of the settings that the local
+// replica has now; see state/routing.h. REQUIRES: the local replica may be read.
 bool Api::is_current_here(GroupId group, const Routing& routing) {
   const Hosted* const owner =
       proposer_.read_here(group, routing.owner, {Consistency::kEventual, {}}).machine;

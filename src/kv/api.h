@@ -43,7 +43,8 @@ struct WriteOptions {
   Fence fence = {};
   // The client whose rights are checked, before the call returns. Null has all rights.
   const Caller* caller = nullptr;
-  // Only the cache service sets this, for a keyspace whose values it may own.
+  // The version of the cache settings by which the request was routed. The group rejects the
+  // request if they have changed since (state/routing.h). Only the cache service sets this.
   Routing routing = {};
 };
 
@@ -167,7 +168,7 @@ class Api {
   void scan(const Scan& query, const ReadOptions& options, DoneOf<Scan> done);
   // Returns sums over all groups; the revisions are zero.
   void stats(const Stats& query, const ReadOptions& options, DoneOf<Stats> done);
-  // These work on one group, because each group has revisions of its own.
+  // stats_of() and changes() query a single group, because each group counts revisions separately.
   void stats_of(GroupId group, const Stats& query, const ReadOptions& options, DoneOf<Stats> done);
   void changes(GroupId group, const Changes& query, const ReadOptions& options,
                DoneOf<Changes> done);
@@ -203,7 +204,7 @@ class Api {
   [[nodiscard]] GroupId group_of(std::string_view key) const {
     return home_.none() ? group_in({}, key) : home_;
   }
-  // The group of a keyspace with one partition; otherwise none.
+  // Returns the group of a keyspace that has one partition, and otherwise a zero GroupId.
   [[nodiscard]] GroupId only_group_of(KeyspaceId keyspace) const;
   [[nodiscard]] GroupId group_of_slot(KeyspaceId keyspace, uint16_t slot) const;
   // Returns the groups that may have keys of the range. If the range is a prefix that contains a
@@ -282,16 +283,18 @@ class Api {
     send<typename V::Answer>(group, {body, level}, options, std::forward<F>(done));
     scratch_ = std::move(body);
   }
-  // A client's retry may come through a node that already knows of a higher format level, and must
-  // still count as the same request. So the command becomes a stand-in (state/batch.h) for its form
-  // at level 0. `body` has the prefixes of the command, and the stand-in's is inserted at `at`.
+  // Inserts a hash of the request into `body` at offset `at`. The group compares this hash to
+  // recognize a retry under an idempotency key (see "stand-in" in state/batch.h). The hash ignores
+  // Run::level, because during an upgrade the retry may come through a node that already uses a
+  // higher format level. `body` must hold the routing and fence prefixes, but not yet the Run.
   static void insert_fingerprint(Run run, size_t at, std::string& body);
   // True if the Put replaces a value by one that is no larger, judging by the local replica. Such a
   // write is allowed even while the node is short of memory.
   [[nodiscard]] bool shrinks(GroupId group, Checked<Put> command);
   [[nodiscard]] static bool shrinks(GroupId, const auto&) { return false; }
-  // True for the commands that add a little data, and are still allowed at the memory limit. So is
-  // a command with a fence, whose token is stored. They end when the node's reserve is used up.
+  // True for commands that add only a little data. A node at its memory limit still accepts them,
+  // until it has also used up its memory reserve. propose() treats a command with a fencing token
+  // in the same way, because the group stores the token.
   [[nodiscard]] static bool uses_reserve(const Run& command) { return command.uses_reserve(); }
   [[nodiscard]] static bool uses_reserve(const RateLimit&) { return true; }
   [[nodiscard]] static bool uses_reserve(const auto&) { return false; }
@@ -370,7 +373,8 @@ class Api {
 
   Proposer& proposer_;
   std::map<KeyspaceId, std::vector<GroupId>> partitions_;
-  GroupId home_;         // the only group of the default keyspace; none: it has several
+  // The only group of the default keyspace, or zero if that keyspace has several partitions.
+  GroupId home_;
   std::string scratch_;  // encoding buffer, reused to avoid allocations
 };
 

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// The commands and requests (commands.h) on several keys, the commands on whole keyspaces and their
-// indexes, and those that the leader proposes.
+// Declares the writes that affect more than one key: batches, transactions, changes of keyspaces
+// and indexes, and the background commands that the leader proposes. See also commands.h.
 #pragma once
 
 #include <array>
@@ -262,7 +262,7 @@ struct DropIndex {
                                  .rights = rights::kAdmin,
                                  .http = "POST /v1/kv:drop_index",
                                  .said = "{changed?ok:there was no such index}",
-                                 .details = "Its memory is freed step by step."};
+                                 .details = "Its memory is freed in the background."};
   KeyspaceId keyspace = {};
   std::string_view index = {};
   void need(auto& needs) const { needs.range(rights::kAdmin, keyspace, "", ""); }

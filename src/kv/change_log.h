@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// ChangeLog: numbers the changes of a group, and writes them to the history.
+// ChangeLog: gives each change in a Raft group a sequence number, its revision, and appends the
+// change to the in-memory history that watchers read.
 //
 // The revision grows by one with each change of a key's value or expiry, of a row, of a keyspace's
 // settings and of its indexes, and with each message. It is the only state besides the table.
@@ -54,7 +55,8 @@ class ChangeLog {
   void note(KeyspaceId keyspace, const Change& change, Stamp expires = Stamp::never()) {
     append({.keyspace = keyspace, .change = change, .expires = expires});
   }
-  // A change of a row only takes a revision. Nobody reads it from the history.
+  // Records a change of a row, such as an element of a collection. It advances the revision but
+  // adds nothing to the history, because watchers only receive changes of keys.
   void note_row() {
     ++revision_;
     if (!is_speculating_) {

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// The encoding of verbs and answers, checks that involve several fields, and ranges of keys and
-// values.
+// Encodes and decodes the commands, queries and answers of the key-value state machine. This file
+// also has the checks that involve several fields, and computes the bounds of scans.
 #include "kv/commands.h"
 
 #include <algorithm>

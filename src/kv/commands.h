@@ -83,7 +83,7 @@ void begin_fenced(const Fence& fence, std::string& out);
 // Reads the keyspace and key of a Put; returns false for other commands.
 [[nodiscard]] bool decode_key(std::string_view bytes, KeyspaceId& keyspace, std::string_view& key);
 
-// Ok if the caller may do this, or if `caller` is null.
+// Checks that `caller` has the rights for this command or query. A null caller has all rights.
 template <class V>
 [[nodiscard]] Status permit(const Caller* caller, const V& verb) {
   return verb::permit(caller, ServiceId::kKv, verb);

@@ -1,14 +1,18 @@
 // SPDX-License-Identifier: Apache-2.0
-// Form: reads a key-value verb from the parameters of an HTTP request or a command line.
+// Form: builds a request struct, such as Put or Scan, from the named parameters that a client has
+// given in an HTTP request or on the command line.
 //
-// It visits the declared fields, as FieldInput does for other services (verb/form.h). Clients spell
-// some fields differently from the encoding. That mapping is defined here for all verbs:
+// Each such struct (a "verb") lists its members in fields(). Form fills each member from the
+// parameter of the same name, except for the members below:
 //
-//   Lifetime      ttl; or keep_ttl, persist or expires_at_ms
-//   Condition     one of if_absent, if_present, if_version, if_modified, if_value
-//   Range         prefix, or start and end; a scan adds resume, and delete_range all
-//   with_values   keys_only
-//   keyspace      a name, which is resolved before the verb is read
+//   member        parameters that set it
+//   Lifetime      "ttl"; some requests also accept "keep_ttl", "persist" or "expires_at_ms"
+//   Condition     one of "if_absent", "if_present", "if_version", "if_modified", "if_value"
+//   Range         "prefix", or "start" and "end"; also "resume" in Scan, and "all" in DeleteRange
+//   with_values   "keys_only", which has the opposite meaning
+//   keyspace      none: the caller resolves the keyspace's name, and passes the id to Form
+//
+// The other services use FieldInput (verb/form.h) for this purpose.
 #pragma once
 
 #include <cstdint>
@@ -28,7 +32,8 @@ using Texts = std::forward_list<std::string>;
 
 class Form {
  public:
-  // Errors are reported to `source`. `source` and `texts` must outlive the verbs that are read.
+  // `source` provides the parameters and collects the errors. `source` and `texts` must outlive the
+  // structs that read() returns.
   Form(FieldSource& source, KeyspaceId keyspace, Texts& texts)
       : source_(source), keyspace_(keyspace), texts_(texts) {}
 
@@ -75,8 +80,8 @@ class Form {
   bool has_empty_end_ = false;
 };
 
-// These three refine the type of a field beyond its FieldType. They go by the field's name, which
-// has the same meaning in all requests.
+// The next three functions identify fields that need special parsing. They only need the field's
+// name, because a name has the same meaning in all requests.
 //
 // True if the field may hold arbitrary bytes, so that clients may also send it as "NAME_base64".
 [[nodiscard]] bool takes_bytes(std::string_view field);
@@ -99,8 +104,8 @@ inline constexpr VerbInfo kInfoOf = {
         },
     .show = [](FieldSink& sink) { Printable(ResponseOf<V>()).print(sink); }};
 
-// True if the fields are a JSON body. A verb on one key has the key in its path, the value as its
-// body, and all other fields in the query string.
+// True if the HTTP route of this request takes its fields as a JSON body. A request on one key
+// instead has the key in its path, the value as its body, and other fields in the query string.
 [[nodiscard]] constexpr bool has_json_body(const Verb& verb) {
   return verb.http.starts_with("POST /v1/kv:");
 }

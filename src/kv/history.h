@@ -6,9 +6,9 @@
 // replica begins with an empty history at the revision of its snapshot, and answers requests for
 // older changes with "compacted".
 //
-// No write may end a watch, so an up-to-date reader must find the next command's changes here,
-// however large they are. One command therefore counts as at most kCommandCountedMax bytes, which
-// keeps the newest commands. The real memory is limited by kBytesMax, enough for one command:
+// A single large write must not push out changes that an up-to-date watcher has yet to read,
+// because that would end the watch. So one command counts as at most kCommandCountedMax bytes
+// against the size limit. The real memory is limited by kBytesMax, enough for one command:
 //
 //   values    <= 16 MiB   the size limit of a request
 //   previous  <= 1 MiB    kPreviousBytesMax; further previous values of the entry are omitted
@@ -101,7 +101,7 @@ class History {
   // Drops everything; the next change has the revision after `revision`.
   void reset(Revision revision);
 
-  // Every change after this revision is here.
+  // The history contains every change after this revision.
   [[nodiscard]] Revision begin() const { return begin_; }
   // The revision of the last change, or begin() if there is none.
   [[nodiscard]] Revision end() const { return end_; }

@@ -43,8 +43,8 @@ Status not_unique(std::string_view name) {
                 Reason::kNotUnique);
 }
 
-// The smallest number that no index of the keyspace has. An index that is being dropped keeps its
-// number until its entries are gone.
+// Returns the smallest index number that is unused in the keyspace. An index that is being dropped
+// keeps its number until its entries are gone.
 uint16_t free_number(std::span<const SecondaryIndexes::Index> indexes) {
   for (uint16_t number = 0;; ++number) {
     if (std::none_of(indexes.begin(), indexes.end(),

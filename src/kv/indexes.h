@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// SecondaryIndexes: the indexes of all keyspaces of a group. Their entries follow every change of a
-// key, and they are built and removed in steps.
+// SecondaryIndexes: the indexes on JSON fields, for all keyspaces of a Raft group. Every write of a
+// key updates them. Building and dropping an index happen incrementally, in the background.
 //
 // An entry is a record with an empty value, whose key is (index number, encoded value, key). Every
 // write updates its entries at once, even while the index is being built. So the build only adds

@@ -11,8 +11,8 @@
 
 namespace quorate::kv {
 
-// The value at a path. `text` is a number as it is written, or a string without its quotes but with
-// its escapes; a view of the JSON text.
+// A JSON scalar. `text` points into the JSON input. It holds a number as it was written, or a
+// string without its quotes and with its escape sequences not yet decoded.
 struct JsonScalar {
   enum class Kind : uint8_t { kNone, kNull, kFalse, kTrue, kNumber, kString };
   Kind kind = Kind::kNone;

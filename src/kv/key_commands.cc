@@ -143,7 +143,8 @@ Status KeyCommands::check_work(const PutMany& command, Stamp at) const {
       (parsing_work == 0 && replaced_bytes_max / kRemovedPerWork <= limits::kKvWorkBytesMax / 2)) {
     return Status::success();
   }
-  static_assert(kLargeWork == 1 + kPackingWork, "a value may be packed, or is too large for it");
+  static_assert(kLargeWork == 1 + kPackingWork,
+                "a large value must cost as much as a compressed one");
   uint64_t work = 0;
   std::map<std::string_view, uint64_t> sizes;  // a key may occur more than once
   for (const PutMany::Item& item : command.items) {

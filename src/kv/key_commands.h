@@ -1,9 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-// KeyCommands: the writes that bypass the Redis command table because they are hot paths (Put,
-// PutMany) or work in steps (DeleteRange, ExpireDue); and buckets, compares and fences. Like the
-// commands of Redis, they change keys through Keys, and send the same notifications.
+// KeyCommands: applies the writes that are not implemented as Redis commands, either for speed
+// (Put, PutMany) or because they work incrementally (DeleteRange, ExpireDue). Like Redis commands,
+// they change keys through Keys, and send keyspace notifications. This file also declares the
+// functions for rate limits, for the comparisons of transactions, and for fencing tokens.
 //
-//   1. A refusal changes nothing, except that it may remove an expired key and update a fence.
+//   1. A rejected command changes nothing, except that it may remove an expired key and record a
+//      fencing token.
 #pragma once
 
 #include <string>

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// The commands and requests (commands.h) on one key, and the buckets of rate limits.
+// Declares the writes on a single key, such as Put and Delete, and the command for token-bucket
+// rate limits. See also commands.h.
 #pragma once
 
 #include <array>
@@ -179,7 +180,7 @@ struct SetRange {
 struct RateLimit {
   using Answer = Rated;
   static constexpr Verb kVerb = {.name = "rate_limit",
-                                 .text = "Take tokens from a bucket, in one atomic step.",
+                                 .text = "Take tokens from a rate limiter, atomically.",
                                  .rights = rights::kWrite,
                                  .http = "POST /v1/kv:rate_limit",
                                  .details = "All clients that use the same name share the bucket."};
@@ -190,8 +191,10 @@ struct RateLimit {
                                  .max = limits::kKeyBytesMax,
                                  .example = R"("login:7")",
                                  .resource = Resource::kName};
-  static constexpr Rule kBurst = {
-      .min = 1, .max = kTokensMax, .text = "Tokens that the bucket holds (1).", .example = "10"};
+  static constexpr Rule kBurst = {.min = 1,
+                                  .max = kTokensMax,
+                                  .text = "The capacity of the bucket, in tokens (1).",
+                                  .example = "10"};
   static constexpr Rule kTokens = {
       .min = 1,
       .max = kTokensMax,

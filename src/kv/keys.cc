@@ -86,7 +86,7 @@ KeyRecord Keys::read(KeyspaceId keyspace, std::string_view key, Stamp now) const
   return record;
 }
 
-// An expired key is removed first, so that the following write finds nothing.
+// Looks a key up for a write. An expired key is removed here, so the write sees it as missing.
 void Keys::find(KeyHandle& handle, Stamp at) {
   if (spaces_.has_any_quota() && due_.next() <= at) {
     make_room(handle.keyspace, at);

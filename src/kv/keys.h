@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// Keys: finds, writes and removes keys. It is the only part that changes them, and with each change
-// it updates all that depends on the key: the order of expiry, the size of its keyspace, its index
-// entries, its rows, and the log of changes. It also counts the work of the commands.
+// Keys: finds, writes and removes keys. No other class changes a key. With each change, it also
+// updates the expiry queue, the usage of the keyspace, the secondary indexes, the stored elements
+// of a collection, and the change log. It also counts the work that commands do.
 //
 //   1. An expired key counts as missing: reads skip it, and a write removes it first (with a change
 //      of its own), so that nothing depends on when the leader's expiry command comes.

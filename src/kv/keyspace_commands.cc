@@ -8,8 +8,8 @@
 
 namespace quorate::kv {
 
-// Settings may arrive twice or out of order, because clients resend them until every group has
-// answered. Their revision identifies stale ones.
+// Settings may arrive twice or out of order, because the sender repeats them until every group has
+// answered. So a command is ignored unless its revision is newer than the stored one.
 Answer KeyspaceCommands::run(const SetKeyspace& command, const ApplyContext&) {
   RETURN_IF_ERROR(spaces_.check_lives(command.keyspace));
   SpaceRecord record = spaces_.record(command.keyspace);
@@ -22,7 +22,7 @@ Answer KeyspaceCommands::run(const SetKeyspace& command, const ApplyContext&) {
   return store_settings(command.keyspace, record, command.revision);
 }
 
-// This applies to values that are written from now on; existing ones stay as they are.
+// The new threshold only applies to later writes. Existing values are not recompressed.
 Answer KeyspaceCommands::run(const SetCompression& command, const ApplyContext&) {
   RETURN_IF_ERROR(spaces_.check_lives(command.keyspace));
   SpaceRecord record = spaces_.record(command.keyspace);
@@ -50,7 +50,8 @@ Answer KeyspaceCommands::run(const DropKeyspace& command, const ApplyContext&) {
   }
   record.fate = SpaceRecord::Fate::kIsRemoved;
   spaces_.put(command.keyspace, record);
-  // The cleanup of the keyspace covers its databases, including any work on their indexes.
+  // The background cleanup of the dropped keyspace also erases all its Redis databases and their
+  // indexes, so cancel any separate index work for them.
   for (redis::Db db = 0; db < redis::kDatabases; ++db) {
     indexes_.drop_all(keyspace_of(command.keyspace, db));
     needs_cleanup_.erase(keyspace_of(command.keyspace, db));

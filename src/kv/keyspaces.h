@@ -32,14 +32,15 @@ namespace quorate::kv {
 // The default keyspace always exists. Its keys are spread over all groups by slot.
 inline constexpr std::string_view kDefaultKeyspace = Caller::kDefaultScopeName;
 
-// Redis databases 1 to 15 are named "db1" to "db15" in the default keyspace, and "shop:db1" to
-// "shop:db15" in the keyspace "shop". They exist as long as their keyspace, which is database 0,
-// and share its settings. They are not in the catalogue.
+// Returns the name by which a Redis database can be addressed like a keyspace. Databases 1 to 15
+// are "db1" to "db15" in the default keyspace, and "shop:db1" to "shop:db15" in the keyspace
+// "shop". Database 0 is the keyspace itself. The others share its settings, exist as long as it
+// does, and are not in the catalogue.
 [[nodiscard]] std::string name_of_database(uint32_t number,
                                            std::string_view keyspace = kDefaultKeyspace);
-// Returns 0 for the name of a keyspace.
+// Returns the database number in a name such as "shop:db3", or 0 if the name has none.
 [[nodiscard]] redis::Db database_named(std::string_view name);
-// Returns the name of the keyspace to which a database belongs, or else the name itself.
+// Returns the keyspace of a database: "shop" for "shop:db3". Other names are returned unchanged.
 [[nodiscard]] std::string parent_name(std::string_view name);
 
 struct KeyspaceSettings {
@@ -101,8 +102,8 @@ class Keyspaces {
   void resolve(const std::string& name, Done<KeyspaceId> done);
   // Reads the current state of the keyspace from the catalogue.
   void find(const std::string& name, Done<Keyspace> done);
-  // Returns the keyspaces in the order of their names, including the default one, but no
-  // other database.
+  // Lists the keyspaces in the order of their names. The list includes the default keyspace, but
+  // not the Redis databases 1 to 15.
   void list(const std::string& after, uint32_t limit, Done<List> done, ReadMode mode = {});
 
   void create(const Creation& creation, Done<Keyspace> done);

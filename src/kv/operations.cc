@@ -142,7 +142,8 @@ Operations::Operations(const Request& request) {
         add(verb);
       },
       request);
-  // A single command is atomic by itself, and its error needs no mention of a transaction.
+  // Only a request on several keys runs as a transaction. A single command is atomic anyway, and
+  // its error message should not say that a transaction was undone.
   if (decoder_.shape_ != Decoder::Shape::kOneKey) {
     run_.kind = Run::Kind::kAtomic;
   }

@@ -2,8 +2,8 @@
 // Operations: translates requests of HTTP and the embedded API into Redis commands
 // (redis/plain/kv.cc), and their replies into typed answers.
 //
-// A request is a declared verb, so its fields, limits and rights are checked like those of any
-// other. But it never enters the log: the Api sends a Run in its place.
+// Such a request, for example a Delete, has its limits and rights checked like any command. But it
+// never enters the Raft log: the Api proposes the equivalent Redis commands instead.
 #pragma once
 
 #include <cstdint>

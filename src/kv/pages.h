@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Item, the form in which answers return a key, and the answers that are lists: changes, indexes,
-// and pages for backups.
+// The result types of the key-value state machine for keys (Item), changes, usage statistics and
+// secondary indexes. answers.h has the remaining ones.
 #pragma once
 
 #include <array>
@@ -30,8 +30,7 @@ struct Item {
   Revision modified = {};
   Stamp expires = Stamp::never();
   uint64_t value_bytes = 0;  // the size of the value; for a collection, of all its elements
-  // A collection has no `value`. The exception is a Dump, where `value` holds the collection's
-  // head: the record that refers to its elements (redis/store.h).
+  // The Redis type of the key. For any type but a string, `value` is empty.
   redis::Type type = redis::Type::kString;
   uint64_t count = 0;  // the number of elements of a collection
   [[nodiscard]] bool is_collection() const { return type != redis::Type::kString; }

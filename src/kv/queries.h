@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// The queries of the key-value machine, and the rules of the fields that they share with the
-// commands (verb/rules.h says how verbs are declared).
+// Declares the read-only requests of the key-value state machine, and the limits and help texts
+// (Rule) of fields that writes use too. verb/rules.h explains such declarations.
 #pragma once
 
 #include <algorithm>
@@ -126,7 +126,7 @@ struct Scan {
       .text = "List keys in order, by prefix or by range (end is exclusive).",
       .rights = rights::kRead,
       .http = "POST /v1/kv:scan",
-      .details = "A response is one page. Pass its field resume to get the next page."};
+      .details = "Each response is one page. To get the next page, pass on its 'resume' value."};
   // Limits a page for HTTP clients to 1 MiB, because encoding a larger one as JSON would block the
   // event loop. A page always has at least one item.
   static constexpr Rule kPageBytes = {.preset = 1 << 20, .internal = true};
@@ -189,9 +189,9 @@ struct Stats {
   bool operator==(const Stats&) const = default;
 };
 
-// Reads what a node without a replica needs to serve its Redis clients: the Pub/Sub messages and
-// the changes of a group after a revision, in every keyspace and in order. Keys come without
-// values.
+// Reads the key changes (without values) and Pub/Sub messages of a group after a revision, in order
+// and for all keyspaces. A node without a replica of the group sends this query to serve its
+// subscribers, its blocked clients and CLIENT TRACKING.
 struct Trail {
   using Answer = Trailed;
   Revision after = {};
@@ -250,8 +250,8 @@ struct Find {
   bool operator==(const Find&) const = default;
 };
 
-// The values that a Find looks for, as JSON scalars: one, or a range between two bounds. A single
-// bound only covers values of its type: numbers are not compared with text.
+// The values to look up in an index, as JSON scalars: either an exact value or a range. A range
+// with only one bound covers just the values of that bound's type, so "from 18" finds no strings.
 struct ValueRange {
   static constexpr Rule kFrom = {.text = "Lower bound of the values (inclusive).", .example = "18"};
   static constexpr Rule kAbove = {.text = "Lower bound of the values (exclusive)."};

@@ -50,14 +50,16 @@ enum class RecordKind : uint8_t {
 inline constexpr unsigned kKindBits = 3;
 static_assert(static_cast<char>(RecordKind::kRow) == redis::kRowMark);
 
-// The size of a table with a fixed overhead for each record. Unlike its memory, this is the same on
-// all replicas, so commands may depend on it.
+// The "nominal" size of a table is the size of its keys and records, plus a fixed overhead per
+// record. Unlike the real memory use, it is the same on all replicas, so the result of a command
+// may depend on it.
 inline constexpr uint64_t kNominalOverheadBytes = 64;
 [[nodiscard]] inline uint64_t nominal_bytes(const Table& table) {
   return table.bytes() + table.size() * kNominalOverheadBytes;
 }
-// The largest nominal size of a group's table. It takes more than 32 GiB of memory, even with the
-// shortest records, and less than half of the chunks that a Slab can address.
+// The limit on nominal_bytes() for the table of one group. A table uses more than 32 GiB of real
+// memory before it reaches this limit, even with the shortest records. At the limit, it still needs
+// less than half of the chunks that its allocator (state/slab.h) can address.
 inline constexpr uint64_t kNominalBytesMax = uint64_t{96} * 1024 * 1024 * 1024;
 
 // The key of a record in the table: a prefix for the keyspace and the kind of record, and then the
@@ -148,7 +150,8 @@ class KeyHeader {
     append(value_bytes);
   }
 
-  // REQUIRES: the value is not compressed, unless the time is never().
+  // Stores the earliest expiry time of a hash's fields; never() stores nothing. REQUIRES: if a time
+  // is stored, the value is not compressed.
   void set_fields_expire(Stamp earliest) {
     if (earliest != Stamp::never()) {
       bytes_[0] = static_cast<char>(bytes_[0] | kHasFieldTtls);
@@ -264,7 +267,7 @@ struct KeyRecord {
   if (record.is_packed) {
     unpacked.clear();
     const bool is_whole = unpack(record.stored, static_cast<size_t>(item.value_bytes), unpacked);
-    ASSERT(is_whole, "the machine has packed it");
+    ASSERT(is_whole, "cannot decompress a value that the state machine compressed");
     item.value = unpacked;
   }
   return item;
@@ -316,7 +319,8 @@ struct Bucket {
   return bucket;
 }
 
-// The record of a keyspace. A keyspace without a record is live and has no quota.
+// The stored settings of a keyspace, and whether it was dropped. A keyspace without such a record
+// has not been dropped, and has no quota.
 struct SpaceRecord {
   enum class Fate : uint8_t { kLives = 0, kIsRemoved = 1, kRemoved = 2 };
   Fate fate = Fate::kLives;

@@ -213,7 +213,7 @@ Answer RedisPart::run(const Run& command, const ApplyContext& context) {
       undo_.end();
     }
     if (refusal.ok()) {
-      // Enough here, as every script takes this path.
+      // Only scripts fill `destructive`, and they never take the early return above.
       ran->destructive = std::move(session.destructive);
       return std::move(*ran);
     }
@@ -268,7 +268,7 @@ Result<Ran> RedisPart::perform(const Run& run, redis::Session& session) {
     return Status(Code::kTooLarge, "the conditions compare more than 64 MiB of compressed values");
   }
   session.steps += decompressed_bytes / kWorkPerStep;
-  // The history is not replicated, so use it only in a read or in speculative execution.
+  // Replicas have different histories, so WATCH only uses one in a read or speculative execution.
   const bool is_only_here = session.store == nullptr || session.effects != nullptr;
   Ran ran{.held = conditions_hold(run, session.now) &&
                   !(is_only_here && may_have_come_and_gone(run, keys_.log().history()))};
@@ -321,7 +321,7 @@ Result<Ran> RedisPart::perform(const Run& run, redis::Session& session) {
   ran.revision = log_.revision();
   ran.replies = replies_;
   ran.has_unacked_pop = has_unacked_pop_;
-  // The answer of a write is stored for retries, and at format level 0 it has no counts.
+  // At format level 0, a write reports no hits or misses, to match the answer of older replicas.
   ran.lookups = session.store == nullptr || run.level > 0 ? session.lookups : redis::Lookups();
   return ran;
 }
@@ -590,17 +590,19 @@ Status RedisStore::check_growth() const {
   return Status::success();
 }
 
-// The leader's background work: rows of deleted collections, pops that were never acknowledged,
-// subscriptions of dead nodes, and keys beyond a quota or the memory limit.
+// The rest of this file is background work that the leader proposes: freeing the elements of
+// deleted collections, putting back unacknowledged pops, removing the subscriptions of dead nodes,
+// and evicting keys.
 namespace {
 
 constexpr Duration kUnackedPopTimeout = Duration::seconds(10);
 // Number of keys that the leader samples for each key that it evicts.
 constexpr uint64_t kSamples = 5;
-// An eviction goal outlasts many checks of the memory, so that it stays in force under steady
-// writes. It ends soon after the last node has stopped asking for it.
+// How long the target size of a Shrink command applies. A node checks its memory many times in this
+// period, so it renews the target in time. Eviction stops soon after the last request.
 constexpr Duration kGoalLifetime = Duration::seconds(1);
-// The growth that is accepted while the leader evicts: a few full batches of writes.
+// How much the table may still grow during eviction before writers must wait. It is enough for a
+// few full batches of writes.
 constexpr uint64_t kGoalSlackBytes = 4 * limits::kBatchBytesTarget;
 constexpr Duration kEvictionRetryPause = Duration::millis(20);
 
@@ -619,13 +621,14 @@ class VictimSampler {
         eviction_(eviction),
         policy_(eviction.policies().at(parent_keyspace(database))),
         is_volatile_(policy_.starts_with("volatile")),
-        // If few keys have a TTL, random keys of the database would rarely include one.
+        // Under a volatile-* policy, sample from the expiry queue if it is smaller than the
+        // database. If few keys have a TTL, a sample of all keys would rarely include one.
         draws_from_due_(is_volatile_ && keys.due().size() < keys.spaces().usage(database).keys),
         prefix_(TableKey(database, RecordKind::kKey, {}).view()),
         end_(prefix_end(prefix_)),
         now_(now) {}
 
-  // Returns the best victim of a sample. No key is returned twice.
+  // Samples a few keys, and returns the best one to evict. No key is returned twice.
   Victim next(uint64_t& random) {
     Victim best;
     for (uint64_t sample = 0; sample < kSamples; ++sample) {
@@ -815,8 +818,8 @@ bool RedisPart::is_eviction_due() const {
                              [this](const auto& it) { return must_evict(it.first); });
 }
 
-// Picks a keyspace with a probability proportional to its evictable bytes. REQUIRES: there are
-// some.
+// Picks a keyspace with a probability proportional to its evictable bytes. REQUIRES: some keyspace
+// has evictable keys.
 KeyspaceId RedisPart::choose_keyspace(uint64_t random) const {
   uint64_t place = random % keys_.spaces().evictable_bytes();
   for (auto policy = rows_.eviction().policies().begin();; ++policy) {
@@ -828,7 +831,8 @@ KeyspaceId RedisPart::choose_keyspace(uint64_t random) const {
   }
 }
 
-// Picks a database with a probability proportional to its evictable keys. REQUIRES: there are some.
+// Picks a database with a probability proportional to its evictable keys. REQUIRES: the keyspace
+// has evictable keys.
 KeyspaceId RedisPart::choose_database(KeyspaceId parent, uint64_t random) const {
   const bool is_volatile = rows_.eviction().policies().at(parent).starts_with("volatile");
   const Amount used = keys_.spaces().against_quota(parent);
@@ -843,9 +847,9 @@ KeyspaceId RedisPart::choose_database(KeyspaceId parent, uint64_t random) const 
   }
 }
 
-// Returns an encoded Evict command that frees `excess` nominal bytes and restores the quota, as far
-// as one command can, or an empty string. The choice goes through the log, because access times are
-// local to this replica.
+// Chooses keys to evict, and returns an encoded Evict command, or an empty string if it finds none.
+// It tries to free `excess` bytes and to bring the keyspace within its quota. The chosen keys go
+// through the log, because the LRU and LFU statistics differ between replicas.
 std::string RedisPart::choose_victims(KeyspaceId parent, uint64_t excess, Stamp now) const {
   uint64_t random = mix64(seed_at(log_.revision(), now));
   Evict evict{choose_database(parent, random)};
@@ -870,8 +874,8 @@ std::string RedisPart::choose_victims(KeyspaceId parent, uint64_t excess, Stamp 
 
 // ---- expired fields of hashes -------------------------------------------------------------------
 
-// Returns an encoded Run that removes expired fields from hashes of one database, or an empty
-// string. The hashes of a dropped keyspace are left to its cleanup.
+// Returns an encoded command that removes expired fields from hashes of one database, or an empty
+// string. It skips dropped keyspaces, whose hashes are about to be deleted anyway.
 std::string RedisPart::expire_fields_command(Stamp now) const {
   constexpr size_t kHashesMax = 256;
   std::optional<KeyspaceId> database;
@@ -938,8 +942,8 @@ DueStep RedisPart::due_step(Stamp now, const Heard& heard, uint64_t sweep_items)
       step = {choose_victims(keyspace, 0, now), kEvictionRetryPause};
     }
   }
-  // Garbage counts as a part of the table, so it must be swept before keys are evicted in its
-  // place.
+  // The elements of deleted collections count towards the table's size until they are swept. Do not
+  // evict before that, or live keys would be removed needlessly.
   if (const uint64_t excess = bytes_over_goal();
       step.command.empty() && excess > 0 && !rows_.has_garbage()) {
     const KeyspaceId parent = choose_keyspace(seed_at(log_.revision(), now));
@@ -948,7 +952,8 @@ DueStep RedisPart::due_step(Stamp now, const Heard& heard, uint64_t sweep_items)
   if (const Stamp next = keys_.fields_due().next(); next > now) {
     step.pause = std::min(now + step.pause, next) - now;
   } else if (step.command.empty() || now.micros() % 5 == 1) {
-    // Fields get a fifth of the turns during an eviction, which in a full cache never ends.
+    // A full cache evicts all the time, which would starve the removal of expired hash fields. So
+    // that removal takes priority in about one call out of five.
     if (std::string command = expire_fields_command(now); !command.empty()) {
       step.command = std::move(command);
     }

@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-// RedisPart: runs Redis commands from the log, as reads and speculatively. It also does the
-// leader's background work: garbage, unacknowledged pops, dead listeners and eviction.
+// RedisPart: the part of the key-value state machine that runs batches of Redis commands (Runs):
+// from the log, as reads, and speculatively on the leader. It also does background work: it frees
+// the elements of deleted collections, puts back elements whose blocking pop was not acknowledged,
+// removes the subscriptions of dead nodes, and evicts keys.
 //
 // RedisStore: one keyspace as Redis commands see it.
 //
@@ -10,7 +12,7 @@
 //   1. An atomic Run, and each command of any other Run, stays within the budget or is undone.
 //   2. A pipeline ends early, and the later Runs of an entry are refused as overloaded, once they
 //      have used a small part of the budget's steps. So an entry costs little more than one budget.
-//   3. Effects have no budget of their own: they repeat a part of a Run that stayed within it.
+//   3. Replaying a script's recorded writes needs no budget, because the script stayed within one.
 #pragma once
 
 #include <functional>
@@ -92,7 +94,8 @@ class RedisPart final : private Keys::Publisher {
   uint64_t publish(redis::Event event, std::string_view name, const KeyHandle& handle) override;
   [[nodiscard]] std::string expire_fields_command(Stamp now) const;
   [[nodiscard]] bool must_evict(KeyspaceId parent) const;
-  // The nominal bytes that must be evicted to reach the goal; zero if no key may be evicted.
+  // Returns by how much the table's size (nominal_bytes()) exceeds the target that a Shrink command
+  // has set. Returns zero if there is no target, or if no key may be evicted.
   [[nodiscard]] uint64_t bytes_over_goal() const;
   [[nodiscard]] KeyspaceId choose_keyspace(uint64_t random) const;
   [[nodiscard]] KeyspaceId choose_database(KeyspaceId parent, uint64_t random) const;
@@ -112,10 +115,10 @@ class RedisPart final : private Keys::Publisher {
   std::vector<std::string_view> words_;
   std::string replies_;
   std::string again_;
-  // The write commands that the current speculative Run has executed. The log stores them in its
-  // place.
+  // The write commands that the leader has recorded while it runs a script speculatively. The log
+  // stores these commands instead of the script.
   std::string effects_;
-  uint64_t digest_ = 0;  // the digest of the state before that Run
+  uint64_t digest_ = 0;  // the digest of the state before that script
   std::string copied_;   // copy of a value that may have pointed into the table
   std::string unpacked_;
   uint64_t evicted_keys_ = 0;  // not replicated
@@ -171,9 +174,11 @@ class RedisStore final : public redis::Store {
   const KeyspaceId parent_;
   const Stamp now_;
   const Run* const run_;
-  size_t depth_ = 0;            // nesting depth of begin()
-  Amount used_before_;          // usage at the outermost begin(); set only if has_quota()
-  std::optional<bool> drains_;  // the first note_write() since then
+  size_t depth_ = 0;    // nesting depth of begin()
+  Amount used_before_;  // usage at the outermost begin(); set only if has_quota()
+  // True if the first write since the outermost begin() is allowed while memory is short, as a pop
+  // is. It is unset before that write.
+  std::optional<bool> drains_;
   uint64_t nominal_bytes_before_ = 0;
   uint64_t table_memory_bytes_before_ = 0;
   uint64_t journal_bytes_before_ = 0;

@@ -1,7 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-// The verbs that carry Redis commands (redis/README.md), and those for their background work.
+// Declares Run, which carries Redis commands to a Raft group (redis/README.md), and the commands
+// for related background work, such as eviction.
 //
-// All are internal. The sender of a Run must have checked the rights for the keys of its commands.
+// Only nodes send these, never clients. The node that sends a Run must already have checked the
+// client's rights for its keys.
 #pragma once
 
 #include <cstdint>
@@ -31,8 +33,8 @@ struct Run {
     kBlocking = 2,  // one command, which may block its client
     kEffects = 3,   // the writes that the leader recorded while it ran a script
   };
-  // Says whether a speculative command may add data. This depends on the memory of the client's
-  // node, so it is a part of the command.
+  // Says whether a script or other speculative command may add data. That depends on the free
+  // memory of the node that the client is connected to, so that node decides and sends the result.
   enum class Growth : uint8_t {
     kAny = 0,
     kNone = 1,
@@ -65,8 +67,8 @@ struct Run {
   std::string_view commands = {};  // see redis::append_command()
   redis::Access access = {};
   Growth growth = Growth::kAny;
-  // The address and the user of the client of a speculative Run. Only the leader executes it, and
-  // the leader names these if it takes long.
+  // The client's address and user name, which the leader reports if a script runs for long. They
+  // are only sent if `is_speculative` is true.
   std::string_view client = {};
   std::string_view user = {};
   // The conditions of an atomic Run. If a watched key has changed or a compare is false, the group
@@ -75,16 +77,16 @@ struct Run {
   std::vector<Compare> compares = {};
   std::string_view otherwise = {};
   // For a blocking pop: identifies the connection and this pop. The group remembers how to put the
-  // popped element back, in case the reply is lost. A Release with this id, or the connection's
-  // next pop, ends that.
+  // popped element back, in case the reply is lost. It keeps that record until it applies a Release
+  // with this id, or the connection's next pop.
   std::string_view pop_id = {};
   // For kEffects: the digest and timestamp of the speculative execution, which must match when the
   // effects are applied, and the encoded answer for the client.
   uint64_t digest = 0;
   Stamp at = {};
   std::string_view answer = {};
-  // The format level at which the commands run (redis::Session::level). A sender of clients'
-  // commands sets it to the active level of the cluster.
+  // The format level (the version of the command set) at which all replicas must run the commands;
+  // see redis::Session::level. For a client's commands, the node uses the cluster's active level.
   uint8_t level = 0;
 
   [[nodiscard]] FieldError error() const;
@@ -92,7 +94,8 @@ struct Run {
   // level. A replica halts at such a Run, so a node must never propose one.
   [[nodiscard]] Status check_known() const;
   [[nodiscard]] bool may_grow() const;
-  // True if one of the commands has redis::Keys::uses_reserve.
+  // True if one of the commands adds a little data but is still allowed at the memory limit, such
+  // as LMOVE (see redis::Keys::uses_reserve).
   [[nodiscard]] bool uses_reserve() const;
   static void fields(auto& self, auto& io) {
     io("is_tried", self.is_speculative);
@@ -180,11 +183,12 @@ struct Evict {
   bool operator==(const Evict&) const = default;
 };
 
-// Makes the group evict keys to keep the nominal size of its table (record.h) at `target`, for the
-// next second. Any node that is over its memory limit proposes it. The lowest target counts.
+// Asks the group to evict keys during the next second, whenever its table is larger than `target`
+// bytes (as counted by nominal_bytes() in record.h). Any node that is over its memory limit
+// proposes this command. If several nodes do, the lowest target applies.
 struct Shrink {
   using Answer = Settled;
-  // The leader proposes this target to end a goal whose time is over.
+  // The leader proposes a Shrink with this value to remove a target that has expired.
   static constexpr uint64_t kNoTarget = UINT64_MAX;
   uint64_t target = 0;
   static void fields(auto& self, auto& io) { io("target", self.target); }

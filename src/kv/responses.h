@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-// Responses: the answers of verbs on keys as HTTP and the command line show them.
+// The responses of the key-value service, as HTTP clients and the command line see them.
 //
-// Several verbs share one encoded answer, whose items have more fields than a client needs. Such a
-// verb names one of these structs as its Response. The route's JSON, its example in /openapi.json
-// and the CLI's parser are all derived from that declaration.
+// The state machine's result types (answers.h) are shared by several requests, and have more fields
+// than a client needs. So a request may name one of these structs as its Response. The route's
+// JSON, its example in /openapi.json and the CLI's parser are generated from that struct.
 #pragma once
 
 #include <cstdint>
@@ -29,7 +29,7 @@ struct ShownItem {
   static constexpr Rule kValue = {.example = R"("hello")"};
   std::string_view key = {};
   std::string_view value = {};
-  std::string_view type = {};  // only of a collection, which has a count instead of a value
+  std::string_view type = {};  // only set for a collection, which has a count but no value
   uint64_t count = 0;
   uint64_t version = 0;  // 0: there is no such key
   Revision created = {};

@@ -14,13 +14,14 @@ namespace {
 constexpr char kEvictionGoal[] = {static_cast<char>(RecordKind::kChore), 'e', 0};
 constexpr char kGarbage[] = {static_cast<char>(RecordKind::kChore), 'g', 0};
 constexpr char kUnackedPopPrefix[] = {static_cast<char>(RecordKind::kChore), 'h', 0};
-// This many rows of a collection are erased together with its key; the rest become garbage.
+// Deleting a collection erases this many of its records at once. The rest are erased in the
+// background.
 constexpr uint64_t kRowsErasedAtOnce = 16;
 // A pop id consists of this many bytes for the connection, followed by the number of the pop.
 constexpr size_t kConnectionBytes = 16;
 constexpr size_t kUseSlots = 1 << 20;
-// These are Redis's defaults. A new key starts above zero, so that it is not evicted before it
-// could be used again, and about a million uses saturate a count.
+// The parameters of the LFU counter, with Redis's defaults. A new key starts above zero, so that it
+// is not evicted before it can be used again. About a million accesses saturate the counter.
 constexpr uint8_t kCountOfNewKey = 5;
 constexpr uint64_t kCountLogFactor = 10;
 constexpr uint32_t kTicksPerMinute = 15'000;
@@ -281,7 +282,8 @@ uint8_t Eviction::decayed_count(size_t slot, Stamp now) const {
   if (counts_.empty()) {
     return 0;
   }
-  // The time of a read may be a little ahead of the timestamp of the next write.
+  // Clamp the idle time at zero: a read may have recorded a time slightly after this write's
+  // timestamp.
   const auto idle = std::max(static_cast<int32_t>(tick_of(now) - used_at_[slot]), 0);
   const uint32_t minutes =
       (used_at_[slot] % kTicksPerMinute + static_cast<uint32_t>(idle)) / kTicksPerMinute;

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// Rows: the records that Redis commands keep besides keys: rows of collections, meta rows
-// (redis/store.h), and chores, which record pending background work.
+// Rows: manages the table records that Redis commands need besides keys. These are the elements of
+// collections ("rows"), the scripts, settings and subscriptions of keyspaces ("meta rows", see
+// redis/store.h), and notes of pending background work ("chores").
 //
 // Eviction: the eviction policies of keyspaces, the size that eviction must keep the table at, and
 // the approximate access times and frequencies of keys.
@@ -35,7 +36,8 @@ namespace quorate::kv {
 
 class Eviction {
  public:
-  // The result of the Shrink commands of the last second. The sizes are nominal (record.h).
+  // The table size that nodes over their memory limit have requested with Shrink commands. It
+  // applies until `end`. Sizes are counted as in nominal_bytes() (record.h).
   struct Goal {
     uint64_t target = 0;   // the leader evicts keys while the table is larger
     uint64_t ceiling = 0;  // above this size, writers must wait for the eviction
@@ -64,8 +66,8 @@ class Eviction {
   [[nodiscard]] uint32_t age_of(std::string_view table_key, Stamp now) const {
     return tick_of(now) - used_at_[slot_of(table_key)];
   }
-  // A logarithmic count of the uses of a key, which loses one for each idle minute, as in Redis.
-  // REQUIRES: there is a policy.
+  // Returns the LFU counter of a key. As in Redis, it grows logarithmically with accesses, and
+  // drops by one per idle minute. REQUIRES: some keyspace has an eviction policy.
   [[nodiscard]] uint8_t frequency_of(std::string_view table_key, Stamp now) const {
     return decayed_count(slot_of(table_key), now);
   }
@@ -87,7 +89,7 @@ class Eviction {
   mutable std::vector<uint32_t> used_at_;
   // The logarithmic use counts, with the same index. It is empty until an LFU policy is set.
   mutable std::vector<uint8_t> counts_;
-  mutable uint64_t draws_ = 0;  // the state of the random increments of counts
+  mutable uint64_t draws_ = 0;  // random state for the probabilistic LFU increments
   std::optional<Goal> goal_;
 };
 
@@ -115,7 +117,8 @@ class Rows {
   // rest as garbage for sweep().
   void drop(const redis::Head& head);
   void drop_meta_rows(KeyspaceId keyspace);
-  // Erases garbage in at most `max` steps. Returns the number of steps taken.
+  // Erases leftover elements of deleted collections, for at most `max` steps. Returns the number of
+  // steps taken.
   [[nodiscard]] uint64_t sweep(uint64_t max);
   // Replaces any earlier unacknowledged pop of the same connection.
   void add_unacked_pop(const UnackedPop& unacked);
@@ -124,7 +127,7 @@ class Rows {
                                         UnackedPop& unacked);
   // Erases up to kExpireItemsMax subscriptions of one node process, and returns their number.
   [[nodiscard]] uint64_t unsubscribe(uint64_t listener);
-  // Replaces or erases the eviction goal.
+  // Stores the table size that eviction must reach, or erases that record if `goal` is unset.
   void store_goal(const std::optional<Eviction::Goal>& goal);
   // Updates the in-memory members for a record that is added (`sign` is 1) or removed (-1). Returns
   // false if the record is malformed.

@@ -25,7 +25,7 @@ uint64_t nominal_size(int64_t keys, int64_t bytes) {
   return static_cast<uint64_t>(keys) * kNominalOverheadBytes + static_cast<uint64_t>(bytes);
 }
 
-// The record of a bucket has four numbers.
+// The size that a rate limit bucket counts as: its key, plus four numbers of 8 bytes.
 uint64_t bucket_size(std::string_view table_key) { return table_key.size() + 32; }
 
 Usage usage_of(const Amount& used) {

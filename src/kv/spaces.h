@@ -69,12 +69,14 @@ class Spaces {
                                   bool has_grown = false) const;
   // The keys and bytes that count against the quota of a keyspace.
   [[nodiscard]] Amount against_quota(KeyspaceId keyspace) const;
-  // Buckets cannot be evicted or flushed, so they do not share the quota of bytes with the keys.
-  // They have an allowance of the same size. Checks that it has room for this new bucket.
+  // Checks that the keyspace has room for a new rate limit bucket. Buckets cannot be evicted or
+  // flushed, so they do not count against the byte quota for keys. They have a separate limit of
+  // the same size.
   [[nodiscard]] Status check_room_for_bucket(std::string_view table_key) const;
   [[nodiscard]] bool is_over_quota(KeyspaceId keyspace, const Amount& used) const;
-  // The nominal size of the keys that the policy of a keyspace allows to evict; the same for all
-  // keyspaces; and the nominal size of all keys. None includes the overhead of rows.
+  // evictable_bytes() returns the size of the keys that the eviction policy may remove, in one
+  // keyspace or in all. key_bytes() returns the size of all keys. Both count a fixed overhead per
+  // key (see nominal_bytes()), but none for the elements of collections.
   [[nodiscard]] uint64_t evictable_bytes(KeyspaceId parent) const;
   [[nodiscard]] uint64_t evictable_bytes() const;
   [[nodiscard]] uint64_t key_bytes() const;

@@ -164,9 +164,9 @@ Stamp State::next_due() const {
 // Expiry comes first, because it has a deadline and the other background work has none. But in a
 // busy cache some key is always due, so expiry may be delayed a little in favour of eviction.
 //
-// A group has only one due command in flight, so a strict priority would let a steady stream of
-// expiring keys or fields starve all other work. Therefore the microseconds of the time, which are
-// in effect random, give half of the turns to work of a lower priority.
+// A group has only one background command in flight, so with strict priorities a steady stream of
+// expiring keys would starve all other work. Therefore half of the calls prefer work of a lower
+// priority. The microseconds of `now` serve as the random number for that choice.
 DueStep State::due_step(Stamp now, const Heard& heard) const {
   constexpr Duration kExpiryDelayMax = Duration::millis(50);
   const Stamp expiry = keys_.next_expiry();
@@ -271,7 +271,8 @@ size_t State::memory_bytes() const {
          redis_->memory_bytes();
 }
 
-// The history grows beyond its usual size after a large command, such as an eviction.
+// Each history counts only up to its usual size. It grows beyond that for a while after a large
+// command, such as an eviction, and that growth must not cause further evictions.
 State::Memory State::memory() const {
   const uint64_t records = record_memory_bytes();
   const uint64_t evictable = spaces_.evictable_bytes();

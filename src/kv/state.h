@@ -59,7 +59,8 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   explicit State(const Options& options);
   ~State() override;
 
-  // Unlike the function of the base class, this also fails for an unknown Redis command.
+  // Decodes a command from the log. Unlike the version in the base class, it also fails if the
+  // command contains a Redis command that this release does not know.
   [[nodiscard]] static Result<Command> decode_command(std::string_view bytes);
   // REQUIRES: the command passed check(). The answer's views are valid until the next apply().
   [[nodiscard]] Answer apply(const Command& command, const ApplyContext& context);
@@ -67,8 +68,8 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   // Returns false, and does nothing, for any other command. See Quick in registry.h.
   [[nodiscard]] bool apply_quickly(std::string_view bytes, const ApplyContext& context,
                                    std::string* answer);
-  // The hooks for speculative execution and prefetching. Hosted documents the functions of these
-  // names.
+  // The hooks for speculative execution and prefetching. They are documented in the interface
+  // Hosted (state/machine.h).
   [[nodiscard]] static Effort effort_of(std::string_view command);
   void begin_speculation();
   void speculate(std::string_view command, const ApplyContext& context, SpeculationResult& result);
@@ -125,8 +126,8 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
     return table_.restore_piece(piece, this);
   }
   [[nodiscard]] Status restore_end();
-  // Raises the revision to at least `floor`, and drops the history. Only a restore may do that, to
-  // a state that is not replicated yet.
+  // Raises the revision to at least `floor`, and drops the history. This bypasses the log, so it
+  // may only be used to prepare a backup for a restore, before the state is replicated.
   void raise_revision(Revision floor) { log_.reset(std::max(floor, revision())); }
   [[nodiscard]] bool is_in_use() const { return usage().keys > 0; }
   [[nodiscard]] uint64_t digest() const { return keys_.digest(); }
@@ -139,10 +140,11 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
     uint64_t used_bytes = 0;
     uint64_t evictable_bytes = 0;  // an estimate of the part that eviction can free
     uint64_t evicted_keys = 0;     // by this replica, since it was created
-    uint64_t expired_keys = 0;     // likewise
+    uint64_t expired_keys = 0;     // counted in the same way as evicted_keys
   };
   [[nodiscard]] Memory memory() const;
-  // The command that makes the group evict keys with about `bytes` of this replica's memory.
+  // Returns a command that makes the group evict enough keys to free about `bytes` of memory on
+  // this replica.
   [[nodiscard]] Shrink shrink_by(uint64_t bytes) const;
   [[nodiscard]] bool wants_compaction() const { return keys_.wants_compaction(); }
   void compact() { keys_.compact(); }
@@ -171,8 +173,8 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   KeyspaceCommands keyspace_commands_{keys_, log_, rows_, spaces_, indexes_};
   KeyQueries queries_{keys_};
   std::unique_ptr<RedisPart> redis_;
-  // The table's work for commands that may yield. work() excludes it, as it does not block the
-  // loop.
+  // The table lookups and cursor steps of commands that can yield to the event loop. work() leaves
+  // them out, because it only measures work that blocks the loop.
   uint64_t paused_work_ = 0;
   uint64_t cleanup_items_;  // not replicated: each command carries its own limit
 };

@@ -40,7 +40,7 @@ class Watches {
   struct Spec {
     KeyspaceId keyspace = {};
     std::string prefix = {};
-    Positions after = {};  // of every group that it covers; empty: from now on
+    Positions after = {};  // where to resume in each group; empty: start now
   };
 
   // Receives the events of one watch. If the watch ends with an error, on_end() gets

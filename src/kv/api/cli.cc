@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// quorate kv: the table of its commands. A command that sends a declared verb has its summary, its
-// flags and its request from the declaration (kv/form.h).
+// The table of the subcommands of "quorate kv". Most of them send one request, such as kv::Put, and
+// get their summary and flags from the declaration of that struct (kv/form.h).
 #include "kv/api/cli.h"
 
 #include <algorithm>

@@ -37,7 +37,7 @@ namespace quorate::cli {
 
 // ---- commands that need more than run_declared() ------------------------------------------------
 
-// One key (cli_keys.cc).
+// Commands on one key (cli_keys.cc).
 [[nodiscard]] Exit kv_put(Session& session);
 [[nodiscard]] Exit kv_cas(Session& session);
 [[nodiscard]] Exit kv_get(Session& session);
@@ -49,7 +49,7 @@ namespace quorate::cli {
 [[nodiscard]] Exit kv_decr(Session& session);
 [[nodiscard]] Exit kv_rate_limit(Session& session);
 
-// Many keys (cli_keys.cc).
+// Commands on many keys (cli_keys.cc).
 [[nodiscard]] Exit kv_put_many(Session& session);
 [[nodiscard]] Exit kv_get_many(Session& session);
 [[nodiscard]] Exit kv_exists(Session& session);
@@ -58,7 +58,7 @@ namespace quorate::cli {
 [[nodiscard]] Exit kv_delete_range(Session& session);
 [[nodiscard]] Exit kv_indexes(Session& session);
 
-// Whole keyspaces; cli_transfer.cc.
+// Export and import of whole keyspaces (cli_transfer.cc).
 [[nodiscard]] Exit kv_export(Session& session);
 [[nodiscard]] Exit kv_import(Session& session);
 // Scans the keys that begin with the --prefix flag, and calls `take` for each page. An empty
@@ -66,7 +66,7 @@ namespace quorate::cli {
 [[nodiscard]] Status each_page_of(Session& session, const std::string& keyspace, bool keys_only,
                                   const std::function<Status(const boost::json::array&)>& take);
 
-// From and to Redis; cli_redis.cc.
+// Export as Redis commands, and import from a Redis server (cli_redis.cc).
 using ExportOutput = std::function<Status(std::string_view bytes)>;
 [[nodiscard]] Status export_resp(Session& session, const ExportOutput& output, uint64_t& exported);
 [[nodiscard]] Exit kv_import_redis(Session& session);

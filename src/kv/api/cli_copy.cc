@@ -47,7 +47,8 @@ Result<std::vector<ReplyTree>> read_field_expiries(Peer& source,
   return replies;
 }
 
-// Returns the HPEXPIRETIME for the fields in a page, or no words if the page has no fields.
+// Builds an HPEXPIRETIME command for the hash fields in an HSCAN reply. Returns an empty command if
+// the reply has no such fields.
 Strings field_expiry_command(Paging paging, const ReplyTree& page) {
   if (paging.type != Type::kHash || page.is_error()) {
     return {};
@@ -105,7 +106,8 @@ class CollectionReader {
     return !reply.is_error();
   }
 
-  // `expiries` has a time for each field of a hash, or is null.
+  // Emits the commands that add these elements and set their TTLs. For a hash, `expiries` is the
+  // HPEXPIRETIME reply for the same fields; it is null if no field can have a TTL.
   Status add_with_expiries(std::vector<Strings> elements, const ReplyTree& expiries) {
     constexpr int64_t kNoSuchField = -2;
     std::vector<Strings> kept;
@@ -171,9 +173,10 @@ class CollectionReader {
     return Status::success();
   }
 
-  // A group may have a pending entry that is no longer in the stream, but XCLAIM needs an entry. So
-  // all pending entries are made from placeholders, before the real entries are added. XTRIM
-  // removes the placeholders, because XDEL would raise the stream's maximum deleted ID.
+  // Copies the pending entries of a consumer group by means of XCLAIM. A pending entry may have
+  // been deleted from the stream, but XCLAIM needs it to exist. So a placeholder is added and
+  // claimed for each id, before the real entries are copied. XTRIM removes the placeholders,
+  // because XDEL would raise the stream's maximum deleted ID.
   Status read_pending(const std::string& group) {
     for (std::string from = "-"; !from.empty();) {
       const Result<std::vector<ReplyTree>> replies = source_.run(
@@ -192,7 +195,8 @@ class CollectionReader {
           sink_.failures.emplace(
               key_, "it has an entry that XNACK released, which Quorate does not support");
         }
-        // NOMKSTREAM gives a placeholder another fingerprint than a real entry with an empty field.
+        // NOMKSTREAM only marks this XADD as a placeholder. Copies are compared by hashing these
+        // commands, and a placeholder must not hash like a real entry with an empty field.
         RETURN_IF_ERROR(emit({"XADD", key_, "NOMKSTREAM", id, "", ""}));
         RETURN_IF_ERROR(
             emit({"XCLAIM", key_, group, each.at(1).text, "0", id, "RETRYCOUNT", each.at(3).text,
@@ -226,14 +230,16 @@ class CollectionReader {
     const ReplyTree& deleted = stream_.field("max-deleted-entry-id");
     const std::string& last = stream_.field("last-generated-id").text;
     const std::string deleted_id = deleted.is_null() ? "0-0" : deleted.text;
-    // In Redis 7.0, the maximum deleted ID can be above the last ID, and it takes two commands to
-    // get there. A later server refuses the second one, so the key is reported as not copied.
+    // In Redis 7.0, a stream's maximum deleted ID can be above its last ID. Reproducing that takes
+    // two XSETID commands. A newer target rejects the second, and the key is reported as not
+    // copied.
     const bool is_above_last = kv::parse_entry_id(last) < kv::parse_entry_id(deleted_id);
     RETURN_IF_ERROR(
         emit({"XSETID", key_, is_above_last ? deleted_id : last, "ENTRIESADDED",
               added.is_null() ? std::to_string(length_) : added.text, "MAXDELETEDID", deleted_id}));
     RETURN_IF_ERROR(is_above_last ? emit({"XSETID", key_, last}) : Status::success());
-    // The read counts come last, because a server may limit them to the number of added entries.
+    // Set each group's ENTRIESREAD last, because the target may cap it at the stream's
+    // ENTRIESADDED.
     for (const ReplyTree& group : groups) {
       Strings command = {"XGROUP", "SETID", key_, group.field("name").text,
                          group.field("last-delivered-id").text};
@@ -254,7 +260,8 @@ class CollectionReader {
   uint64_t length_ = 0;  // the entries copied so far, without placeholders
 };
 
-// Returns the reply to field_expiry_command() for each first page, all from one pipeline.
+// Reads the expiry times of the hash fields in `pages`, which has the first page of each key. All
+// HPEXPIRETIME commands are sent in one pipeline.
 Result<std::vector<ReplyTree>> read_first_expiries(
     Peer& source, const std::vector<std::pair<Paging, int64_t>>& found,
     const std::vector<ReplyTree>& pages) {

@@ -24,7 +24,7 @@ class KeySink {
   std::map<std::string, std::string> failures;  // the reason, for each key that cannot be copied
 };
 
-// The number of keys that one pipeline reads.
+// The number of keys that are read with one batch of pipelined commands.
 inline constexpr size_t kKeysAtOnce = 200;
 // Reads the keys from `source`, and passes the commands that rebuild them to `sink`. Keys that do
 // not exist are skipped. A key that is modified meanwhile may be read in an inconsistent state.
@@ -46,7 +46,8 @@ class KeyWriter final : public KeySink {
   size_t bytes_ = 0;
   // The collections that were started. finish() deletes those whose copy has failed.
   Strings collections_;
-  std::optional<bool> has_field_expiry_;  // whether the target has HPEXPIREAT, once that matters
+  // True if the target supports HPEXPIREAT. It is unset until a hash field with a TTL is copied.
+  std::optional<bool> has_field_expiry_;
 };
 
 // Compares the keys on both sides. Returns a description of the difference for each key that

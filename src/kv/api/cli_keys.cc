@@ -67,8 +67,8 @@ std::string describe_item(const Received<kv::ShownItem>& item, const Answer& ans
          std::string(answer.header("Quorate-Staleness-Ms").value_or("?")) + " ms\n";
 }
 
-// Formats the id, field, value and score of a collection's element, as far as it has them. Each is
-// followed by a tab.
+// Formats those of id, field, value and score that a collection's element has. Each is followed by
+// a tab.
 std::string parts_of(Session& session, const json::object& element) {
   std::string line;
   for (const std::string name : {"id", "field", "value", "score"}) {
@@ -83,7 +83,8 @@ std::string parts_of(Session& session, const json::object& element) {
   return line;
 }
 
-// Prints this page of a collection and those that follow; with --json, each as a line.
+// Prints the page of a collection in `answer`, and then fetches and prints the remaining pages.
+// With --json, each page is one line.
 Exit print_elements(Session& session, const Target& target, Result<Answer> answer) {
   const std::string type(answer->header("Quorate-Type").value_or(""));
   while (answer.ok() && answer->header("Quorate-Type") == type) {
@@ -314,7 +315,8 @@ Result<bool> print_page(Session& session, const verb::VerbInfo& verb, json::obje
   return !page->resume.empty();
 }
 
-// The limit counts for all pages together; without one, all keys are printed.
+// Fetches and prints page after page. --limit applies to the total; without it, all keys are
+// printed.
 Exit print_pages(Session& session, const verb::VerbInfo& verb, Result<json::object> query) {
   if (!query.ok()) {
     return session.usage_error(query.status().message());

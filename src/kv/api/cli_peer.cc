@@ -194,7 +194,7 @@ Result<std::vector<ReplyTree>> RedisPeer::run(const std::vector<Strings>& comman
   for (const Strings& command : commands) {
     append_resp(command, bytes);
   }
-  // A signal interrupts a call on a socket with a timeout, even with SA_RESTART.
+  // Retry on EINTR: a signal interrupts a write to a socket with a timeout, even with SA_RESTART.
   for (size_t sent = 0; sent < bytes.size();) {
     size_t size = 0;
     errno = 0;
@@ -221,7 +221,8 @@ Status RedisPeer::receive(ReplyTree& reply) {
 
 // ---- RedisChanges ------------------------------------------------------------------------------
 
-// A RESP2 connection only gets invalidations as a subscriber, so it redirects them to itself.
+// Turns on CLIENT TRACKING. In RESP2, invalidations only arrive as Pub/Sub messages, so the
+// connection names itself as the REDIRECT target, and subscribes.
 Status RedisChanges::start(const RedisUrl& url, const std::string& authority) {
   RETURN_IF_ERROR(peer_.connect(url, authority));
   const Result<ReplyTree> id = peer_.ask({"CLIENT", "ID"});
@@ -230,8 +231,8 @@ Status RedisChanges::start(const RedisUrl& url, const std::string& authority) {
   return peer_.ask({"SUBSCRIBE", "__redis__:invalidate"}).status();
 }
 
-// Redis broadcasts at the end of an iteration of its event loop. So the changes before the first
-// PING are only sure to precede the reply to a second one.
+// Reads invalidations until two PINGs have been answered. One is not enough: Redis sends broadcast
+// invalidations at the end of an event loop iteration, possibly after the first reply.
 Status RedisChanges::poll() {
   for (int ping = 0; ping < 2; ++ping) {
     Result<std::vector<ReplyTree>> replies = peer_.run({{"PING"}});
@@ -271,7 +272,7 @@ bool RdbServer::is_rdb(const std::string& path) {
   return start.starts_with("REDIS") || start == "VALKEY";
 }
 
-// Redis and Valkey cannot read each other's newer files, so both are tried.
+// Tries both redis-server and valkey-server, because neither can load the other's newer RDB files.
 Status RdbServer::start(const std::string& path, RedisPeer& peer) {
   std::error_code error;
   std::string directory = (std::filesystem::temp_directory_path(error) / "quorate-XXXXXX").string();
@@ -314,7 +315,7 @@ Status RdbServer::try_program(const std::string& program, RedisPeer& peer) {
   }
   int status = 0;
   while (process_ > 0 && ::waitpid(process_, &status, WNOHANG) == 0) {
-    if (peer.connect_locally(socket) && peer.ask({"DBSIZE"}).ok()) {  // it fails during the load
+    if (peer.connect_locally(socket) && peer.ask({"DBSIZE"}).ok()) {  // DBSIZE fails while loading
       return Status::success();
     }
     std::this_thread::sleep_for(std::chrono::milliseconds(20));

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Peer: a database that runs commands of Redis, as the source or the target of a copy.
+// Peer: a connection to a Redis server or to a Quorate keyspace, on which the CLI runs Redis
+// commands. Import and export use it as the source or the target of a copy.
 #pragma once
 
 #include <memory>
@@ -83,12 +84,12 @@ class RedisPeer final : public Peer {
 class RedisChanges {
  public:
   [[nodiscard]] Status start(const RedisUrl& url, const std::string& authority);
-  // Adds the changes up to now to the members below. Call it often, because Redis disconnects a
-  // subscriber with too many unread messages.
+  // Reads the invalidations that Redis has sent so far into `keys` and `has_flushed`. Call it
+  // often, because Redis disconnects a subscriber with too many unread messages.
   [[nodiscard]] Status poll();
 
   std::set<std::string> keys;
-  bool has_flushed = false;  // any key may be gone
+  bool has_flushed = false;  // a database was flushed, so any key may be gone
 
  private:
   RedisPeer peer_;

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// quorate kv: import from a running Redis or an RDB file, and export as its commands.
+// The parts of "quorate kv" that import from a running Redis or an RDB file, and that export keys
+// as Redis commands.
 #include <unistd.h>
 
 #include <algorithm>
@@ -35,7 +36,8 @@ namespace {
 
 volatile std::sig_atomic_t is_told_to_finish = 0;
 
-// The first SIGINT or SIGTERM finishes --follow. A second one of the same kind ends the process.
+// Makes the first SIGINT or SIGTERM end --follow gracefully. Repeating the signal kills the
+// process.
 void finish_on_signal() {
   struct sigaction action {};
   action.sa_handler = [](int) { is_told_to_finish = 1; };
@@ -63,9 +65,10 @@ class NotingSink final : public KeySink {
   KeyWriter& writer_;
 };
 
-// With --follow, every key is at all times in one of three states: it has compared equal since its
-// last change, or it is in RedisChanges::keys, or it is in Database::failures. So the final round
-// need not read the keys in the first state, and the verdict still covers them.
+// Copies the keys of a Redis server, and verifies the copy. With --follow, each key is always
+// either verified since its last change, or listed as changed (RedisChanges::keys), or listed as
+// failed (Database::failures). So the final check covers all keys without reading the verified ones
+// again.
 class RedisImport {
  public:
   explicit RedisImport(Session& session)
@@ -108,8 +111,8 @@ class RedisImport {
     uint32_t number = 0;
     std::string keyspace;
     bool is_in_source = true;  // false if Redis has fewer databases
-    bool is_used = false;      // it has had keys on either side
-    Strings keys = {};         // those that each_batch() visits
+    bool is_used = false;      // it has had keys in Redis or in Quorate
+    Strings keys = {};         // the keys that each_batch() visits
     Failures failures = {};
     std::set<std::string> streams = {};
   };
@@ -143,8 +146,9 @@ class RedisImport {
     return note_used_databases();
   }
 
-  // Copying a database onto itself would delete each collection while it is being read. Addresses
-  // and home keyspaces hide what a URL refers to, so this looks for a key that it has just written.
+  // Fails if the source and the target are the same database, because the import would delete each
+  // collection while reading it. The URL alone does not show that. So this writes a probe key to
+  // the target, and checks whether it appears in the source.
   Status check_distinct(const Database& database) {
     const std::string probe = "quorate-import-probe:" + std::to_string(std::random_device()());
     KeyspacePeer target(session_, database.keyspace);
@@ -163,8 +167,8 @@ class RedisImport {
                                          database.keyspace + " evicts keys, so nothing was copied");
   }
 
-  // One master of a Redis Cluster has only the keys of its own slots. The keys of other slots in
-  // Quorate come from the other masters, so they are neither differences nor deleted.
+  // Reads which hash slots the source owns, if it is one master of a Redis Cluster. Keys of other
+  // slots in Quorate were imported from other masters, so they must not be reported or deleted.
   Status read_slots() {
     session_.io().error("quorate: this is one node of a Redis Cluster; import each master\n");
     const Result<ReplyTree> nodes = source_.ask({"CLUSTER", "NODES"});
@@ -242,7 +246,8 @@ class RedisImport {
     });
   }
 
-  // --follow deletes the keys that Redis does not have, so without --mirror there must be none.
+  // Fails if the import would overwrite or delete keys in Quorate without the user's consent.
+  // --follow deletes the keys that Redis does not have, so it needs an empty target or --mirror.
   Status check_absent(Database& database) {
     RETURN_IF_ERROR(overwrites_ && !follows_ ? Status::success() : list_target(database));
     Strings ours = std::exchange(database.keys, {});
@@ -283,7 +288,8 @@ class RedisImport {
         return exists("the library " + shown(name));
       }
     }
-    // The libraries of a keyspace may come from several servers if only one database is imported.
+    // If only one database is imported, the keyspace may also hold function libraries from other
+    // servers. So extra libraries are only reported or deleted when all databases are imported.
     const bool covers_keyspace = databases_.size() > 1;
     if (!overwrites && follows_ && covers_keyspace && !ours->empty()) {
       return exists("the library " + shown(ours->begin()->first));
@@ -310,7 +316,8 @@ class RedisImport {
     return Status::success();
   }
 
-  // Both sides are listed again for the comparison, which so finds the keys that only one has.
+  // Copies all keys, and then verifies them. The verification lists the keys of both sides again,
+  // so that it also finds keys that exist on only one side.
   Status copy_everything() {
     for (Database& database : databases_) {
       database.failures.clear();
@@ -349,13 +356,14 @@ class RedisImport {
     }
     const Result<std::vector<ReplyTree>> replies = target.run(deletions);
     RETURN_IF_ERROR(replies);
-    for (const ReplyTree& reply : *replies) {  // the comparison finds a deletion that has failed
+    for (const ReplyTree& reply : *replies) {  // a failed DEL shows up in the later comparison
       deleted += reply.number == 1 ? 1 : 0;
     }
     return std::move(writer.failures);
   }
 
-  // Keys that differ are compared twice, because a field may have expired between the two reads.
+  // Compares these keys in Redis and Quorate. A key that differs is compared a second time, because
+  // a hash field may have expired between reading one side and the other.
   Result<Failures> compare(Database& database, Keys keys) {
     Failures found;
     if (!database.is_in_source) {
@@ -447,9 +455,10 @@ class RedisImport {
     return calls;
   }
 
-  // Redis reports no keys for a SWAPDB, so its calls are counted. A CONFIG RESETSTAT may hide one,
-  // but then other counts fall, or our previous INFO is not counted. Without statistics, the last
-  // round must assume a swap.
+  // True if a SWAPDB may have run in Redis since the last call. SWAPDB sends no invalidations, so
+  // this watches its counter in INFO commandstats. CONFIG RESETSTAT could hide a swap, so a reset
+  // counts too: it shows as a counter that has fallen, or an INFO counter that has not grown. If
+  // Redis reports no statistics, the last round assumes a swap.
   bool may_have_swapped(Round round) {
     auto before = std::exchange(calls_, count_calls());
     if (calls_.empty()) {
@@ -482,8 +491,9 @@ class RedisImport {
     return each_batch("comparing", &RedisImport::compare);
   }
 
-  // Lists the keys that only one side has, because Quorate may have evicted a key since it was
-  // compared. The writers are waiting, so the names are only read if the numbers of keys differ.
+  // Lists the keys that exist on only one side, because Quorate may have evicted a key after it was
+  // verified. The application is stopped for the switchover at this point. To save time, the key
+  // names are only read if the key counts differ.
   Status list_unmatched(Database& database) {
     RETURN_IF_ERROR(select(database));
     const Result<client::Answer> stats =
@@ -551,7 +561,8 @@ class RedisImport {
     session_.io().error(::isatty(STDERR_FILENO) == 1 ? line : "");
   }
 
-  // While the writers still run, a key that has changed again is expected to differ.
+  // Prints the libraries and keys that could not be copied or that differ. While --follow is still
+  // running, it skips keys that have changed again in Redis, because those are expected to differ.
   void print_failures() {
     constexpr size_t kShownBytes = 200;
     for (const auto& [name, reason] : library_failures_) {
@@ -576,7 +587,7 @@ class RedisImport {
   RedisChanges changes_;
   bool covers_server_ = false;  // the URL names no database
   bool is_from_quorate_ = false;
-  std::bitset<kSlots> slots_;  // those whose keys the source has
+  std::bitset<kSlots> slots_;  // the hash slots that the source owns
   std::vector<Database> databases_;
   Failures library_failures_;
   std::map<std::string, int64_t> calls_;  // the last result of count_calls()

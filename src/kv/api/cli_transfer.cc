@@ -171,7 +171,7 @@ Status each_page_of(Session& session, const std::string& keyspace, bool keys_onl
     RETURN_IF_ERROR(answer);
     const json::object page = object_of(answer);
     if (!page.contains("items")) {
-      return Status(Code::kInternal, "the response is not a page of keys");
+      return Status(Code::kInternal, "the server's response has no list of keys");
     }
     RETURN_IF_ERROR(take(get_list(page, "items")));
     after = get_bytes(page, "resume");

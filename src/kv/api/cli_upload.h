@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Upload: sends many keys in batches that the server accepts, with one batch in memory.
+// Upload: writes many keys to a cluster. It splits them into batches within the server's size
+// limits, and keeps only one batch in memory.
 #pragma once
 
 #include <boost/json/array.hpp>

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// The description of keys and values for the list of services.
+// Describes the key-value service (its name, help texts and metrics) for the server's list of
+// services.
 #pragma once
 
 #include "verb/service_info.h"

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// The elements of a collection, page by page, by plain commands of Redis: for HTTP, and for copies
-// between servers.
+// Reads the elements of a list, set, sorted set, hash or stream page by page, with ordinary Redis
+// commands such as LRANGE and HSCAN. The HTTP API and the CLI's import and export use this.
 #pragma once
 
 #include <cstdint>
@@ -18,7 +18,7 @@ namespace quorate::kv {
 
 using Strings = std::vector<std::string>;
 
-// A whole reply in RESP2.
+// A parsed RESP2 reply, including its nested elements.
 struct ReplyTree {
   char kind = '_';  // the RESP type byte, as in redis::Part
   std::string text = {};

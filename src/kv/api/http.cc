@@ -126,8 +126,8 @@ auto writer_of(const V& verb) {
 // ---- requests -----------------------------------------------------------------------------------
 
 // Reads the options of a request that returns keys and values. Unlike read_read_options(), it
-// leaves the consistency unspecified if the client gave none, which allows a node that is cut off
-// from the majority to serve the read. The reads for backups stay linearizable by default.
+// leaves the consistency unspecified if the client gave none. A node that is cut off from the
+// majority may then serve the read, if `minority_reads` is enabled.
 Result<kv::ReadOptions> read_key_options(const Request& request) {
   Result<kv::ReadOptions> options = read_read_options(request);
   if (options.ok() && !request.query_value("consistency").has_value()) {
@@ -264,15 +264,16 @@ constexpr Parameter kConsistency = {"consistency", In::kQuery, "string",
 constexpr Parameter kBound = {"bound", In::kQuery, "string",
                               "Maximum staleness for consistency=bounded, such as 100ms."};
 constexpr Parameter kIfMatch = {"If-Match", In::kHeader, "string",
-                                "An ETag: as if_modified. *: as if_present."};
-constexpr Parameter kIfNoneMatch = {"If-None-Match", In::kHeader, "string", "*: as if_absent."};
+                                "Write only if the key has this ETag. With *, only if it exists."};
+constexpr Parameter kIfNoneMatch = {"If-None-Match", In::kHeader, "string",
+                                    "With *, write only if the key does not exist."};
 
 constexpr Parameter kGet[] = {
     {"key", In::kPath, "string", kv::kKeyName.text},
     kConsistency,
     kBound,
     {"meta", In::kQuery, "boolean", "Return only the metadata of the key, as JSON."},
-    {"cursor", In::kQuery, "string", "For a collection: the field next of the previous page."},
+    {"cursor", In::kQuery, "string", "For a collection: the value of 'next' in the previous page."},
     {"limit", In::kQuery, "integer",
      "For a collection: approximate page size (100; at most 1000)."},
     {"Accept", In::kHeader, "string",
@@ -560,7 +561,8 @@ bool is_large_here(kv::Api& api, const kv::Get& get) {
          state->get_more({get.keyspace, get.key, false}, here.now).value_bytes > kLargeBytes;
 }
 
-// The value itself, or JSON if that is what the client accepts.
+// Builds the response to a GET: the raw value, or JSON if the client has asked for JSON or
+// metadata.
 Response value_response(const Request& request, const kv::Item& item, bool meta, Stamp now) {
   Response response;
   const bool is_json =
@@ -668,7 +670,7 @@ namespace {
 kv::Compare read_compare(verb::FieldSource& source) {
   using Relation = kv::Compare::Relation;
   using What = kv::Compare::What;
-  // In the order of Relation.
+  // The operators of a comparison, in the order of the enum kv::Compare::Relation.
   constexpr std::array<std::string_view, 4> kRelations = {"=", "!=", "<", ">"};
   kv::Compare compare{.key = source.text({.name = "key", .is_required = true}).value_or("")};
   size_t given = 0;
@@ -798,8 +800,8 @@ Status KvRows::txn(const Asked& asked, const Responder& responder) {
 
 namespace {
 
-// The target size of a page of a collection. /v1/kv:commands also asks no further group once the
-// replies have reached this size.
+// The target size of a page of a collection. It also limits /v1/kv:commands: once the replies have
+// reached this size, the commands for the remaining groups are not run.
 constexpr uint64_t kRepliesBytes = 1 << 20;
 
 kv::Run run_in(kv::KeyspaceId keyspace, std::string_view commands) {
@@ -1034,7 +1036,9 @@ class Commanding : public std::enable_shared_from_this<Commanding> {
     run.level = api_.proposer().active_level();
     pending_->group = group;
     pending_->commands = share.commands;
-    // Under an idempotency key, a retry from another address must have the same bytes.
+    // Name the client, for reports of long-running commands. Leave it out if there is an
+    // idempotency key: a retry may come from another address, and must still encode to the same
+    // bytes.
     if (const Request& request = pending_->request; writing_.key.none()) {
       run.client = request.peer;
       run.user = request.caller == nullptr ? std::string_view() : request.caller->name();

@@ -1,10 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-// Keys and values over HTTP: /v1/kv/{key} with the value as the raw body, and /v1/kv:verb with
-// JSON for many. The routes follow from the declarations of the verbs (kv/form.h).
+// The HTTP API of the key-value service. /v1/kv/{key} addresses one key, and its value is the raw
+// body. Routes such as /v1/kv:scan work on many keys, and take JSON. The routes are generated from
+// the structs that declare the requests (kv/form.h).
 //
-// A key is any bytes: percent-encoded in a path, and in JSON either text ("key") or base64
-// ("key_base64"); values alike. Every answer carries its origin in headers: Quorate-Group,
-// Quorate-Index, Quorate-Node, Quorate-Staleness-Ms.
+// Keys and values may be any bytes. A key in a path is percent-encoded. In JSON, both are either
+// text ("key") or base64 ("key_base64"). These response headers say which replica has answered, and
+// how stale it may be: Quorate-Group, Quorate-Index, Quorate-Node, Quorate-Staleness-Ms.
 #pragma once
 
 #include <list>
@@ -18,8 +19,8 @@
 
 namespace quorate::http {
 
-// Redis commands of an HTTP client that wait for a group. If they take long, the node finds their
-// client here.
+// A batch of Redis commands from an HTTP request that its group has not answered yet. When the node
+// reports a long-running command, it searches these entries to name the client.
 struct PendingRun {
   const Request& request;
   GroupId group = {};

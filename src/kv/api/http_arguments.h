@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// The parts of requests and responses that the routes of keys share. Internal to the folder.
+// Helpers for the HTTP routes of the key-value service: they parse request parameters and write
+// response fields. Only this folder uses them.
 #pragma once
 
 #include <array>
@@ -17,8 +18,8 @@
 
 namespace quorate::http {
 
-// KvQuery: the fields of a verb on one key. The key is in the path, the value is the body, and all
-// other fields are in the query string.
+// KvQuery: reads the fields of an HTTP request on one key, such as a PUT. The key is in the path,
+// the value is the body, and all other fields are in the query string.
 class KvQuery final : public verb::FieldSource {
  public:
   KvQuery(const Request& request, kv::Texts& texts) : request_(request), texts_(texts) {}
@@ -29,7 +30,7 @@ class KvQuery final : public verb::FieldSource {
   std::optional<bool> flag(const verb::Field& field) override;
   void list(const verb::Field&, UniqueFunction<void(FieldSource&)>) override {}
   void pairs(const verb::Field&, Pairs) override {}
-  // The route has already refused unknown parameters.
+  // This need not check for unknown parameters, because the route has already rejected them.
   [[nodiscard]] Status finish() override { return noted(); }
 
  private:
@@ -67,7 +68,7 @@ class KvBody final : public verb::FieldSource {
   // Set if this object reads one item of a list. list_ is then the name of that list.
   const boost::json::value* item_ = nullptr;
   std::string_view list_;
-  std::array<std::string_view, 12> known_;  // enough for the verb with the most fields
+  std::array<std::string_view, 12> known_;  // enough for the request with the most fields
   size_t known_count_ = 0;
 };
 

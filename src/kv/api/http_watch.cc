@@ -159,7 +159,7 @@ class WatchStream final : public EventStream<kv::Watches::Sink> {
   LargeChanges& large_;
   bool has_moved_ = false;                 // the position is past the last cursor that was sent
   std::deque<LargeChanges::Text> pieces_;  // not yet written to the stream; none is empty
-  size_t sent_ = 0;                        // bytes of the first piece
+  size_t sent_ = 0;                        // the bytes of the first piece already written
   Instant sent_at_;                        // when the client last read something
   bool is_over_ = false;                   // the stream ends after these pieces
 };

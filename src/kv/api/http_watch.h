@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// KeyWatches: the watches of keys of all HTTP clients of this node.
+// KeyWatches: streams the changes of keys to the HTTP clients of this node that watch them.
 //
 // A watch is a stream of events, one JSON object each: lines (application/x-ndjson), or server-sent
 // events with the cursor as their id for clients that accept text/event-stream. The first event is
@@ -19,8 +19,9 @@
 
 namespace quorate::http {
 
-// A cache of the JSON of large changes. It is encoded once for all watchers; only the cursor at its
-// end differs. It is sent in pieces, as fast as each client reads, and is never copied as a whole.
+// Caches the JSON encoding of changes with large values. Each change is encoded once for all
+// watchers, whose events differ only in the cursor at the end. The JSON is sent in pieces, as fast
+// as each client reads, and is never copied as a whole.
 class LargeChanges {
  public:
   using Text = std::shared_ptr<const std::string>;
