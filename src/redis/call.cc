@@ -113,7 +113,7 @@ Outcome execute(Session& session, const Command& command, Arguments arguments, R
     charge_reply(session, reply.weight() - mark.weight);
     return Outcome::kDone;
   } catch (Ending& thrown) {
-    ending = std::move(thrown);  // undo() may yield, which is not allowed in a handler
+    ending = std::move(thrown);  // undo() may yield, so it must run outside the catch block
   }
   session.steps += kExceptionSteps;
   if (may_change) {
@@ -123,7 +123,7 @@ Outcome execute(Session& session, const Command& command, Arguments arguments, R
     session.effects->resize(effects);
   }
   if (ending.outcome != Outcome::kDone) {
-    session.lookups = lookups;  // they are counted when the command runs again
+    session.lookups = lookups;  // hits and misses are counted when the command is retried
   }
   session.effects_db = effects_db;
   session.db = db;

@@ -112,8 +112,8 @@ struct Session {
   const Access& access;
   Stamp now = {};
   Db db = 0;
-  // The commands behave exactly as in a release of this format level, because replicas with such a
-  // release may be executing them too.
+  // The format level (the version of the command set) to run at. During a rolling upgrade, replicas
+  // with an older release execute the same commands, so all must behave exactly as at this level.
   uint8_t level = 0;
   uint64_t seed = 0;                  // for random() in read-only commands
   state::Yielder* yielder = nullptr;  // may be null
@@ -198,8 +198,8 @@ class Call {
   [[nodiscard]] bool is(size_t at, std::string_view lower_word) const {
     return at < size() && is_word(arguments[at], lower_word);
   }
-  // The same for an option that a later format level has added. Below that level it is not
-  // recognized, so the command fails with the same error as on a replica with an older release.
+  // Like is() above, for an option that was added at format level `since`. Below that level it
+  // returns false, so the command fails with the same error as on a replica with an older release.
   [[nodiscard]] bool is(size_t at, std::string_view lower_word, Level since) const {
     return session.level >= since.number() && is(at, lower_word);
   }
@@ -244,7 +244,8 @@ class Call {
   void charge_changes();
 
   // ---- keys -------------------------------------------------------------------------------------
-  // A name is a key of the selected database; an Address may name another.
+  // Returns the address of a key in the selected database. The functions below take either a key
+  // name in that database, or an Address, which can refer to any database.
   [[nodiscard]] Address address(std::string_view key) const { return {session.db, key}; }
   // These look up a key. The value of a string is only guaranteed to be returned with `with_value`,
   // or by the two functions that expect a type. Those two fail with WRONGTYPE if the key has

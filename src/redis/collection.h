@@ -82,7 +82,8 @@ class Rows {
     uint64_t revision_ = 0;  // at_ is only valid while the store has this revision
     std::string key_;
     size_t prefix_ = 0;
-    // The size of key_ that is paid for. Growth beyond it is charged to the memory budget.
+    // The size of key_ that needs no further charge. Growth beyond it counts against the command's
+    // memory budget.
     size_t charged_bytes_ = 128;
     bool is_valid_ = false;
   };
@@ -143,7 +144,8 @@ class Collection {
   // True once the collection has stored an element in a separate table record (a row). It stays
   // true if the rows are erased again.
   [[nodiscard]] bool has_rows() const { return id_ != 0; }
-  // Makes the head that of a collection which never had a row. REQUIRES: it has no rows now.
+  // Resets the collection's id, so that has_rows() is false again. REQUIRES: all its rows have been
+  // erased.
   void forget_rows();
   // The size of a member's score: 0 unless this is a sorted set.
   [[nodiscard]] size_t score_bytes() const;
@@ -168,7 +170,8 @@ class Collection {
   std::array<Rows::Decoded, 2> decoded_;  // by DecodedRows::Order
 };
 
-// The tags of the rows for the TTLs of a hash's fields; see plain/hash.h.
+// The name prefixes of the two table records that store the TTL of a hash field: one sorted by
+// field, and one by expiry time. See plain/hash.h.
 inline constexpr std::string_view kFieldTtlTag = "t";
 inline constexpr std::string_view kExpiryOrderTag = "e";
 // Visits the fields of a stored hash that have a TTL, in the order of their names. That includes

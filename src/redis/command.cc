@@ -112,7 +112,8 @@ std::string level_error(const Command& command, Arguments arguments, uint8_t act
   return "ERR " + state::not_finalized(std::string(part).append(command.name) + "'", needed);
 }
 
-// Every replica calls this for each command that it applies, so it only looks at the names.
+// Every replica calls this for each command that it applies, so it must be fast. It only checks the
+// names of commands and subcommands, not their options.
 std::optional<std::string> first_unknown(std::string_view commands, uint8_t level) {
   for (Reader reader(commands); reader.left() > 0;) {
     const uint64_t count = reader.count(1);

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Command: a row in the table of Redis commands on keys. The same function serves plain calls,
-// transactions and scripts.
+// Command: an entry in the table of Redis data commands, with its name, arity, flags, key positions
+// and implementation. The same implementation serves plain calls, transactions and scripts.
 #pragma once
 
 #include <algorithm>
@@ -76,7 +76,7 @@ struct KeyUse {
 using KeyUses = std::vector<KeyUse>;
 inline constexpr uint8_t kReadWrite = rights::kRead | rights::kWrite;
 
-// The numbers of keys that commands have found, and have not found.
+// Counts key lookups, for keyspace_hits and keyspace_misses in INFO.
 struct Lookups {
   uint64_t hits = 0;
   uint64_t misses = 0;
@@ -119,8 +119,9 @@ struct Keys {
   // must fail.
   void (*find)(Arguments arguments, KeyUses& uses) = nullptr;
   Copied copied = nullptr;  // null: see Command::copied()
-  // Set for a command that moves or delivers existing data, but can add a little, such as the name
-  // of a new key or consumer. At the memory limit it runs until the node's reserve is used up.
+  // Set for a command such as LMOVE, which moves or delivers existing data but can add a little,
+  // such as the name of a new key. A node at its memory limit still accepts such a command, until
+  // it has also used up its memory reserve.
   bool uses_reserve = false;
 
   [[nodiscard]] constexpr Keys with(Copied estimate) const {
@@ -147,8 +148,8 @@ class Level {
 
   constexpr explicit Level(uint8_t number, OfOptions of_options = nullptr)
       : number_(number), of_options_(of_options) {}
-  // For a command that got options at a later level. Its function must parse them with the overload
-  // of Call::is() that takes a level.
+  // Returns this level for a command that gained options at a later level; `options` detects them.
+  // The command must parse those options with the overload of Call::is() that takes a level.
   [[nodiscard]] constexpr Level with(OfOptions options) const { return Level(number_, options); }
 
   [[nodiscard]] constexpr uint8_t number() const { return number_; }
@@ -160,11 +161,13 @@ class Level {
   uint8_t number_;
   OfOptions of_options_;
 };
-// A level is frozen once it is released: a new command or option needs the next one.
+// The commands of a released format level must never change, because old and new replicas must
+// agree on them. A new command or option needs the next level.
 inline constexpr Level kLevel0{0};
 inline constexpr Level kLevel1{1};
 
-// The version of Redis whose commands we have at a format level. Clients choose commands by it.
+// Returns the Redis version that we report to clients at this format level. Client libraries use
+// the version to decide which commands they can send.
 [[nodiscard]] constexpr std::string_view version_at(uint8_t level) {
   return level < kLevel1.number() ? "7.0.15" : "7.4.0";
 }
@@ -177,6 +180,8 @@ struct Command {
   std::string_view group;  // as in COMMAND DOCS, such as "string"
   std::string_view since;  // the version of Redis that introduced it
   Level level;
+  // One line for COMMAND DOCS. The summary of a subcommand is also part of the reply to HELP, which
+  // the state machine produces, so changing it needs a new format level.
   std::string_view summary;
   void (*function)(Call& call) = nullptr;     // null if there are subcommands
   std::span<const Command> subcommands = {};  // named without the parent: "create"

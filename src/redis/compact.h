@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// The compact encoding of a small set or sorted set, which is stored in its head instead of rows.
+// The compact encoding of a small set or sorted set. Like a listpack in Redis, it stores all
+// members in the key's own value (Collection::fields), instead of in separate table records.
 //
 //   fields = per member: the member, and in a sorted set its score (8 bytes, see Score::bytes())
 //   member = (length * 2) varint, bytes; or for an integer (its zigzag encoding * 2 + 1) varint
@@ -60,8 +61,9 @@ void append(std::string& fields, std::string_view member);
 // Adds a member. `score` is empty for a set. REQUIRES: the member is not in the fields.
 void insert(std::string& fields, std::string_view member, std::string_view score);
 
-// A copy of the members as the rows that a large collection would have. Commands that iterate or
-// need ranks read it through redis::Rows, so they work with both encodings.
+// Decodes a compact set into the sorted records (rows) in which a large set stores its members.
+// Commands that iterate or need ranks read this copy through redis::Rows, so the same code works
+// for both encodings.
 class DecodedRows {
  public:
   enum class Order : uint8_t { kByMember, kByScore };

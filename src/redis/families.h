@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// The families of commands, which command.cc joins into one table.
+// Each function returns the Redis commands of one data type or topic. command.cc joins them into
+// one command table.
 #pragma once
 
 #include <span>

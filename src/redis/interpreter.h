@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// Interpreter: runs the scripts of one group on its leader. It holds no replicated state. It may
-// cache compiled code by the hash of the source, but the rows in the store decide which scripts
-// exist.
+// Interpreter: runs the Lua scripts of one Raft group on its leader. It holds no replicated state.
+// It may cache compiled code by the hash of the source, but only the replicated store decides which
+// scripts exist.
 //
 // Each function that takes a Call may yield, and may abort that command with Call::fail() or
 // Call::end_like().
@@ -34,7 +34,7 @@ class Interpreter {
  public:
   struct Source {
     std::string_view hash;
-    // Without the "#!" line; may point into the store, so a write invalidates it.
+    // The source without its "#!" line. It may point into the store, so a write invalidates it.
     std::string_view code;
   };
   struct Function {
@@ -44,7 +44,7 @@ class Interpreter {
   };
   struct Invocation {
     Source source;
-    std::string_view function = {};  // of a library; empty for a script
+    std::string_view function = {};  // the function for FCALL; empty for EVAL
     Arguments keys = {};
     Arguments arguments = {};
     bool may_write = true;

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// The members of sets, sorted sets and large hashes: rows whose names begin with a hash of the
-// member. That hash is the cursor of a scan, so a cursor needs no state and is valid at every node.
+// Stores and scans the members of sets, sorted sets and large hashes. Each member is a table record
+// (a row) whose name begins with a hash of the member. SSCAN, HSCAN and ZSCAN use that hash as
+// their cursor, so a cursor needs no server state and is valid on every node.
 //
 //   row = kMemberTag, hash of the member u32 big-endian, member
 #pragma once
@@ -29,8 +30,9 @@ void append_member_row(std::string_view member, std::string& out);
   return row.substr(sizeof(uint32_t));
 }
 
-// Members: a set or a sorted set. It is compact (compact.h) until it grows too large, and is never
-// converted back. Scores are in the form of Score::bytes(), and empty in a set.
+// Members: a set or a sorted set. A small set is stored in a single value (compact.h). When it
+// grows too large, it is converted for good to separate records per member. Scores are encoded with
+// Score::bytes(), and are empty in a plain set.
 class Members : public Collection {
  public:
   using Collection::Collection;
@@ -77,8 +79,8 @@ struct ScanOptions {
   uint64_t count = 10;
   std::optional<std::string_view> type = {};
 };
-// Reads MATCH and COUNT from this position on, and TYPE if it is allowed. It skips the NOVALUES
-// of HSCAN.
+// Parses the scan options MATCH and COUNT from argument `at` on, and TYPE if `has_type` is true.
+// NOVALUES is accepted for HSCAN, but the caller must check for that option itself.
 [[nodiscard]] ScanOptions scan_options(Call& call, size_t at, bool has_type);
 
 // True if the collection is small enough for Redis to store it as a listpack. Redis scans such a

@@ -173,8 +173,9 @@ void run_invocation(Call& call, Interpreter::Invocation invocation, std::optiona
   call.session.db = db;
 }
 
-// A user who may not write all keys must not fill the node's memory with cached scripts. A script
-// that is not cached still runs, and clients send it again when EVALSHA fails.
+// True if EVAL may add this script to the script cache. A user who may not write all keys has a
+// lower size limit, and so cannot fill the node's memory. A script that is not cached still runs,
+// and clients send it again when EVALSHA fails.
 bool may_cache(Call& call, std::string_view source) {
   return call.session.access.may(rights::kWrite, {}) ||
          read_big_endian(Rows(call, MetaRows::kScripts).find("b").value_or("")) + source.size() <=
@@ -559,14 +560,15 @@ constexpr Command kFunctionSubcommands[] = {
 constexpr Command kScriptCommands[] = {
     {"eval", -3, kRuns, kScriptKeys, "scripting", "2.6.0", kLevel0, "Runs a Lua script.", eval},
     {"eval_ro", -3, kRunsReading | kMayReplicate, kScriptKeys, "scripting", "7.0.0", kLevel0,
-     "Runs a Lua script that only reads.", eval},
-    {"evalsha", -3, kRuns, kScriptKeys, "scripting", "2.6.0", kLevel0, "Runs a stored script.",
-     evalsha},
+     "Runs a read-only Lua script.", eval},
+    {"evalsha", -3, kRuns, kScriptKeys, "scripting", "2.6.0", kLevel0,
+     "Runs a cached Lua script by its SHA-1 hash.", evalsha},
     {"evalsha_ro", -3, kRunsReading, kScriptKeys, "scripting", "7.0.0", kLevel0,
-     "Runs a stored script that only reads.", evalsha},
-    {"fcall", -3, kRuns, kScriptKeys, "scripting", "7.0.0", kLevel0, "Runs a function.", fcall},
+     "Runs a cached read-only Lua script by its SHA-1 hash.", evalsha},
+    {"fcall", -3, kRuns, kScriptKeys, "scripting", "7.0.0", kLevel0,
+     "Calls a Lua function that was loaded with FUNCTION LOAD.", fcall},
     {"fcall_ro", -3, kRunsReading, kScriptKeys, "scripting", "7.0.0", kLevel0,
-     "Runs a function that only reads.", fcall},
+     "Calls a read-only Lua function that was loaded with FUNCTION LOAD.", fcall},
     {"script", -2, 0, kNoKey, "scripting", "2.6.0", kLevel0, "Manages scripts.", nullptr,
      kScriptSubcommands},
     {"function", -2, 0, kNoKey, "scripting", "7.0.0", kLevel0, "Manages libraries of functions.",

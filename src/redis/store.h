@@ -32,7 +32,7 @@ inline constexpr std::array<std::string_view, 6> kTypeNames = {"string", "list",
   return kTypeNames[static_cast<size_t>(type)];
 }
 
-// The number that SELECT takes. Only the default keyspace has more than one database.
+// The number of a Redis database, as in SELECT. Each keyspace has its own 16 databases.
 using Db = uint8_t;
 inline constexpr Db kDatabases = 16;
 
@@ -71,7 +71,8 @@ struct Key {
   uint64_t bytes = 0;     // the size of a string, or of a collection with all its rows
   uint64_t count = 0;     // the elements of a collection
   bool was_decompressed = false;
-  // In a hash: the earliest expiry time of a field. Store::put() stores it.
+  // For a hash, the earliest expiry time of any field. Unlike the six fields above, Store::put()
+  // stores it.
   Stamp fields_expire = Stamp::never();
 };
 
@@ -89,7 +90,7 @@ struct Address {
 class View {
  public:
   virtual ~View() = default;
-  // Without `with_value`, the value of a string may be missing.
+  // Looks up a key. Unless `with_value` is true, the value of a string may be left out.
   [[nodiscard]] virtual Key find(Address at, bool with_value) const = 0;
   [[nodiscard]] virtual const state::Table& table() const = 0;
   // Returns the prefix of the database's keys in table(). Each key is stored under this prefix
@@ -101,8 +102,8 @@ class View {
   [[nodiscard]] virtual uint64_t revision() const = 0;
   // False if the group has no subscriptions at all.
   [[nodiscard]] virtual bool has_listeners() const = 0;
-  // This replica's logarithmic count of the uses of a key. It differs between replicas, so it must
-  // not influence a write. It is UINT8_MAX for a missing key. REQUIRES: an LFU policy.
+  // Returns the key's LFU counter, as for OBJECT FREQ, or UINT8_MAX for a missing key. The counter
+  // differs between replicas, so it must not influence a write. REQUIRES: an LFU policy is set.
   [[nodiscard]] virtual uint8_t frequency_of(Address) const { return 0; }
 };
 
@@ -132,8 +133,9 @@ class Store : public View {
   virtual void begin() = 0;
   [[nodiscard]] virtual Status commit() = 0;
   virtual void undo() = 0;
-  // Announces a write. As in Redis, the first write since the outermost begin() decides whether the
-  // whole script may add data while memory is short: it may if that write is allowed then.
+  // Called before each write command. `is_allowed_when_full` is true if that command may run at the
+  // memory limit, like DEL or LPOP. As in Redis, the first write of a script decides: if that one
+  // is allowed, the rest of the script may add data too.
   virtual void note_write(bool is_allowed_when_full) = 0;
 
   // The work and memory that changes have used, to be charged to the command's budget. This

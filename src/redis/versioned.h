@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 // The options and replies of the KV.* commands on keys, which expose versions and revisions.
 //
-// The commands themselves are in plain/kv.cc. These parts are shared with the hot paths that
-// bypass the command table: the typed Put and PutMany, and the queries.
+// The commands themselves are in plain/kv.cc. These helpers are separate because the fast paths
+// that bypass the Redis command table (kv::Put, kv::PutMany and the queries) use them too.
 #pragma once
 
 #include <cstdint>

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// The table `redis` of a script, and the conversions between replies and the values of Lua.
+// Implements the Lua table `redis` (redis.call() and so on), and converts between RESP replies and
+// Lua values.
 #include <openssl/sha.h>
 
 #include <algorithm>
@@ -494,8 +495,9 @@ void add_numbers(lua_State* lua, std::initializer_list<std::pair<const char*, in
   }
 }
 
-// The metamethod __index of the table `redis`. The version cannot be stored in that table, because
-// it changes when an upgrade is finalized, and scripts use it to choose their commands.
+// Provides redis.REDIS_VERSION and redis.REDIS_VERSION_NUM, as the __index metamethod of the table
+// `redis`. They cannot be constants, because the reported version changes when a cluster upgrade is
+// finalized, and scripts use it to choose their commands.
 template <bool kIsStrict>
 int find_version(lua_State* lua) {
   const Job& job = Sandbox::of(lua).job();

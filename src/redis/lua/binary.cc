@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// cmsgpack and struct, with the same results and errors as in Redis.
+// Implements the Lua libraries cmsgpack and struct, with the same results and errors as in Redis.
 #include <algorithm>
 #include <bit>
 #include <cmath>

@@ -275,7 +275,8 @@ void add_base(lua_State* lua) {
   guard<guard_change>(lua, "setmetatable");
   guard<guard_unpack>(lua, "unpack");
   guard<unwrap>(lua, "next");
-  // pairs() returns its upvalue as the iterator. It must not return the table behind a proxy.
+  // Make pairs() use the guarded next() from above as its iterator, which it keeps in an upvalue. A
+  // script can then iterate over a read-only proxy without getting the writable table behind it.
   lua_getfield(lua, -1, "pairs");
   lua_getfield(lua, -2, "next");
   lua_setupvalue(lua, -2, 1);
@@ -344,7 +345,7 @@ int open_globals(lua_State* lua) {
     add_redis(lua, is_loading);
     publish(lua, "redis");
     lua_getfield(lua, -1, "redis");
-    lua_setfield(lua, -2, "server");  // Valkey's name for it
+    lua_setfield(lua, -2, "server");  // Valkey's alias for the table `redis`
   }
   add_base(lua);
   add_string(lua);

@@ -19,7 +19,7 @@ enum JsonSetting : size_t {
   kDecodeDepth,
   kPrecision,
   kKeepsBuffer,
-  kEncodesInvalid,  // 2: as null
+  kEncodesInvalid,  // NaN and infinity; the value 2 encodes them as null
   kDecodesInvalid,
 };
 
@@ -46,7 +46,7 @@ struct Job {
   std::string place = {};  // the location of an error: "@user_script:1"
 };
 
-// Fills the globals of a new state.
+// Creates the global variables and libraries of a new Lua state.
 int open_globals(lua_State* lua);
 // Pops the top value and stores it in a global that is read-only for scripts.
 void set_global(lua_State* lua, const char* name);
@@ -60,7 +60,8 @@ void add_message_pack(lua_State* lua);
 void add_struct(lua_State* lua);
 void add_redis(lua_State* lua, bool is_loading);
 
-// The field of the registry in which redis.register_function() puts callbacks by their names.
+// The key, in the Lua registry, of the table in which redis.register_function() stores each
+// callback under its function name.
 inline constexpr char kCallbacks[] = "callbacks";
 // Writes the value on top of the Lua stack as the reply of the running command.
 void write_result(lua_State* lua);

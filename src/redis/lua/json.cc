@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// cjson, with the same results and errors as in Redis. The original library is not used because it
-// allocates outside the Lua heap and cannot yield.
+// Implements the Lua library cjson, with the same results and errors as in Redis. The original
+// library is not used because it allocates outside the Lua heap and cannot yield.
 #include <strings.h>
 
 #include <algorithm>
@@ -290,7 +290,7 @@ class JsonReader {
   const char* at_;
   const char* token_ = at_;
   char kind_ = kWrong;
-  const char* name_ = "";  // of the token, for errors
+  const char* name_ = "";  // the name of the current token, for error messages
 };
 
 int encode_json(lua_State* lua) {

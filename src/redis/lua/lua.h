@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The interpreter of Lua 5.1, in a sandbox.
+// Creates the sandboxed Lua 5.1 interpreter that runs EVAL and FCALL.
 #pragma once
 
 #include <memory>

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// string.find, match, gmatch and gsub. Lua's own versions recurse without a limit, and no hook can
-// interrupt them. As in Lua 5.1, a pattern ends at its first zero byte.
+// Reimplements Lua's string.find, match, gmatch and gsub. Lua's own versions recurse without a
+// limit, and no hook can interrupt them. As in Lua 5.1, a pattern ends at its first zero byte.
 #include <algorithm>
 #include <cctype>
 #include <cstring>

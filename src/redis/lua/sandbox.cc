@@ -37,7 +37,8 @@ constexpr char kKeysCollide[] =
 // pointer to the next node of its collision chain.
 constexpr size_t kNodeBytes = 40;
 constexpr size_t kNextNodeOffset = 32;
-// A smaller table is rehashed quickly, even if all its keys collide.
+// Only tables with at least this many nodes are checked for hash collisions. A smaller table is
+// rehashed quickly, even if all its keys collide.
 constexpr size_t kLargeHashNodes = 4096;
 // A script is aborted if rehashing its tables could take more steps along collision chains than
 // this. A step takes a few nanoseconds.
@@ -48,8 +49,9 @@ bool is_large_hash_part(size_t bytes) {
          std::has_single_bit(bytes / kNodeBytes);
 }
 
-// Registers a sandbox while it runs a script, for code that Lua calls without a lua_State. Several
-// scripts of a thread may have yielded, but each has a stack of its own.
+// Registers a sandbox while it runs a script, so that __wrap_strcoll(), which gets no lua_State,
+// can find it. A thread may have several paused scripts. Each runs on its own C stack, so a stack
+// address identifies the sandbox.
 class EnteredSandbox {
  public:
   EnteredSandbox(Sandbox& sandbox, const void* frame) : sandbox_(sandbox), frame_(frame) {
@@ -59,8 +61,9 @@ class EnteredSandbox {
   EnteredSandbox(const EnteredSandbox&) = delete;
   EnteredSandbox& operator=(const EnteredSandbox&) = delete;
 
-  // Returns the sandbox that was entered on the stack of `frame`. Stacks grow downwards, so that is
-  // the nearest one above it. REQUIRES: `frame` was called by Lua.
+  // Returns the sandbox whose script runs on the C stack that contains `frame`. Stacks grow
+  // downwards, so it is the sandbox registered at the nearest higher address. REQUIRES: `frame`
+  // belongs to a function that Lua has called.
   static Sandbox& of(const void* frame) {
     ASSERT(!all_.empty(), "Lua must run inside Sandbox::enter()");
     const auto distance = [frame](const EnteredSandbox* entered) {
@@ -77,9 +80,9 @@ class EnteredSandbox {
 
 }  // namespace
 
-// In our programs, only Lua calls strcoll(), and the linker redirects it here. To compare two
-// strings, a single Lua instruction calls it once for each zero byte, so a comparison must be able
-// to yield.
+// The linker redirects strcoll() here; in our programs only Lua calls it. Lua compares two strings
+// by calling strcoll() for each piece between zero bytes, so a single instruction can make millions
+// of calls. This wrapper counts that work, so that the script can yield.
 extern "C" [[gnu::used]] int __wrap_strcoll(const char* left, const char* right) {
   const int order = std::strcmp(left, right);
   if (order == 0) {
@@ -269,7 +272,7 @@ bool Sandbox::compile(lua_State* lua, std::string_view code, const char* name) {
     *size = piece.size();
     return piece.data();
   };
-  // The garbage collector could free the chunk's name during parsing (CVE-2025-49844).
+  // Stop the garbage collector, which could free the chunk's name during parsing (CVE-2025-49844).
   lua_gc(lua, LUA_GCSTOP, 0);
   const int status = lua_load(lua, read, &pieces, name);
   lua_gc(lua, LUA_GCRESTART, 0);

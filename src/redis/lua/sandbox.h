@@ -131,7 +131,7 @@ int push_field(lua_State* lua, int at, std::string_view name);
 [[nodiscard]] inline int64_t whole_of(double number) {
   return number >= -0x1p63 && number < 0x1p63 ? static_cast<int64_t>(number) : INT64_MIN;
 }
-// A number as "%.*g" prints it.
+// Formats a number like printf's "%.*g", without allocating memory.
 class Digits {
  public:
   Digits(double number, int precision);
@@ -141,7 +141,7 @@ class Digits {
   char text_[32];
   size_t size_;
 };
-// Adds functions to the table on top.
+// Adds functions to the table on top of the Lua stack.
 void add_functions(lua_State* lua, std::initializer_list<luaL_Reg> functions);
 
 }  // namespace quorate::redis::lua

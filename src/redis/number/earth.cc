@@ -139,7 +139,8 @@ std::vector<std::pair<Score, Score>> Area::cover() const {
   const double east = is_box ? width.value() / 2 : width.value();
   const double north = is_box ? height.value() / 2 : height.value();
   const Extent tall{center.latitude, unit.value() * north / kRadiusMeters / kRadiansPerDegree};
-  // The area is widest in degrees at its edge towards the pole.
+  // A degree of longitude gets shorter towards the poles. So compute the area's width in degrees at
+  // the edge that is nearest to a pole.
   const double outer_latitude = (std::abs(center.latitude.value()) + tall.half) * kRadiansPerDegree;
   const Extent wide{center.longitude, unit.value() * east / kRadiusMeters /
                                           std::cos(outer_latitude) / kRadiansPerDegree};
@@ -200,7 +201,8 @@ std::string coordinate_text(Score degrees) {
   return text.ends_with('.') ? text.substr(0, text.size() - 1) : text;
 }
 
-// Redis rounds distance * 10^4, which does not always give the nearest decimal.
+// Formats a distance with four decimals. Like Redis, it rounds distance * 10^4 to an integer first,
+// which can give a different last digit than formatting the distance directly.
 std::string distance_text(Score distance) {
   return fixed_text(Score(std::rint(distance.value() * 1e4) / 1e4), 4);
 }

@@ -7,8 +7,8 @@
 namespace quorate::redis {
 namespace {
 
-// The paper's corrections for the registers that are empty, and for those that are full. Each is a
-// series, which is summed until a term is too small to count.
+// sigma() and tau() are the correction terms from Ertl's paper (see estimate.h), for registers that
+// are zero and for those at their maximum. Each series is summed until the sum stops changing.
 double sigma(double share) {
   double sum = share;
   for (double weight = 1, before = -1; sum != before; weight *= 2) {

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// The estimate of a HyperLogLog, by algorithm 6 of Otmar Ertl, "New cardinality estimation
-// algorithms for HyperLogLog sketches" (2017). It needs only operations that IEEE 754 rounds
-// exactly.
+// Estimates the cardinality of a HyperLogLog, with algorithm 6 of Otmar Ertl, "New cardinality
+// estimation algorithms for HyperLogLog sketches" (2017). It only uses operations whose results
+// IEEE 754 defines exactly, so all replicas compute the same estimate.
 #pragma once
 
 #include <cstdint>

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Unions, intersections and differences of sorted sets. A plain set counts with scores of 1.
+// Implements ZUNION, ZINTER, ZDIFF and their variants. As in Redis, an input may be a plain set,
+// whose members then have the score 1.
 #include <algorithm>
 #include <bit>
 #include <deque>

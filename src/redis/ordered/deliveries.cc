@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// The commands that deliver stream entries or manage pending entries. A command that finds nothing
-// at most updates the time of its consumer, so that idle consumers rarely write to the log.
+// Implements XREAD, XREADGROUP, XACK, XPENDING, XCLAIM and XAUTOCLAIM. A command that finds no
+// entry changes at most its consumer's seen-time, so that idle consumers rarely write to the log.
 #include <algorithm>
 #include <string>
 #include <vector>

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// The geo commands. Distances use libm and may differ between machines. So a search that stores its
-// result is executed speculatively, and the log gets the resulting _GEOSTORE.
+// The geo commands. Distances use libm and may differ between machines. So only the leader runs a
+// search that stores its result, and the log gets an internal _GEOSTORE command with that result.
 #include <map>
 #include <string>
 #include <vector>
@@ -329,14 +329,19 @@ void georadius_keys(Arguments arguments, KeyUses& uses) {
 constexpr uint32_t kMeasures = kReadOnly | kSpeculative;
 
 constexpr Command kGeoCommands[] = {
-    {"geoadd", -5, kStore | kBlind, kOneKey, "geo", "3.2.0", kLevel0, "Adds places.", geoadd},
-    {"geopos", -2, kReadOnly, kOneKey, "geo", "3.2.0", kLevel0, "Returns coordinates.", geopos},
-    {"geohash", -2, kReadOnly, kOneKey, "geo", "3.2.0", kLevel0, "Returns geohashes.", geohash},
-    {"geodist", -4, kMeasures, kOneKey, "geo", "3.2.0", kLevel0, "Measures a distance.", geodist},
+    {"geoadd", -5, kStore | kBlind, kOneKey, "geo", "3.2.0", kLevel0,
+     "Adds members with their coordinates to a geospatial index.", geoadd},
+    {"geopos", -2, kReadOnly, kOneKey, "geo", "3.2.0", kLevel0,
+     "Returns the longitude and latitude of members of a geospatial index.", geopos},
+    {"geohash", -2, kReadOnly, kOneKey, "geo", "3.2.0", kLevel0,
+     "Returns the positions of members of a geospatial index as geohash strings.", geohash},
+    {"geodist", -4, kMeasures, kOneKey, "geo", "3.2.0", kLevel0,
+     "Returns the distance between two members of a geospatial index.", geodist},
     {"geosearch", -7, kMeasures, kOneKey, "geo", "6.2.0", kLevel0,
-     "Finds the places in a circle or a box.", geosearch<Search::kByOptions>},
+     "Returns the members of a geospatial index that lie within a circle or a box.",
+     geosearch<Search::kByOptions>},
     {"geosearchstore", -8, kStore | kBlind | kSpeculative, kTargetAndSource, "geo", "6.2.0",
-     kLevel0, "Stores the places in a circle or a box.", geosearch<Search::kByOptions>},
+     kLevel0, "Like GEOSEARCH, but stores the result in a key.", geosearch<Search::kByOptions>},
     {"georadius",
      -6,
      kStore | kSpeculative,
@@ -344,10 +349,11 @@ constexpr Command kGeoCommands[] = {
      "geo",
      "3.2.0",
      kLevel0,
-     "Finds or stores the places around a point.",
+     "Returns or stores the members of a geospatial index within a radius of a point.",
      geosearch<Search::kAroundPlace>},
     {"georadius_ro", -6, kMeasures, kOneKey, "geo", "3.2.10", kLevel0,
-     "Finds the places around a point.", geosearch<Search::kAroundPlace>},
+     "Returns the members of a geospatial index within a radius of a point.",
+     geosearch<Search::kAroundPlace>},
     {"georadiusbymember",
      -5,
      kStore | kSpeculative,
@@ -355,12 +361,13 @@ constexpr Command kGeoCommands[] = {
      "geo",
      "3.2.0",
      kLevel0,
-     "Finds or stores the places around a member.",
+     "Returns or stores the members of a geospatial index within a radius of a member.",
      geosearch<Search::kAroundMember>},
     {"georadiusbymember_ro", -5, kMeasures, kOneKey, "geo", "3.2.10", kLevel0,
-     "Finds the places around a member.", geosearch<Search::kAroundMember>},
+     "Returns the members of a geospatial index within a radius of a member.",
+     geosearch<Search::kAroundMember>},
     {"_geostore", -3, kStore | kBlind | kInternal, kOneKey, "geo", "7.0.0", kLevel0,
-     "Replaces a key by the result of a search.", geostore},
+     "Overwrites a key with the result of a geospatial search.", geostore},
 };
 
 }  // namespace

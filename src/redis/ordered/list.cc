@@ -226,7 +226,8 @@ void List::pop(End end, uint64_t max, const Visit& visit) {
   }
 }
 
-// This is the usual pop of a job queue. It edits the encoded block in place.
+// Pops one element from the first or last block by editing its encoded bytes in place. This is the
+// fast path for the usual pop of a job queue.
 void List::pop_from_head(EndBlock& block, End end, const Visit& visit) {
   call().maybe_yield(1 + block.count / 2);
   compact::Iterator at(block.bytes, 0);

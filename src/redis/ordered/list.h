@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// List: a sequence of blocks, each with a few elements. The first and the last block are in the
-// head, so a push or pop rarely touches a row, and a short list has no rows at all.
+// List: a Redis list, stored as a sequence of blocks with a few elements each. The first and the
+// last block are in the key's own value (the head), and each other block is a table record (a row).
+// So a push or pop rarely touches a row, and a short list has no rows at all.
 //
 //   head's fields                 (elements of the first block * 2 + 1 if irregular) varint,
 //                                 its elements as bytes, elements of the last block varint,

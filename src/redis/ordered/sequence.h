@@ -11,7 +11,8 @@
 
 namespace quorate::redis::ordered {
 
-// Below format level 1, commands keep the effects and replies of Redis 7.0.
+// True if the command must behave as in Redis 7.4. At format level 0, it must keep the effects and
+// replies of Redis 7.0, to agree with replicas that run an older release.
 [[nodiscard]] inline bool is_redis_7_4(const Call& call) {
   return call.session.level >= kLevel1.number();
 }
@@ -53,8 +54,8 @@ void finish(Call& call, Collection& collection, Event event, std::string_view na
 
 // Parses an integer argument. Fails with `error` if it is malformed or less than `least`.
 [[nodiscard]] uint64_t at_least(const Call& call, size_t at, int64_t least, std::string_view error);
-// Both parse the timeout in argument `at`, given in the unit of their name, and return
-// milliseconds.
+// These parse the timeout in argument `at`, which the client gives in seconds or in milliseconds
+// respectively. Both return milliseconds.
 [[nodiscard]] int64_t timeout_in_seconds(const Call& call, size_t at);
 [[nodiscard]] int64_t timeout_in_millis(const Call& call, size_t at);
 
@@ -78,12 +79,13 @@ struct Pop {
 [[nodiscard]] End end_at(const Call& call, size_t at, std::string_view first,
                          std::string_view last);
 
-// For Keys::find: the key count is at position kAt, and the keys follow it.
+// Finds the keys of a command (see Keys::find) whose argument kAt is "numkeys", followed by the
+// keys.
 template <size_t kAt, uint8_t kRights>
 void counted_keys(Arguments arguments, KeyUses& uses) {
   add_counted_keys(arguments, kAt, kRights, uses);
 }
-// For Keys::find: the first two arguments are keys.
+// Finds the keys of a command (see Keys::find) whose first two arguments are keys.
 template <uint8_t kFirstRights, uint8_t kSecondRights>
 void two_keys(Arguments arguments, KeyUses& uses) {
   uses.push_back({arguments[1], kFirstRights});

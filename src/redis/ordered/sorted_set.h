@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// SortedSet: members with scores. A large one has two rows for each member, by name and by score.
+// SortedSet: a Redis sorted set. A large set stores two table records per member: one to look the
+// member up by name, and one to keep the members in score order.
 #pragma once
 
 #include <optional>
@@ -73,7 +74,7 @@ class MemberList {
 // ZUNIONSTORE, and replies with its size. An empty result deletes the key.
 void store_result(Call& call, SortedSet& result, std::string_view event);
 
-// These are ZUNION, ZINTER and ZDIFF, each also with STORE, and ZINTERCARD.
+// These implement ZUNION, ZINTER and ZDIFF, including their STORE variants, and ZINTERCARD.
 void zunion(Call& call);
 void zinter(Call& call);
 void zdiff(Call& call);

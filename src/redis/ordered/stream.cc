@@ -404,8 +404,8 @@ void Group::note_empty_poll(std::string_view consumer) const {
   const bool was_saved = stream_.saved_revision_ == call.session.view.revision();
   const uint64_t bytes_before = stream_.bytes();
   see(consumer, false);
-  // If the head stays the same, save_changes() must not rewrite the key. That would wake all
-  // blocked consumers, whose retries are polls too.
+  // If only the consumer's seen-time has changed, keep save_changes() from rewriting the stream's
+  // key. A rewrite would wake all blocked consumers, whose empty retries would end up here again.
   if (was_saved && stream_.bytes() == bytes_before) {
     stream_.saved_revision_ = call.session.view.revision();
   }
@@ -447,7 +447,8 @@ bool Group::acknowledge(EntryId id) const {
 }
 
 void Group::advance(EntryId id, bool is_first) {
-  // Redis 7.0 overlooks the entries that were removed between `last_id` and `id`.
+  // The group's entries-read counter can only be incremented if no deleted entry is skipped. Redis
+  // 7.0 misses deletions between `last_id` and `id`, and format level 0 must do the same.
   const auto may_skip_entries = [&] {
     return is_redis_7_4(stream_.call()) ? (is_first && last_id < stream_.id_at(End::kFirst)) ||
                                               stream_.has_holes_from(last_id)

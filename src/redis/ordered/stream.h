@@ -18,8 +18,8 @@
 //
 //   entry = (milliseconds - those of the first entry) varint, sequence varint, names', values'
 //
-// Names and values are words, each as bytes. The names are empty if they are those of the first
-// entry. The first entry itself has its whole id.
+// `names` and `values` are sequences of length-prefixed strings. `names` is empty if the entry has
+// the same field names as the first entry of its block. That first entry stores its full id.
 #pragma once
 
 #include <compare>
@@ -147,9 +147,11 @@ class Group {
   // Writes `last_id` and `read`, and creates the group if it was not found.
   void save();
   void destroy();
-  // Updates the times of a consumer, and creates it if it is new.
+  // Sets the consumer's seen-time to now, and with `is_active` also its active-time (see XINFO).
+  // Creates the consumer if it is new.
   void see(std::string_view consumer, bool is_active) const;
-  // Like see(), after a command that has found no entry. It writes at most once a second.
+  // Updates the consumer's seen-time after a read or claim that found no entry. It does so at most
+  // once a second, so that polling rarely writes to the log, and never at format level 0.
   void note_empty_poll(std::string_view consumer) const;
   // Removes a consumer and its pending entries, and returns the number of those entries.
   uint64_t remove(std::string_view consumer) const;
@@ -183,7 +185,7 @@ class Group {
 // Quotes and truncates a name for an error message.
 [[nodiscard]] std::string in_quotes(std::string_view name);
 
-// The commands that deliver entries; xread() is XREADGROUP, too.
+// The commands that deliver, acknowledge and claim entries. xread() also implements XREADGROUP.
 void xread(Call& call);
 void xread_keys(Arguments arguments, KeyUses& uses);
 [[nodiscard]] uint8_t level_of_xread(Arguments arguments);

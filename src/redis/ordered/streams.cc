@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// The commands that change streams and their groups, and describe them.
+// The stream commands other than those in deliveries.cc: XADD, XTRIM, XRANGE, XGROUP, XINFO and so
+// on.
 #include <algorithm>
 #include <string>
 
@@ -457,35 +458,38 @@ constexpr Command kXinfoCommands[] = {
 };
 
 constexpr Command kStreamCommands[] = {
-    {"xadd", -5, kStoreFast | kBlind, kOneKey, "stream", "5.0.0", kLevel0, "Appends an entry.",
-     xadd},
-    {"xtrim", -4, kWrite | kBlind, kOneKey, "stream", "5.0.0", kLevel0, "Removes old entries.",
-     xtrim},
-    {"xdel", -3, kWrite | kFast | kBlind, kOneKey, "stream", "5.0.0", kLevel0, "Removes entries.",
-     xdel},
-    {"xsetid", -3, kStoreFast | kBlind, kOneKey, "stream", "5.0.0", kLevel0, "Sets the last id.",
-     xsetid},
-    {"xlen", 2, kReadFast, kOneKey, "stream", "5.0.0", kLevel0, "Counts the entries.", xlen},
-    {"xrange", -4, kReadOnly, kOneKey, "stream", "5.0.0", kLevel0, "Returns a range of entries.",
-     xrange<End::kFirst>},
+    {"xadd", -5, kStoreFast | kBlind, kOneKey, "stream", "5.0.0", kLevel0,
+     "Appends an entry to a stream.", xadd},
+    {"xtrim", -4, kWrite | kBlind, kOneKey, "stream", "5.0.0", kLevel0,
+     "Removes the oldest entries of a stream.", xtrim},
+    {"xdel", -3, kWrite | kFast | kBlind, kOneKey, "stream", "5.0.0", kLevel0,
+     "Removes entries from a stream by their IDs.", xdel},
+    {"xsetid", -3, kStoreFast | kBlind, kOneKey, "stream", "5.0.0", kLevel0,
+     "Sets the last generated ID of a stream.", xsetid},
+    {"xlen", 2, kReadFast, kOneKey, "stream", "5.0.0", kLevel0,
+     "Returns the number of entries in a stream.", xlen},
+    {"xrange", -4, kReadOnly, kOneKey, "stream", "5.0.0", kLevel0,
+     "Returns the stream entries in a range of IDs.", xrange<End::kFirst>},
     {"xrevrange", -4, kReadOnly, kOneKey, "stream", "5.0.0", kLevel0,
-     "Returns a range of entries, the newest first.", xrange<End::kLast>},
+     "Returns the stream entries in a range of IDs, newest first.", xrange<End::kLast>},
     {"xread", -4, kReadOnly | kBlocking, kReadStreams, "stream", "5.0.0",
-     kLevel0.with(level_of_xread), "Returns the entries after some ids, or waits for them.", xread},
+     kLevel0.with(level_of_xread),
+     "Returns the stream entries after the given IDs. Can block until there are any.", xread},
     {"xreadgroup", -7, kWrite | kBlocking, kReadStreams.using_reserve(), "stream", "5.0.0", kLevel0,
-     "Delivers entries to a consumer, or waits for them.", xread},
+     "Reads stream entries as a member of a consumer group. Can block until there are any.", xread},
     {"xack", -4, kWrite | kFast | kBlind, kOneKey, "stream", "5.0.0", kLevel0,
-     "Acknowledges pending entries.", xack},
-    {"xpending", -3, kReadOnly, kOneKey, "stream", "5.0.0", kLevel0, "Lists pending entries.",
-     xpending},
+     "Acknowledges entries, which removes them from a consumer group's pending list.", xack},
+    {"xpending", -3, kReadOnly, kOneKey, "stream", "5.0.0", kLevel0,
+     "Lists the entries that a consumer group has received but not acknowledged.", xpending},
     {"xclaim", -6, kWrite | kFast, kOneKey.using_reserve(), "stream", "5.0.0", kLevel0,
-     "Passes pending entries to a consumer.", xclaim},
+     "Transfers the ownership of pending stream entries to a consumer.", xclaim},
     {"xautoclaim", -6, kWrite | kFast, kOneKey.using_reserve(), "stream", "6.2.0", kLevel0,
-     "Finds idle entries, and passes them to a consumer.", xautoclaim},
-    {"xgroup", -2, 0, kNoKey, "stream", "5.0.0", kLevel0, "Changes groups.", nullptr,
-     kXgroupCommands},
-    {"xinfo", -2, 0, kNoKey, "stream", "5.0.0", kLevel0, "Describes streams.", nullptr,
-     kXinfoCommands},
+     "Finds pending stream entries that have been idle, and transfers them to a consumer.",
+     xautoclaim},
+    {"xgroup", -2, 0, kNoKey, "stream", "5.0.0", kLevel0,
+     "A container for consumer group commands.", nullptr, kXgroupCommands},
+    {"xinfo", -2, 0, kNoKey, "stream", "5.0.0", kLevel0,
+     "A container for commands that inspect streams.", nullptr, kXinfoCommands},
 };
 
 }  // namespace

@@ -84,7 +84,8 @@ Word word_at(Call& call, std::string_view value, Span span) {
   return word;
 }
 
-// From format level 1 on, BITCOUNT and BITPOS check their range before they look up the key.
+// From format level 1 on, BITCOUNT and BITPOS validate their range before they look up the key, as
+// in Redis 7.4. So an invalid range is an error even if the key is missing.
 void bitcount(Call& call) {
   if (call.session.level >= kLevel1.number() && call.size() > 2) {
     Call::require(call.size() == 4 || call.size() == 5, kSyntaxError);
@@ -147,7 +148,8 @@ void bitop(Call& call) {
   for (size_t at = 3; at < call.size(); ++at) {
     const std::string_view value = call.find_string(call[at]).value;
     longest = std::max(longest, value.size());
-    // AND only keeps the bytes that all sources have. NOT is XOR with ones.
+    // AND gives zeros beyond the shortest source, so those bytes need not be computed. NOT is
+    // computed as an XOR with 0xff bytes.
     const bool shrinks = is_and && at > 3;
     result.resize(shrinks ? std::min(result.size(), value.size()) : longest,
                   is_and || is_not ? '\xff' : '\0');
@@ -283,20 +285,20 @@ void bitfield(Call& call) {
 }
 
 constexpr Command kBitCommands[] = {
-    {"getbit", 3, kReadFast, kOneKey, "bitmap", "2.2.0", kLevel0, "Returns a bit of a value.",
-     getbit},
+    {"getbit", 3, kReadFast, kOneKey, "bitmap", "2.2.0", kLevel0,
+     "Returns the bit at an offset in a string.", getbit},
     {"setbit", 4, kStore, kOneKey.with(copied_up_to_bit), "bitmap", "2.2.0", kLevel0,
-     "Sets a bit and returns the old one.", setbit},
-    {"bitcount", -2, kReadOnly, kOneKey, "bitmap", "2.6.0", kLevel0, "Counts the ones in a value.",
-     bitcount},
-    {"bitpos", -3, kReadOnly, kOneKey, "bitmap", "2.8.7", kLevel0, "Finds the first one or zero.",
-     bitpos},
+     "Sets or clears the bit at an offset in a string, and returns its old value.", setbit},
+    {"bitcount", -2, kReadOnly, kOneKey, "bitmap", "2.6.0", kLevel0,
+     "Counts the bits that are set in a string.", bitcount},
+    {"bitpos", -3, kReadOnly, kOneKey, "bitmap", "2.8.7", kLevel0,
+     "Returns the position of the first set or clear bit in a string.", bitpos},
     {"bitop", -4, kStore, Keys{2, -1, 1, target_and_sources<2>}, "bitmap", "2.6.0", kLevel0,
-     "Stores the AND, OR, XOR or NOT of values.", bitop},
+     "Stores the bitwise AND, OR, XOR or NOT of strings in a key.", bitop},
     {"bitfield", -2, kStore, kOneKey, "bitmap", "3.2.0", kLevel0,
-     "Reads and changes integers of any width in a value.", bitfield},
+     "Reads, sets or increments integer bit fields in a string.", bitfield},
     {"bitfield_ro", -2, kReadFast, kOneKey, "bitmap", "6.0.0", kLevel0,
-     "Reads integers of any width in a value.", bitfield},
+     "Reads integer bit fields from a string.", bitfield},
 };
 
 }  // namespace

@@ -13,7 +13,8 @@ namespace {
 // value, so a larger hash is converted to one table record (a row) per field.
 constexpr uint64_t kSmallFieldsMax = 128;
 constexpr size_t kSmallBytesMax = 4 * 1024;
-// One call of remove_expired() stops at either limit, and so stays far below the budget.
+// The most fields and bytes that one call of remove_expired() erases. They keep the command far
+// below its limits on work and memory.
 constexpr size_t kExpiredFieldsMax = 1'000;
 constexpr uint64_t kExpiredBytesMax = 4 * 1024 * 1024;
 
@@ -129,8 +130,9 @@ void Hash::for_each_stored(const WriteMember& visit) {
   }
 }
 
-// The work depends on the number of expired fields, because a large hash with steady expiry nearly
-// always has a few.
+// Fills gaps_ with the positions of the fields that have expired but are still stored, so that
+// visit_at() can skip them. In a large hash it visits only those fields. A full scan would be too
+// slow, because a hash whose fields expire steadily nearly always has a few.
 void Hash::find_gaps() {
   call().allocate((count - size()) * sizeof(uint64_t));
   if (is_small_) {
@@ -182,13 +184,15 @@ uint64_t Hash::size() {
   return count - rows(kExpiryOrderTag).rank(time_bytes(call().now() + Duration::millis(1)));
 }
 
-// A hash without TTLs is not searched, so its commands cost the same at every format level.
+// Skips the lookup if no field has a TTL. A lookup is charged to the command's budget, and a hash
+// without TTLs must be charged exactly as in older releases, which have no field TTLs.
 Stamp Hash::expiry_of(std::string_view name) {
   const Value time = fields_expire == Stamp::never() ? Value() : rows(kFieldTtlTag).find(name);
   return time.has_value() ? time_in(*time) : Stamp::never();
 }
 
-// Until the hash is saved, fields_expire is only a lower bound of the expiry times.
+// This may leave fields_expire earlier than the earliest expiry time of any field. save() computes
+// the exact value.
 void Hash::set_expiry(std::string_view name, Stamp expiry) {
   const Stamp old = expiry_of(name);
   if (old == expiry) {

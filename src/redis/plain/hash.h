@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Hash: the fields of a key. A small hash stores them in its head, in insertion order. Once it
-// grows too large, the fields become rows, and are never converted back.
+// Hash: a Redis hash. A small hash stores its fields in the key's own value, in insertion order.
+// Once it grows too large, each field becomes a table record (a row). It is never converted back.
 //
 // In both encodings, a field with a TTL has two more rows (times are milliseconds, big-endian):
 //
@@ -28,8 +28,8 @@ class Hash : public Collection {
   // Both return true if size() has changed.
   bool put(std::string_view name, std::string_view value, Ttl ttl = Ttl::kRemove);
   bool erase(std::string_view name);
-  // never() removes the TTL. REQUIRES: the field exists, and the time is a whole millisecond in the
-  // future.
+  // Sets the expiry time of a field; Stamp::never() removes its TTL. REQUIRES: the field exists,
+  // and the time is a whole millisecond in the future.
   void set_expiry(std::string_view name, Stamp expiry);
   // Erases expired fields, the earliest first, up to a limit. Returns false if there are none.
   bool remove_expired();
@@ -37,7 +37,8 @@ class Hash : public Collection {
   // All views are valid until the next change.
   [[nodiscard]] Value find(std::string_view name);
   void for_each(const WriteMember& visit);
-  // REQUIRES: rank < size(), and the hash has not changed since the first call.
+  // Visits the field at this zero-based position, not counting expired fields. REQUIRES: rank <
+  // size(), and the hash has not changed since the first call of visit_at().
   void visit_at(uint64_t rank, const WriteMember& visit);
   // The number of fields that have not expired.
   [[nodiscard]] uint64_t size();
@@ -58,7 +59,8 @@ class Hash : public Collection {
   };
   [[nodiscard]] Field locate(std::string_view name) const;
   [[nodiscard]] bool has_expired_fields() const { return fields_expire <= call().now(); }
-  // These three do not distinguish expired fields from others.
+  // These three work on all stored fields, including those that have expired but are not yet
+  // removed.
   bool put_stored(std::string_view name, std::string_view value);
   bool erase_stored(std::string_view name);
   void for_each_stored(const WriteMember& visit);

@@ -12,7 +12,7 @@ namespace {
 // The latest expiry time that Redis accepts for a field. It lies in the year 4199.
 constexpr int64_t kFieldExpiryMillisMax = (int64_t{1} << 46) - 1;
 
-// The replies for one field.
+// The result codes that HEXPIRE, HTTL and similar commands return for each field.
 constexpr int64_t kNoSuchField = -2;
 constexpr int64_t kFieldHasNoTtl = -1;
 constexpr int64_t kConditionNotMet = 0;
@@ -186,7 +186,7 @@ void hpersist(Call& call) {
   change.save();
 }
 
-// Unlike TTL, these commands round up to whole seconds.
+// Implements HTTL, HPTTL, HEXPIRETIME and HPEXPIRETIME. Unlike in TTL, seconds are rounded up.
 template <Time kForm>
 void httl(Call& call) {
   Hash hash(call, call[1]);
@@ -263,18 +263,19 @@ void hexpired(Call& call) {
   call.reply.ok();
 }
 
-// Like EXPIRE, these commands still run at the memory limit, because a TTL leads to less data.
+// Like EXPIRE, HEXPIRE and its variants are still accepted at the memory limit. Storing a TTL takes
+// a little memory, but frees more later.
 constexpr Keys kKeyWithReserve = kOneKey.using_reserve();
 
 constexpr Command kHashTtlCommands[] = {
     {"hexpire", -6, kStoreFast | kBlind, kKeyWithReserve, "hash", "7.4.0", kLevel1,
-     "Makes fields expire after seconds.", hexpire<Time::kEx>},
+     "Sets the TTL of hash fields in seconds.", hexpire<Time::kEx>},
     {"hpexpire", -6, kStoreFast | kBlind, kKeyWithReserve, "hash", "7.4.0", kLevel1,
-     "Makes fields expire after milliseconds.", hexpire<Time::kPx>},
+     "Sets the TTL of hash fields in milliseconds.", hexpire<Time::kPx>},
     {"hexpireat", -6, kStoreFast | kBlind, kKeyWithReserve, "hash", "7.4.0", kLevel1,
-     "Makes fields expire at a Unix time in seconds.", hexpire<Time::kExAt>},
+     "Sets the expiry time of hash fields, as a Unix time in seconds.", hexpire<Time::kExAt>},
     {"hpexpireat", -6, kStoreFast | kBlind, kKeyWithReserve, "hash", "7.4.0", kLevel1,
-     "Makes fields expire at a Unix time in milliseconds.", hexpire<Time::kPxAt>},
+     "Sets the expiry time of hash fields, as a Unix time in milliseconds.", hexpire<Time::kPxAt>},
     {"hpersist", -5, kWrite | kFast | kBlind, kOneKey, "hash", "7.4.0", kLevel1,
      "Removes the TTLs of fields.", hpersist},
     {"httl", -5, kReadFast, kOneKey, "hash", "7.4.0", kLevel1,
@@ -282,15 +283,15 @@ constexpr Command kHashTtlCommands[] = {
     {"hpttl", -5, kReadFast, kOneKey, "hash", "7.4.0", kLevel1,
      "Returns the TTLs of fields in milliseconds.", httl<Time::kPx>},
     {"hexpiretime", -5, kReadFast, kOneKey, "hash", "7.4.0", kLevel1,
-     "Returns the expiry times of fields in seconds.", httl<Time::kExAt>},
+     "Returns the expiry times of hash fields, as Unix times in seconds.", httl<Time::kExAt>},
     {"hpexpiretime", -5, kReadFast, kOneKey, "hash", "7.4.0", kLevel1,
-     "Returns the expiry times of fields in milliseconds.", httl<Time::kPxAt>},
+     "Returns the expiry times of hash fields, as Unix times in milliseconds.", httl<Time::kPxAt>},
     {"hgetdel", -5, kWrite | kFast, kOneKey, "hash", "8.0.0", kLevel1,
      "Returns the values of fields, and deletes the fields.", hgetdel},
     {"hgetex", -5, kWrite | kFast, kKeyWithReserve, "hash", "8.0.0", kLevel1,
      "Returns the values of fields, and sets or removes their TTLs.", hgetex},
     {"hsetex", -6, kStoreFast | kBlind, kOneKey, "hash", "8.0.0", kLevel1,
-     "Sets fields, with a condition and a TTL as wanted.", hsetex},
+     "Sets fields of a hash, optionally with a condition and a TTL.", hsetex},
     {kExpireFieldsCommand, 2, kInternal | kWrite, kOneKey, "hash", "", kLevel1, "", hexpired},
 };
 

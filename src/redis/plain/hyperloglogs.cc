@@ -235,9 +235,9 @@ constexpr Command kHyperLogLogCommands[] = {
     {"pfadd", -2, kStoreFast | kBlind, kOneKey, "hyperloglog", "2.8.9", kLevel0,
      "Adds elements to a HyperLogLog.", pfadd},
     {"pfcount", -2, kReadOnly, kEachKey, "hyperloglog", "2.8.9", kLevel0,
-     "Estimates the number of different elements in HyperLogLogs.", pfcount},
+     "Estimates the number of distinct elements in the union of HyperLogLogs.", pfcount},
     {"pfmerge", -2, kStore, Keys{1, -1, 1, target_and_sources<1>}, "hyperloglog", "2.8.9", kLevel0,
-     "Adds the elements of HyperLogLogs to another one.", pfmerge},
+     "Merges HyperLogLogs into a destination key.", pfmerge},
 };
 
 }  // namespace

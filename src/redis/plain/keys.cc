@@ -172,15 +172,16 @@ void object_idletime(Call& call) {
   call.reply.null();
 }
 
-// Each replica counts accesses by itself, so the count is only returned where a single replica runs
-// the command: in a read, or in speculative execution.
+// Implements OBJECT FREQ. The LFU counter differs between replicas, so it is only returned if a
+// single replica runs the command: in a read, or in speculative execution on the leader.
 void object_freq(Call& call) {
   const View& view = call.session.view;
   const bool is_lfu = setting_of(view, kPolicySetting).ends_with("lfu");
   if (is_lfu && (call.session.store == nullptr || call.session.effects != nullptr) &&
       key_error(call[2]).empty()) {
     call.maybe_yield(kSeekSteps + call[2].size() / 128);
-    // Call::find() would count as an access, so frequency_of() reports a missing key, as UINT8_MAX.
+    // Avoid Call::find(), which would count as an access. frequency_of() returns UINT8_MAX for a
+    // missing key.
     if (const uint8_t count = view.frequency_of(call.address(call[2])); count != UINT8_MAX) {
       return call.reply.integer(count);
     }
@@ -338,20 +339,20 @@ constexpr Command kKeyCommands[] = {
      "Deletes keys.", del},
     {"unlink", -2, kQuickBlind, kEachKey.with(nothing_copied), "generic", "4.0.0", kLevel0,
      "Deletes keys.", del},
-    {"exists", -2, kReadFast, kEachKey, "generic", "1.0.0", kLevel0, "Counts the keys that exist.",
-     exists},
-    {"touch", -2, kReadFast, kEachKey, "generic", "3.2.1", kLevel0, "Counts the keys that exist.",
-     exists},
+    {"exists", -2, kReadFast, kEachKey, "generic", "1.0.0", kLevel0,
+     "Returns how many of the given keys exist.", exists},
+    {"touch", -2, kReadFast, kEachKey, "generic", "3.2.1", kLevel0,
+     "Returns how many of the given keys exist, like EXISTS.", exists},
     {"type", 2, kReadFast, kOneKey, "generic", "1.0.0", kLevel0, "Returns the type of a key.",
      tell_type},
     {"expire", -3, kQuickBlind, kOneKey, "generic", "1.0.0", kLevel0,
-     "Lets a key expire after seconds.", expire<Time::kEx>},
+     "Sets the TTL of a key in seconds.", expire<Time::kEx>},
     {"pexpire", -3, kQuickBlind, kOneKey, "generic", "2.6.0", kLevel0,
-     "Lets a key expire after milliseconds.", expire<Time::kPx>},
+     "Sets the TTL of a key in milliseconds.", expire<Time::kPx>},
     {"expireat", -3, kQuickBlind, kOneKey, "generic", "1.2.0", kLevel0,
-     "Lets a key expire at a Unix time in seconds.", expire<Time::kExAt>},
+     "Sets the expiry time of a key, as a Unix time in seconds.", expire<Time::kExAt>},
     {"pexpireat", -3, kQuickBlind, kOneKey, "generic", "2.6.0", kLevel0,
-     "Lets a key expire at a Unix time in milliseconds.", expire<Time::kPxAt>},
+     "Sets the expiry time of a key, as a Unix time in milliseconds.", expire<Time::kPxAt>},
     {"ttl", 2, kReadFast, kOneKey, "generic", "1.0.0", kLevel0,
      "Returns the seconds until a key expires.", ttl<Time::kEx>},
     {"pttl", 2, kReadFast, kOneKey, "generic", "2.6.0", kLevel0,
@@ -365,19 +366,19 @@ constexpr Command kKeyCommands[] = {
     {"rename", 3, kWrite, kRenamed.using_reserve(), "generic", "1.0.0", kLevel0, "Renames a key.",
      rename_key<true>},
     {"renamenx", 3, kWrite | kFast, kRenamed.using_reserve(), "generic", "1.0.0", kLevel0,
-     "Renames a key if the new name is free.", rename_key<false>},
+     "Renames a key, only if no key with the new name exists.", rename_key<false>},
     {"move", 3, kWrite | kFast, kOneKey, "generic", "1.0.0", kLevel0,
      "Moves a key to another database.", move_key},
     {"copy", -3, kStore, Keys{1, 2, 1, source_and_target<rights::kRead>}, "generic", "6.2.0",
      kLevel0, "Copies a key.", copy_key},
-    {"object", -2, 0, kNoKey, "generic", "2.2.3", kLevel0, "Describes a key.", nullptr,
-     kObjectCommands},
-    {"memory", -2, 0, kNoKey, "server", "4.0.0", kLevel0, "Describes the use of memory.", nullptr,
-     kMemoryCommands},
+    {"object", -2, 0, kNoKey, "generic", "2.2.3", kLevel0,
+     "A container for commands that inspect keys.", nullptr, kObjectCommands},
+    {"memory", -2, 0, kNoKey, "server", "4.0.0", kLevel0, "A container for memory commands.",
+     nullptr, kMemoryCommands},
     {"keys", 2, kReadOnly | kAllKeys | kDangerous, kNoKey, "generic", "1.0.0", kLevel0,
      "Returns the keys that match a pattern.", match_keys},
     {"scan", -2, kReadOnly | kAllKeys, kNoKey, "generic", "2.8.0", kLevel0,
-     "Returns a page of keys.", scan_keys},
+     "Iterates over the keys with a cursor.", scan_keys},
     {"dbsize", 1, kReadFast | kAllKeys, kNoKey, "server", "1.0.0", kLevel0, "Counts the keys.",
      dbsize},
     {"randomkey", 1, kReadOnly | kAllKeys, kNoKey, "generic", "1.0.0", kLevel0,

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 // The KV.* commands on keys: SET, GET, DEL and INCR with versions, revisions and conditions.
 //
-// The rows named _kv.* are internal. HTTP and the embedded API send them, because their responses
-// have more fields than the public replies. kv/operations.cc decodes these replies by
-// position, so it must change whenever their fields do.
+// The commands named _KV.* are internal. The HTTP and embedded APIs use them, because they need
+// more fields than the public replies have. kv/operations.cc decodes these replies by position, so
+// it must change whenever their fields do.
 #include <algorithm>
 
 #include "redis/families.h"
@@ -269,22 +269,29 @@ constexpr Keys kKeyOfDel = {1, 1, 1, keys_of_conditional_write<2>, copied_with_g
 
 constexpr Command kVersionedCommands[] = {
     {"kv.put", -3, kStoreFast, kKeyOfPut, "kv", "0.1.0", kLevel0,
-     "Sets a key: EX PX EXAT PXAT KEEPTTL, one of NX XX IFVERSION IFREVISION IFVALUE, GET.",
+     "Sets a key, and returns its version. Options: a TTL (EX, PX, EXAT, PXAT or KEEPTTL), a "
+     "condition (NX, XX, IFVERSION, IFREVISION or IFVALUE), and GET.",
      kv_put},
     {"kv.get", -2, kReadFast, kOneKey.with(copied_unless_no_value), "kv", "0.1.0", kLevel0,
-     "Returns a key with its version and revisions: NOVALUE.", kv_get},
+     "Returns the value, version and revisions of a key. The option NOVALUE omits the value.",
+     kv_get},
     {"kv.del", -2, kWrite | kFast, kKeyOfDel, "kv", "0.1.0", kLevel0,
-     "Deletes a key: one of XX IFVERSION IFREVISION IFVALUE, GET.", kv_del},
+     "Deletes a key. Options: a condition (XX, IFVERSION, IFREVISION or IFVALUE), and GET.",
+     kv_del},
     {"kv.incr", -3, kStoreFast, kOneKey.with(nothing_copied), "kv", "0.1.0", kLevel0,
-     "Adds to an integer, and returns it with its version: EX PX EXAT PXAT.", kv_incr},
+     "Increments an integer, and returns its new value and version. Options: EX, PX, EXAT, PXAT.",
+     kv_incr},
     {"kv.mput", -4, kStore, Keys{0, 0, 0, keys_of_mput}.with(nothing_copied), "kv", "0.1.0",
-     kLevel0, "Sets several keys: count key value ..., EX PX EXAT PXAT, NX.", kv_mput},
+     kLevel0,
+     "Sets several keys: KV.MPUT count key value [key value ...]. Options: EX, PX, EXAT, PXAT, NX.",
+     kv_mput},
     {"kv.mget", -2, kReadOnly, kEachKey.with(all_copied), "kv", "0.1.0", kLevel0,
      "Returns several keys with their versions and revisions.", kv_mget},
     {"kv.mdel", -2, kWrite | kBlind, kEachKey.with(nothing_copied), "kv", "0.1.0", kLevel0,
      "Deletes several keys.", kv_mdel},
     {"kv.mtouch", -3, kWrite | kBlind, Keys{2, -1, 1}, "kv", "0.1.0", kLevel0,
-     "Sets the TTL of several keys in milliseconds, or removes it: PERSIST.", kv_mtouch},
+     "Sets or removes the TTL of several keys: KV.MTOUCH milliseconds|PERSIST key [key ...].",
+     kv_mtouch},
     {"_kv.put", -3, kInternal | kStore, kKeyOfPut, "kv", "", kLevel0, "", kv_put},
     {"_kv.get", -2, kInternal | kReadOnly, kOneKey.with(copied_unless_no_value), "kv", "", kLevel0,
      "", kv_get},

@@ -43,11 +43,13 @@ struct Span {
   uint64_t begin = 0;
   uint64_t end = 0;
 };
-// Negative positions count from the end, and `last` belongs to the span.
+// Converts the inclusive positions `first` and `last`, as in GETRANGE, to a range within `size`.
+// Negative positions count from the end.
 [[nodiscard]] Span span_of(int64_t first, int64_t last, uint64_t size);
 
 // ---- sums ---------------------------------------------------------------------------------------
-// A missing value counts as 0. A value that is not a number fails with `error`.
+// add_integer() and add_decimal() return `value` plus `delta`. A missing value counts as 0. If the
+// value is not a number, the command fails with `error`.
 using Value = std::optional<std::string_view>;
 [[nodiscard]] int64_t add_integer(Value value, int64_t delta,
                                   std::string_view error = state::kNotWhole);

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Set: the members of a key. The set commands are in the same source file.
+// Set: a Redis set. set.cc also implements the set commands, such as SADD and SUNION.
 #pragma once
 
 #include <cstdint>
