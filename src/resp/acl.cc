@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// The ACL commands, as far as they map onto our users. Key patterns describe the grants in the
-// connection's keyspace. A rule without an equivalent is refused.
+// The subset of the ACL commands that can be mapped to Quorate's users. Key patterns stand for the
+// user's permissions in the connection's keyspace. An ACL rule without an equivalent is rejected.
 #include <unistd.h>
 
 #include <algorithm>
@@ -40,7 +40,7 @@ void run_acl_cat(Client& client, Arguments arguments, Reply& reply) {
   }
 }
 
-// The random numbers of the Backend are predictable, so a password comes from the kernel.
+// ACL GENPASS takes its random bytes from the kernel, because Backend::random() is predictable.
 void run_acl_genpass(Client&, Arguments arguments, Reply& reply) {
   constexpr size_t kEntropyBytesMax = 256;  // for one call of getentropy()
   int64_t bits = 256;
@@ -193,8 +193,8 @@ struct AclChange {
   uint8_t granted = 0;
   uint8_t denied = 0;
 
-  // Returns false if the rule has no equivalent. Rules apply in order, so one that would cancel an
-  // earlier rule is refused too.
+  // Adds one rule of ACL SETUSER. Returns false if Quorate has no equivalent for the rule, or if it
+  // would cancel an earlier rule of the same command.
   [[nodiscard]] bool add(std::string_view rule) {
     const std::string word = lower_case(rule);
     if (word == "reset") {
@@ -213,7 +213,7 @@ struct AclChange {
       granted |= word == "+@read" ? rights::kRead : rights::kWrite;
     } else if (word == "-@dangerous") {
       denied = rights::kDangerous;
-    } else if (word != "-@admin") {  // these rules never give the role admin
+    } else if (word != "-@admin") {  // a no-op: ACL SETUSER never grants the admin role
       return add_pattern(word == "allkeys" ? "~*" : word == "allchannels" ? "&*" : rule);
     }
     return true;
@@ -259,7 +259,7 @@ void start_acl_setuser(Client& client, Arguments arguments, Ticket ticket) {
   AclChange change;
   for (const std::string_view rule : arguments.subspan(3)) {
     if (!change.add(rule)) {
-      // The rule may be a password.
+      // A rule that starts with > or < contains a password, so show only its first character.
       const std::string shown(rule.substr(0, rule.find_first_of("><") == 0 ? 1 : 128));
       return place.fail("ERR Error in ACL SETUSER modifier '" + shown +
                         "': Quorate's users have no equivalent of this rule");
@@ -318,7 +318,7 @@ constexpr Row kAclRows[] = {
     {"whoami", 2, kAnyTime, 0, 0, 0, "server", "6.0.0", "Returns the user of this connection.",
      run_acl_whoami},
     {"cat", -2, kAnyTime, 0, 0, 0, "server", "6.0.0",
-     "Lists the categories, or the commands of one.", run_acl_cat},
+     "Lists the ACL categories, or the commands in a category.", run_acl_cat},
     {"genpass", -2, kAnyTime, 0, 0, 0, "server", "6.0.0", "Returns a random password.",
      run_acl_genpass},
     {"users", 2, kAnyTime | kAdmin, 0, 0, 0, "server", "6.0.0", "Lists the names of the users.",

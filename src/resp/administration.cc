@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // The commands about the server: CONFIG, TIME, ROLE, WAIT, and those that exist only so that
-// monitoring tools can connect. INFO and COMMAND have their rows here, too.
+// monitoring tools can connect. The command table entries of INFO and COMMAND are here too.
 #include <algorithm>
 
 #include "base/glob.h"
@@ -25,7 +25,8 @@ void run_role(Client& client, Arguments, Reply& reply) {
     reply.integer(0);
     return reply.array(0);
   }
-  // This is the reply of a replica that has lost its master, whose address is unknown here.
+  // This node cannot reach a majority. Reply like a Redis replica that has lost its master, so that
+  // health checks fail. "?" stands for the master's unknown address.
   reply.array(5);
   reply.field("slave", "?");
   reply.integer(0);
@@ -47,8 +48,8 @@ void run_debug(Client&, Arguments, Reply& reply) {
   reply.error("ERR DEBUG is not supported, because it could stop a node of the cluster");
 }
 
-// Returns how many followers are sure to have each acknowledged write: a majority without the
-// leader, in the group with the fewest replicas.
+// Returns how many followers are sure to have each acknowledged write. That is the size of a
+// majority minus the leader, in the group with the fewest replicas.
 int64_t followers_with_writes(Client& client) {
   size_t least = SIZE_MAX;
   for (const SlotsView& slots : client.context().topology.view().slots) {
@@ -76,7 +77,8 @@ void run_wait(Client& client, Arguments arguments, Reply& reply) {
   }
 }
 
-// So does WAITAOF. Its two numbers add up to the majority that has synced the write.
+// WAITAOF returns at once, because a majority has already synced every acknowledged write. The two
+// numbers in its reply (local and replicas) add up to that majority.
 void run_waitaof(Client& client, Arguments arguments, Reply& reply) {
   int64_t local = 0;
   int64_t followers = 0;
@@ -329,7 +331,8 @@ std::string_view value_error(Client& client, const Setting& setting, std::string
   return "";
 }
 
-// No setting is a secret, and clients read some when they connect. So any grant is enough.
+// CONFIG GET only requires some permission in the keyspace. No setting is secret, and client
+// libraries read some settings when they connect.
 void start_config_get(Client& client, Arguments arguments, Ticket ticket) {
   constexpr size_t kPatternsMax = 256;
   const Place place = place_of(client, ticket);
@@ -417,7 +420,7 @@ constexpr Row kModuleRows[] = {
 
 constexpr Row kMemoryRows[] = {
     {"stats", 2, kAfterCommit, 0, 0, 0, "server", "4.0.0",
-     "Returns the memory of this node and the size of the keyspace.", start_memory_stats},
+     "Returns the memory usage of this node and the size of the keyspace.", start_memory_stats},
     {"help", 2, kLoading | kStale, 0, 0, 0, "server", "4.0.0", "Lists the subcommands.", run_help},
 };
 
@@ -465,7 +468,7 @@ constexpr Row kAdministrationCommands[] = {
     {"time", 1, kFast | kLoading | kStale, 0, 0, 0, "server", "2.6.0",
      "Returns the time of this node.", run_time},
     {"role", 1, kFast | kAnyTime, 0, 0, 0, "server", "2.8.12",
-     "Returns master, unless this node is cut off from the majority.", run_role},
+     "Reports the role 'master', or 'slave' if this node cannot reach a majority.", run_role},
     {"replicaof", 3, kAnyTime | kAdmin, 0, 0, 0, "server", "5.0.0",
      "Accepts only NO ONE, which confirms that this node is a master.", run_replicaof},
     {"wait", 3, kNoScript, 0, 0, 0, "generic", "3.0.0",

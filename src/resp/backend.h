@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-// Backend: the cluster, the time and the random numbers, as the parts of a connection see them.
+// Backend: gives the classes that serve a Redis connection, such as Pipeline and BlockedPop, access
+// to the cluster, the clock, timers and random numbers.
 //
-// The parts get a Backend instead of the whole Context, so they cannot reach each other, and the
-// simulator controls everything that they depend on.
+// These classes get a Backend instead of the whole Context, so they cannot reach each other, and
+// the simulator controls everything that they depend on.
 #pragma once
 
 #include <cstdint>
@@ -57,7 +58,9 @@ struct Backend {
     return timer.start(clock.now() + delay, lifetime.guard(std::move(callback)));
   }
   [[nodiscard]] uint64_t random() { return mix64(++random_state); }
-  // The simulator activates a level above this release's, which adds no Redis commands.
+  // Returns the format level at which Redis commands run: the cluster's active level, capped at the
+  // level of this release. The cap is for the simulator, which activates a higher level that adds
+  // no Redis commands.
   [[nodiscard]] uint8_t active_level() const {
     return std::min(kv.proposer().active_level(), state::kFormatLevel);
   }
@@ -77,11 +80,12 @@ struct Backend {
   // True on the Sentinel port, which has no data commands, and whose channels are local to the
   // node.
   bool is_sentinel = false;
-  // Called for a request that took at least `slow_after`, with the first `count` of its commands
-  // (redis::append_command).
+  // For SLOWLOG: on_slow is called for each request that took at least `slow_after`. It gets the
+  // encoded commands (redis::append_command), of which the group has run the first `count`.
   Duration slow_after = Duration::millis(10);
   std::function<void(Connection&, Duration, std::string_view commands, size_t count)> on_slow = {};
-  // Called before the reply of a connection's write is sent, for NOLOOP. May be empty.
+  // Called before the reply to a write is sent, so that CLIENT TRACKING with NOLOOP can recognize
+  // the connection's own changes. May be empty.
   std::function<void(uint64_t connection, const Write& write)> on_written = {};
   uint64_t random_state = 0;
   redis::Lookups lookups = {};  // keyspace_hits and keyspace_misses of INFO

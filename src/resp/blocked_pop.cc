@@ -61,7 +61,7 @@ void BlockedPop::retry(bool expects_element) {
   if (parts_.scope.caller() == nullptr) {
     return send(expects_element);
   }
-  // The user may have lost its rights during the wait.
+  // Check the user's rights again, because they may have been revoked during the wait.
   parts_.scope.when_current([this, self = shared_from_this(), expects_element] {
     Reader reader(words_);
     std::vector<std::string_view> words;
@@ -172,7 +172,7 @@ void BlockedPop::end_if_waiting() {
 }
 
 void BlockedPop::end(const Status& status, std::string_view reply) {
-  // Done_ may drop the last other reference.
+  // Keep this object alive: the callback done_ may drop the last other reference to it.
   const std::shared_ptr<BlockedPop> self = shared_from_this();
   const std::shared_ptr<Connection> owner = std::move(owner_);
   state_ = State::kDone;

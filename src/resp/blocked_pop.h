@@ -2,8 +2,8 @@
 // BlockedPop: one blocking command, such as BLPOP or XREAD BLOCK. WaitQueues: all of them on this
 // node, by key. UnackedPops: the popped elements whose replies may still get lost.
 //
-// An attempt is the command itself. It is sent as a query if it will probably find nothing, so
-// waiting writes nothing to the log.
+// Each attempt runs the command once in its Raft group. An attempt that will probably find nothing
+// is sent as a read-only query, so waiting writes nothing to the log.
 //
 //                    found nothing              a key has changed
 //   kFirstAttempt  ---------------->  kWaiting  ----------------->  kRetrying
@@ -13,8 +13,8 @@
 //        |                               v abandon()                    |
 //        +--------------------------->  kDone  <------------------------+
 //
-// An attempt cannot be cancelled. If the wait is ended during one, the result of the attempt
-// counts.
+// An attempt in flight cannot be cancelled. If the command times out or is unblocked meanwhile, the
+// client still gets any element that the attempt has popped.
 //
 // Invariants:
 //   1. No wakeup is lost. A command joins the queues of its keys before its first attempt, and the
@@ -197,7 +197,7 @@ class BlockedPop : public std::enable_shared_from_this<BlockedPop> {
   Stop stop_ = Stop::kNone;
   uint16_t slot_ = 0;
   std::string words_;   // the encoded command
-  std::string pop_id_;  // of the last attempt
+  std::string pop_id_;  // the kv::Run::pop_id of the last attempt
   WaitQueues::Positions positions_;
   std::string timeout_reply_;
   std::string error_reply_;  // if not empty, it is sent instead of timeout_reply_

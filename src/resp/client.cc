@@ -16,7 +16,8 @@ namespace {
 constexpr size_t kPacedBytes = 1'000'000;
 // A reply up to this size is sent without checking the node's memory limit for unsent replies.
 constexpr size_t kSmallReplyBytes = 16 * 1024;
-// The error codes that INFO errorstats counts. A script can return any code.
+// Limits on the number and length of the error codes in INFO errorstats. They are needed because a
+// script can return arbitrary codes.
 constexpr size_t kErrorCodesMax = 128;
 constexpr size_t kErrorCodeBytesMax = 32;
 
@@ -27,7 +28,8 @@ constexpr char kNoRoom[] =
 constexpr char kCannotBlock[] =
     "ERR a command after ONCE, FENCE or READ cannot wait for data; use a non-blocking command";
 
-// Runs a handler that replies at once. Some can be slow, such as COMMAND DOCS.
+// Runs a handler that replies at once, and times it for SLOWLOG, because some handlers are slow,
+// such as COMMAND DOCS. Fast commands, logins and administrative commands are not timed.
 void run_timed(Client& client, const Row& row, Arguments arguments, Reply& reply) {
   if ((row.flags & (kFast | kNoAuth | kAdmin)) != 0) {
     return row.action.run(client, arguments, reply);
@@ -215,8 +217,9 @@ bool Client::must_wait_for_rights() {
   return scope_.is_checking();
 }
 
-// Returns true if CLIENT PAUSE holds the command. It uses a dummy reply, like the function above.
-// Logins and administrative commands are never held, so that an operator can end the pause.
+// Returns true if the command must wait for the end of a CLIENT PAUSE. An empty dummy reply then
+// makes the connection retry it. Logins and administrative commands never wait, so that an operator
+// can end the pause.
 bool Client::must_wait_for_pause(const Row& row) {
   constexpr uint32_t kMayWrite = kWrite | kMayReplicate | kRunsLua | kCommitsMulti;
   if ((row.flags & (kNoAuth | kAdmin)) != 0 ||
@@ -225,7 +228,7 @@ bool Client::must_wait_for_pause(const Row& row) {
   }
   if (connection_.in_flight() == 0) {
     context_.pause.finish_at_end(connection_, connection_.begin(nullptr));
-    // As in Redis, the held command of a client that has left never runs.
+    // As in Redis, a paused command never runs if its client disconnects meanwhile.
     begin_wait([this] {
       if (!connection_.is_closed()) {
         context_.timer.defer([owner = connection_.shared_from_this()] { owner->close(); });
@@ -479,7 +482,8 @@ bool Client::read_locally(Table::Entry& entry, Arguments arguments, GroupId grou
   }
   connection_.report_if_error(&entry.stats, out, begin);
   if (entry.stats.seconds != nullptr) {
-    // The commands of a pipeline arrive together, so a read begins when the previous one has ended.
+    // Pipelined commands arrive together. Measure each read from the end of the previous one, so
+    // that its latency does not include the earlier reads.
     const Instant begun = std::max(connection_.used_at(), read_ended_at_);
     read_ended_at_ = context_.clock.now();
     entry.stats.seconds->record(read_ended_at_ - begun);

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Client: the Session of one Redis connection. It finds the row of each command, checks it, and
-// dispatches it to a handler or to one of its parts (README.md).
+// Client: handles the commands of one Redis connection. It looks each command up in the command
+// table, checks rights and limits, and passes it to a handler or on to a Raft group (README.md).
 //
 // Many commands may be in flight, but they behave as if they ran one after the other. To that end,
 // only commands of the same Order overlap; any other command waits until nothing is in flight.
@@ -214,7 +214,7 @@ class Client final : public Session {
   CommandOptions options_;
   redis::KeyUses uses_;  // a member, so that its capacity is reused
   uint64_t commands_ = 0;
-  Instant read_ended_at_;           // of the last read that the local replica has served
+  Instant read_ended_at_;           // when the last read from the local replica ended
   Table::Entry* cached_ = nullptr;  // the result of the last find(), for the name in cached_name_
   std::string cached_name_;
 };

@@ -209,7 +209,8 @@ void run_readwrite(Client& client, Arguments, Reply& reply) {
 
 void run_asking(Client&, Arguments, Reply& reply) { reply.ok(); }
 
-// Clients choose their mode by whether these commands fail, so they must agree with INFO and HELLO.
+// Client libraries detect cluster mode by whether CLUSTER commands fail. So these commands must
+// return this error exactly if INFO and HELLO report a standalone server.
 constexpr char kNoCluster[] = "ERR This instance has cluster support disabled";
 
 template <Run kRun>
@@ -234,15 +235,16 @@ constexpr Row kClusterRows[] = {
     {"slots", 2, kEvenStale, 0, 0, 0, "cluster", "3.0.0",
      "Lists the ranges of slots with their nodes.", in_cluster<run_slots>},
     {"shards", 2, kEvenStale, 0, 0, 0, "cluster", "7.0.0",
-     "Lists the leading nodes with their slots.", in_cluster<run_shards>},
+     "Lists one shard for each node that is a Raft leader, with its hash slots.",
+     in_cluster<run_shards>},
     {"nodes", 2, kEvenStale, 0, 0, 0, "cluster", "3.0.0",
-     "Lists the nodes and the slots that they lead.", in_cluster<run_nodes>},
+     "Lists the nodes, and the hash slots for which each is the leader.", in_cluster<run_nodes>},
     {"info", 2, kEvenStale, 0, 0, 0, "cluster", "3.0.0", "Returns the state of the cluster.",
      in_cluster<run_cluster_info>},
     {"myid", 2, kEvenStale, 0, 0, 0, "cluster", "3.0.0", "Returns the id of this node.",
      in_cluster<run_myid>},
     {"myshardid", 2, kEvenStale, 0, 0, 0, "cluster", "7.2.0",
-     "Returns the id of this node's shard, which is that of the node.", in_cluster<run_myid>},
+     "Returns the shard id of this node, which equals its node id.", in_cluster<run_myid>},
     {"keyslot", 3, kEvenStale, 0, 0, 0, "cluster", "3.0.0", "Returns the slot of a key.",
      in_cluster<run_keyslot>},
     {"countkeysinslot", 3, kEvenStale, 0, 0, 0, "cluster", "3.0.0", "Counts the keys of a slot.",
@@ -257,7 +259,7 @@ constexpr Row kClusterCommands[] = {
     {"cluster", -2, kEvenStale, 0, 0, 0, "cluster", "3.0.0",
      "A container for Redis Cluster commands.", kClusterRows},
     {"kv.slots", 1, kEvenStale, 0, 0, 0, "kv", "0.1.0",
-     "Replies like CLUSTER SLOTS, also if the keyspace has only one partition.", run_slots},
+     "Like CLUSTER SLOTS, but works even if the keyspace has only one partition.", run_slots},
     {"readonly", 1, kFast | kEvenStale, 0, 0, 0, "cluster", "3.0.0",
      "Accepted for compatibility. Reads are always linearizable.", in_cluster<run_readonly>},
     {"readwrite", 1, kFast | kEvenStale, 0, 0, 0, "cluster", "3.0.0",

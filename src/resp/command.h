@@ -62,13 +62,13 @@ using redis::kStoreFast;
 // Flags for Row::flags in addition to those of redis::Flag. The state machine does not know them.
 constexpr uint32_t kNotQueued = kFirstFrontendFlag;          // runs at once inside a MULTI
 constexpr uint32_t kCommitsMulti = kFirstFrontendFlag << 1;  // EXEC
-// A read that the connection handles, such as INFO. Inside a MULTI, it runs after the data commands
-// have been committed.
+// Marks a read that the connection handles itself, such as INFO. Inside a MULTI, it runs after the
+// data commands have been committed.
 constexpr uint32_t kAfterCommit = kFirstFrontendFlag << 2;
 constexpr uint32_t kInPushMode = kFirstFrontendFlag << 3;  // allowed for a RESP2 subscriber
-// The command may follow ONCE, although it is not a data command.
+// The command accepts the prefix ONCE (an idempotency key), although it is not a data command.
 constexpr uint32_t kOnceToo = kFirstFrontendFlag << 4;
-// The command may follow FENCE, although it does not write keys.
+// The command accepts the prefix FENCE (a fencing token), although it does not write keys.
 constexpr uint32_t kFencedToo = kFirstFrontendFlag << 5;
 constexpr uint32_t kNoInline = kFirstFrontendFlag << 6;       // must arrive as a RESP array
 constexpr uint32_t kManyArguments = kFirstFrontendFlag << 7;  // exempt from kHandlerArgumentsMax

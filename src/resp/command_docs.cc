@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// COMMAND and its subcommands: the command table for cluster clients, which route by it, and for
-// interactive tools.
+// Implements COMMAND and its subcommands. Cluster clients use them to find the keys of a command,
+// and interactive tools use them for help texts.
 
 #include <algorithm>
 #include <initializer_list>
@@ -63,7 +63,8 @@ void write_uses(const Row& row, bool is_first_key, Reply& reply) {
 
 // True if the positions of the keys depend on the arguments.
 bool has_movable_keys(const Table::Entry& entry) {
-  // The other commands that have both fixed positions and `find` only need it for the rights.
+  // These commands have a key at a fixed position, and further keys elsewhere. Other commands with
+  // fixed positions only set Keys::find to give their keys different rights.
   constexpr std::string_view kWithFurtherKeys[] = {"georadius",  "georadiusbymember", "sort",
                                                    "sort_ro",    "zdiffstore",        "zinterstore",
                                                    "zunionstore"};
@@ -76,13 +77,16 @@ bool has_movable_keys(const Table::Entry& entry) {
 uint32_t reported_flags(const Table::Entry& entry, uint8_t level) {
   const Row& row = *entry.row;
   uint32_t flags = row.action.routing == Routing::kContainer ? 0 : row.flags;
-  // Scripts call the state machine's version of a command, and from level 1 on also a blocking one.
+  // Do not report "noscript" if scripts can call the command. That depends on the flags of the
+  // state machine's implementation. From format level 1 on, scripts can also call blocking
+  // commands.
   if (entry.command != nullptr &&
       ((entry.command->flags & kNoScript) == 0 ||
        ((flags & kBlocking) != 0 && level >= redis::kLevel1.number()))) {
     flags &= ~uint32_t{kNoScript};
   }
-  // Our kWrite is only for keys, but Redis counts a change of the functions as a write too.
+  // We only set kWrite for commands that change keys, but Redis also reports FUNCTION LOAD and
+  // similar commands as writes.
   if (entry.name.starts_with("function|") && (flags & kMayReplicate) != 0) {
     flags |= redis::may_grow(*entry.command) ? kStore : uint32_t{kWrite};
   }

@@ -30,7 +30,8 @@ void run_echo(Client&, Arguments arguments, Reply& reply) { reply.bulk(arguments
 
 void run_quit(Client& client, Arguments, Reply& reply) {
   reply.ok();
-  // No push message may follow the OK, and the connection stays open until that is written.
+  // Stop push messages now. The connection stays open until the OK is written, and nothing may
+  // follow that reply.
   client.stop_pushes();
   client.connection().end();
 }
@@ -71,7 +72,8 @@ void write_auth_result(const Status& status, Reply& reply) {
   }
 }
 
-// A login can enter another keyspace, in which the user may have no right to the watched keys.
+// Rejects a login while the connection has WATCHed keys. The login could switch to another
+// keyspace, in which the user may have no right to read those keys.
 void log_in_unless_watching(Client& client, const listener::Credentials& credentials,
                             Scope::Done done) {
   if (client.transaction().watched() != 0) {
@@ -486,7 +488,8 @@ void start_client_list(Client& client, Arguments arguments, Ticket ticket) {
   if (const std::string error = list->parse(arguments); !error.empty()) {
     return place_of(client, ticket).fail(error);
   }
-  // Other users see only their own connections. The fields that clients set cannot contain spaces.
+  // A user who is not an administrator only sees the lines that contain " user=NAME ". A client
+  // cannot forge that text, because the fields that it sets cannot contain spaces.
   if (client.scope().administers()) {
     client.audit("client|list", "asked");
   } else {
@@ -548,7 +551,7 @@ void run_client_kill(Client& client, Arguments arguments, Reply& reply) {
   if (!shares_port || filter.id.has_value()) {
     return reply.integer(kill(client, filter));
   }
-  // An address identifies a single client. If this process had it, no other process can have one.
+  // An address identifies a single client. If that client was found here, the count is complete.
   if (filter.address.has_value() && kill(client, filter) == 1) {
     return reply.integer(1);
   }
@@ -607,7 +610,7 @@ constexpr Row kClientRows[] = {
     {"reply", 3, kAnyAlone, 0, 0, 0, "connection", "3.2.0", "Turns replies on or off.",
      run_client_reply},
     {"pause", -3, kAnyTime | kAdmin, 0, 0, 0, "connection", "3.0.0",
-     "Holds the commands of the Redis clients of all nodes for some time.", start_client_pause},
+     "Suspends the commands of Redis clients on all nodes for the given time.", start_client_pause},
     {"unpause", 2, kAnyTime | kAdmin, 0, 0, 0, "connection", "6.2.0", "Ends a CLIENT PAUSE.",
      start_client_unpause},
     {"getredir", 2, kAnyTime, 0, 0, 0, "connection", "6.0.0",

@@ -41,7 +41,7 @@ struct ProcessStats {
   uint64_t system_bytes = 0;  // the memory of the machine or control group
 };
 
-// Changes the memory limit of all nodes. Zero restores the limits of their configurations.
+// Changes the memory limit of all nodes. With zero, each node returns to its configured limit.
 using SetMemoryLimit =
     std::function<void(uint64_t bytes, UniqueFunction<void(const Status&)> done)>;
 
@@ -101,7 +101,8 @@ struct Context : Backend {
     };
   }
 
-  // A keyspace with one partition behaves like a single Redis, any other like a Redis Cluster.
+  // True if clients of this keyspace see a Redis Cluster instead of a standalone Redis. That is the
+  // case if the keys are spread over several groups, or if the node is configured that way.
   [[nodiscard]] bool is_cluster(kv::KeyspaceId keyspace) const {
     return is_always_cluster || kv.groups_of(keyspace, {}).size() > 1;
   }

@@ -13,7 +13,7 @@ namespace {
 
 constexpr size_t kSlowWordsMax = 32;
 constexpr size_t kSlowWordBytesMax = 128;
-// A monitor with more unread output is disconnected, like a subscriber.
+// A MONITOR client is disconnected if its unread output exceeds this size.
 constexpr size_t kMonitorOutputBytesMax = 32 * 1024 * 1024;
 // Escaping takes time on the event loop, so a line of MONITOR is cut off at this size.
 constexpr size_t kMonitorLineBytesMax = 64 * 1024;
@@ -22,7 +22,7 @@ constexpr int64_t kPauseMillisMax = 24 * 3'600 * 1'000;
 constexpr char kNotKeyspaceAdmin[] =
     "NOPERM only administrators of the keyspace may use this command";
 
-// The slow log and MONITOR reveal keys and values.
+// SLOWLOG and MONITOR reveal keys and values, so they need the admin and read rights for all keys.
 bool may_inspect(const Scope& scope) { return scope.may(rights::kAdmin | rights::kRead, ""); }
 
 std::string shortened_word(std::string_view word) {
@@ -56,7 +56,7 @@ std::string monitor_line(Client& sender, const Row& row, Arguments arguments) {
                      std::to_string(sender.scope().db()) + " " +
                      std::string(sender.connection().peer()) + "]";
   for (size_t at = 0; at < arguments.size(); ++at) {
-    // AUTH and HELLO carry passwords.
+    // Hide the arguments of commands such as AUTH and HELLO, which may contain passwords.
     const std::string_view word =
         at > 0 && (row.flags & kNoAuth) != 0 ? std::string_view("(redacted)") : arguments[at];
     const size_t room = kMonitorLineBytesMax - std::min(line.size(), kMonitorLineBytesMax);
@@ -70,8 +70,8 @@ std::string monitor_line(Client& sender, const Row& row, Arguments arguments) {
   return line;
 }
 
-// True for the commands that concern only the connection's keyspace. Locks, queues and the other
-// services have rights of their own.
+// True if the command concerns only the connection's keyspace, so that MONITOR may show it to that
+// keyspace's administrators. Locks, queues and the other services have separate rights.
 bool is_within_keyspace(const Table::Entry& entry) {
   const std::string_view group = entry.row->group;
   return entry.command != nullptr || group == "transactions" || group == "pubsub" || group == "kv";
@@ -147,7 +147,8 @@ void Monitors::feed(Client& sender, const Table::Entry& entry, Arguments argumen
     Connection& connection = monitor->connection();
     scope.recheck(sender.connection().used_at());
     if (!may_inspect(scope) || connection.output_bytes() > kMonitorOutputBytesMax) {
-      // Closing the connection now would change the map during the loop.
+      // Close the connection later, because closing it removes it from the map that this loop
+      // iterates.
       sender.context().timer.defer([owner = connection.shared_from_this()] { owner->close(); });
     } else if (!scope.is_checking() && scope.keyspace() == sender.keyspace() &&
                (scope.administers() || is_within_keyspace(entry))) {
@@ -288,7 +289,8 @@ constexpr Row kDiagnosticCommands[] = {
     {"slowlog", -2, kAnyTime, 0, 0, 0, "server", "2.2.12", "A container for slow log commands.",
      kSlowlogRows},
     {"monitor", 1, kAnyTime | kNoMulti, 0, 0, 0, "server", "1.0.0",
-     "Streams the commands of this node's clients in the keyspace.", inspecting<run_monitor>},
+     "Streams the commands that this node receives for the current keyspace.",
+     inspecting<run_monitor>},
 };
 
 }  // namespace

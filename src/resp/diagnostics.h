@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// The tools of an operator: SLOWLOG, MONITOR and CLIENT PAUSE. While one is not in use, it costs a
-// request one comparison.
+// The state behind SLOWLOG, MONITOR and CLIENT PAUSE. While such a feature is not in use, it adds
+// only one comparison to each request.
 #pragma once
 
 #include <deque>
@@ -75,7 +75,8 @@ class ClientPause {
   // Starts or extends a pause. As in Redis, the later end and the stricter mode win. A time of zero
   // ends the pause.
   void set(Duration time, bool holds_reads);
-  // Finishes the ticket without a reply when the pause ends. REQUIRES: is_active().
+  // When the pause ends, completes the reply slot `ticket` without writing any bytes. That makes
+  // the connection retry its paused command. REQUIRES: is_active().
   void finish_at_end(Connection& connection, Ticket ticket);
 
   [[nodiscard]] bool is_active() const { return is_active_; }

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// The families of commands that have a handler in this folder. Each source defines the rows of one
-// family; the handlers that belong to a row in another source are declared here, too.
+// Lists the commands that have a handler in this folder. Each source file defines the command table
+// entries (rows) for one topic, called a family. A handler is declared here if its table entry is
+// in another file.
 #pragma once
 
 #include <span>

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Frontend: the Redis port or the Sentinel port of a node. It owns the command table, the
-// connections and their Context.
+// Frontend: serves the Redis port or the Sentinel port of a node. It owns the command table, the
+// connections, and the state that they share (Context).
 #pragma once
 
 #include <cstdint>

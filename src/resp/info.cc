@@ -30,9 +30,9 @@ struct Facts {
   Context& context;
   bool is_cluster = false;
   bool has_majority = true;
-  uint16_t port = 0;                                    // of the connection
+  uint16_t port = 0;                                    // the port that the client connected to
   std::string policy = {};                              // maxmemory-policy; empty if it is unknown
-  std::array<kv::Usage, redis::kDatabases> usage = {};  // of each database
+  std::array<kv::Usage, redis::kDatabases> usage = {};  // indexed by database
 };
 
 void add_server(const Facts& facts, Page& page) {
@@ -281,7 +281,8 @@ struct Info {
   }
 };
 
-// If there is no leader, or the user may not read all keys, the facts lack the numbers of keys.
+// Collects the data for INFO or MEMORY STATS, and then replies by calling `write`. The key counts
+// are left out if there is no leader, or if the user may not read all keys.
 void reply_with_facts(const Place& place, bool counts_keys,
                       std::function<void(const Facts&, Reply&)> write) {
   Client& client = place.client();
@@ -336,7 +337,7 @@ void write_memory_stats(const Facts& facts, Reply& reply) {
               stats.resident_bytes - std::min(stats.resident_bytes, stats.state_bytes));
 }
 
-// Adds the command and its subcommands to `all`, as far as they have recorded latencies.
+// Adds the command and each of its subcommands to `all`, if it has any recorded latencies.
 void collect_latencies(const Table::Entry& entry, std::vector<const Table::Entry*>& all) {
   if (entry.stats.seconds != nullptr && entry.stats.seconds->count() > 0) {
     all.push_back(&entry);

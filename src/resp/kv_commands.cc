@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 // The KV.* commands, which Redis does not have.
 //
-// Those on keys are also rows of the state machine's table (redis/plain/kv.cc), which is used
-// inside a MULTI. Outside, they bypass the Pipeline for three reasons: writes with ONCE run
-// concurrently, the keys of a batch may be in several groups, and a read reports the staleness of
-// its replica.
+// Inside a MULTI, commands such as KV.PUT run like any data command (redis/plain/kv.cc). Outside,
+// the handlers here send them directly instead of batching them in a Pipeline. That lets writes
+// with ONCE run concurrently, lets a batch span several groups, and lets a read report the
+// staleness of its replica.
 #include <array>
 #include <memory>
 #include <optional>
@@ -314,8 +314,9 @@ using SendBatch = void (kv::Api::*)(const Verb&, const kv::WriteOptions&, verb::
 template <class Verb>
 Taken send_batch(Client& client, const KeyedCommand& command, const Verb& batch,
                  SendBatch<Verb> send) {
-  // NOLOOP needs the revisions of the write, which only a Run reports. Under ONCE, the encoding
-  // must not depend on the connection, because a retry may come over another one.
+  // CLIENT TRACKING with NOLOOP must know the revisions of the client's writes, and only a kv::Run
+  // reports them. So send the batch as a Run, which must stay within one group. That is not
+  // possible under ONCE: a retry over a connection without NOLOOP would be encoded differently.
   const Tracker* const tracker = client.context().tracking.find(client.connection().id());
   if (tracker != nullptr && tracker->options().is_noloop) {
     if (Route route; !client.write_options().key.none() ||
@@ -861,11 +862,12 @@ std::span<const Row> kv_rows() {
           "ELSE n command.",
           txn},
       Row{"kv.limit", -5, kWrite, 1, 1, 1, "kv", "0.1.0",
-          "Takes tokens from a rate limiter: name burst tokens milliseconds [COST n].", limit},
+          "Takes tokens from a rate limiter: KV.LIMIT name burst tokens milliseconds [COST n].",
+          limit},
       Row{"kv.watch", -1, kReadOnly, 0, 0, 0, "kv", "0.1.0",
           "Streams the changes of keys. Options: PREFIX, AFTER.", start_kv_watch},
       Row{"kv.unwatch", 1, kNoMulti | kInPushMode, 0, 0, 0, "kv", "0.1.0",
-          "Ends the stream of KV.WATCH.", run_kv_unwatch},
+          "Stops the change events that KV.WATCH has started.", run_kv_unwatch},
   };
   return kRows;
 }

@@ -236,8 +236,9 @@ void Pipeline::on_answer(const kv::Ran& ran) {
   if (sent_.tickets.empty()) {
     return end_batch(Status(), ran);
   }
-  // Each of the remaining commands may take seconds, so CLIENT KILL must be able to end them. The
-  // queued commands are dropped too, because they must not run without their predecessors.
+  // If the connection was closed, for example by CLIENT KILL, drop the rest of the batch, since
+  // each command may take seconds. Drop the next batch too: it must not run without its
+  // predecessors.
   if (connection_.is_closed()) {
     next_ = {};
     return end_batch(Status(), ran);
@@ -248,7 +249,8 @@ void Pipeline::on_answer(const kv::Ran& ran) {
   send_later({});
 }
 
-// `count` is the number of commands that the group has run.
+// Reports the batch to SLOWLOG if it took too long. `count` is the number of commands that the
+// group has run.
 void Pipeline::report_if_slow(size_t count) {
   const Duration time = backend_.clock.now() - deadline_ + kLeaderTimeout;
   if (time >= backend_.slow_after && backend_.on_slow) {
@@ -289,7 +291,8 @@ void Pipeline::on_failure(const Status& status) {
       !connection_.is_closed()) {
     return send_later(kRetryPauseMax);
   }
-  // Only the lost answer could tell whether the script has called a command such as FLUSHALL.
+  // The script may have called a command such as FLUSHALL, but the response that would say so is
+  // lost. So write an audit log entry to be safe.
   if (status.code() == Code::kUnknownOutcome && runs_lua(sent_.commands)) {
     scope_.audit("a script in " + scope_.keyspace_name() + " with an unknown outcome", "asked");
   }
@@ -324,8 +327,8 @@ void Pipeline::end_batch(const Status& status, const kv::Ran& ran) {
   }
 }
 
-// Overload and lack of memory count as answers, since the command was certainly not executed.
-// Closing the connection would hide that from the client, which would just send the command again.
+// A rejection for overload or lack of memory is a definite answer: the command was not executed.
+// The client must get that error. If its connection were closed, it would just resend the command.
 bool is_unanswered(const Status& status) {
   return row_of(status.code()).retry != Retry::kNo && !is_short_of_memory(status) &&
          status.reason() != Reason::kOverloaded;

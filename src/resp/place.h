@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Place: the connection and the ticket of a command in flight. A callback captures it to reply
-// later, and thereby keeps the Client alive.
+// Place: says where the reply to a command in flight must go: the connection, and the reply slot
+// (ticket) in it. A callback captures a Place to reply later, and thereby keeps the Client alive.
 #pragma once
 
 #include <memory>

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// ONCE, FENCE and READ: each sets an option, and then runs the command in its remaining arguments.
+// Implements the command prefixes ONCE (an idempotency key), FENCE (a fencing token) and READ (a
+// consistency level). Each sets its option, and then runs the command in its remaining arguments.
 #include <algorithm>
 
 #include "base/limits.h"
@@ -72,7 +73,8 @@ Session::Taken run_once(Client& client, Arguments arguments) {
   return client.take_command_with(options, command);
 }
 
-// FENCE lock token [DOMAIN n] command: the command is a command on keys, a ONCE, or an EXEC.
+// FENCE lock token [DOMAIN n] command: runs the command unless a larger fencing token of the lock
+// has been seen. `command` must be a command on keys, a ONCE, or an EXEC.
 Session::Taken run_fence(Client& client, Arguments arguments) {
   Arguments command = arguments.subspan(3);
   uint64_t token = 0;

@@ -121,7 +121,7 @@ KeyScan::Plan plan_of(Client& client) {
 // The keys for a reply.
 struct KeyList {
   std::vector<std::string> keys;
-  size_t bytes = 0;  // of the keys alone
+  size_t bytes = 0;  // the total length of the keys, without RESP framing
 
   void add(std::string_view key) {
     keys.emplace_back(key);
@@ -272,8 +272,8 @@ void start_scan(Client& client, Arguments arguments, Ticket ticket) {
   if (const std::optional<std::string> known = cursor == 0 ? "" : context.cursors.find(cursor)) {
     scan_from(*known);
   } else {
-    // Another node may have issued the cursor, because a load balancer or a shared port spreads the
-    // connections of a client's pool.
+    // This node does not know the cursor, so ask the others. Behind a load balancer or a shared
+    // port, the client's previous SCAN may have gone to another node.
     context.topology.ask_for_cursor(cursor, std::move(scan_from));
   }
 }

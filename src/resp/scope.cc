@@ -50,8 +50,9 @@ void Scope::log_in(const listener::Credentials& credentials, Done done) {
                        });
 }
 
-// A user without a home leaves the home of the previous user, but not a keyspace that the client
-// has chosen with KV.USE.
+// Completes a login, and switches to the user's home keyspace. If the user has none but the
+// previous user had one, the connection returns to the default keyspace. If neither has one, it
+// stays in its keyspace, which the client may have chosen with KV.USE.
 void Scope::enter_home(const listener::Credentials& credentials, const CallerRef& caller,
                        Done done) {
   const std::string home = backend_.gate->home_of(credentials, *caller);
@@ -79,8 +80,8 @@ void Scope::recheck(Instant now) {
   }
   checked_at_ = now;
   state_ = State::kChecking;
-  // These credentials are not a guess. Without a peer, the limits on guesses from the client's
-  // address do not apply to them.
+  // Pass no peer address, so that the limit on login attempts per address does not apply. These
+  // credentials were accepted before, so this is not password guessing.
   backend_.gate->admit(
       credentials_, /*peer=*/"",
       [this, login = logins_, owner = connection_.shared_from_this()](Result<CallerRef> admitted) {
@@ -90,8 +91,9 @@ void Scope::recheck(Instant now) {
         if (login == logins_ && admitted.status().code() != Code::kUnavailable) {
           set_caller(admitted.ok() ? *admitted : nullptr);
         }
-        // The password may be right, but the node was too busy to check it. Connection pools log
-        // in again after a disconnection, but not after NOAUTH.
+        // The node was too busy to check the password, which may well be right. Close the
+        // connection, because connection pools log in again after a disconnection, but not after
+        // NOAUTH.
         if (login == logins_ && admitted.status().code() == Code::kResourceExhausted) {
           backend_.timer.defer([owner] { owner->close(); });
         }

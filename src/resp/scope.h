@@ -34,9 +34,9 @@ class Scope {
   void reset();
 
   // ---- the user ---------------------------------------------------------------------------------
-  // Checks the credentials, makes their user the connection's user, and enters its home keyspace.
-  // Nothing changes if they are invalid, or if that keyspace does not exist. REQUIRES: access
-  // control is on.
+  // Checks the credentials, makes their user the connection's user, and switches to that user's
+  // home keyspace. Nothing changes if the credentials are invalid, or if that keyspace does not
+  // exist. REQUIRES: access control is on.
   void log_in(const listener::Credentials& credentials, Done done);
   // Checks the credentials again if the last check is more than a second old. The check may finish
   // later, for example if the password has changed; is_checking() is true until then.
@@ -70,7 +70,8 @@ class Scope {
   void select(redis::Db db) { db_ = db; }
   [[nodiscard]] kv::KeyspaceId keyspace() const { return keyspace_; }
   [[nodiscard]] redis::Db db() const { return db_; }
-  // The keyspace that stores the selected database.
+  // The id under which the keys of the selected database are stored. For database 0, it equals
+  // keyspace().
   [[nodiscard]] kv::KeyspaceId database() const { return kv::keyspace_of(keyspace_, db_); }
   [[nodiscard]] std::string keyspace_name() const;
   [[nodiscard]] std::string database_name() const;

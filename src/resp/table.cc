@@ -33,8 +33,8 @@ Routing routing_of(const redis::Command& command) {
 }  // namespace
 
 void write_failure(const Status& status, Reply& reply) {
-  // Such a status comes from an increment that has failed. Its message is already the text that
-  // Redis sends after "ERR".
+  // A failed precondition without a Reason comes from a failed increment. Its message is already
+  // the text that Redis sends after "ERR".
   const bool is_of_redis =
       status.code() == Code::kPreconditionFailed && status.reason() == Reason::kNone;
   reply.error(is_of_redis ? "ERR " + status.message() : error_text(status));
@@ -75,8 +75,9 @@ Table::Table(Families families, Metrics* metrics, bool has_data_commands) : metr
             [](const Entry* left, const Entry* right) { return left->name < right->name; });
 }
 
-// A command with a handler keeps its row. A container such as MEMORY may have subcommands of both
-// kinds.
+// Adds a command of the state machine to the table. If the table already has a handler of that
+// name, the handler stays. Subcommands are merged: MEMORY STATS has a handler, for example, whereas
+// MEMORY USAGE runs in the state machine.
 void Table::add_data_command(const redis::Command& command) {
   Entry* entry = find(command.name);
   if (entry == nullptr) {

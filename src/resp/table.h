@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Table: finds the row of a command by its name, and keeps the statistics of each command.
+// Table: the command table of a Redis port. It finds commands by name, and keeps their statistics.
 #pragma once
 
 #include <deque>

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Topology: the nodes and leaders of the cluster, for CLUSTER and SENTINEL. The server implements
-// it.
+// Topology: the interface through which commands such as CLUSTER and SENTINEL learn the nodes and
+// leaders of the cluster, and reach other nodes. It is implemented in src/server.
 #pragma once
 
 #include <algorithm>
@@ -23,7 +23,7 @@ struct NodeView {
   bool alive = false;
 };
 
-// The slots of one group.
+// A range of hash slots, with the Raft group that serves it and that group's replicas.
 struct SlotsView {
   uint16_t first = 0;
   uint16_t last = 0;  // inclusive
@@ -74,7 +74,8 @@ class Topology {
   }
   // Returns the other live nodes that have a Sentinel port, with the address of that port.
   virtual void ask_for_sentinels(UniqueFunction<void(std::vector<NodeView>)> done) { done({}); }
-  // Calls ClientPause::set() on the other live nodes. `done` gets false if one has not confirmed.
+  // Applies a CLIENT PAUSE on the other live nodes. `done` gets false if any node has not confirmed
+  // it.
   virtual void pause_others(Duration, bool /*holds_reads*/, UniqueFunction<void(bool)> done) {
     done(true);
   }

@@ -29,7 +29,8 @@ constexpr char kTransactionsBusy[] =
 
 Transaction::Contents& Transaction::contents() {
   if (contents_ == nullptr) {
-    // Share_ stays usable: a move only transfers the held bytes, not the link to the limit.
+    // The move leaves share_ usable: it transfers the held bytes, but both stay linked to the
+    // limit.
     contents_ = std::make_unique<Contents>(std::move(share_));
   }
   return *contents_;
@@ -175,7 +176,8 @@ void write_exec(const Exec& exec, const kv::Ran& ran) {
     size_t bytes = 0;
     for (; next != all.end() && next->is_in_machine; ++next) {
       const std::string_view one = replies.substr(bytes, size != ran.sizes.end() ? *size++ : 0);
-      // The connection itself reports an error at the start of a part, but does not see the others.
+      // Count the errors inside the reply of EXEC. The connection only notices an error at the very
+      // start of a reply slot, so all others are reported here.
       if (one.starts_with('-') && (bytes > 0 || part == exec.parts.begin())) {
         client.on_error(next->entry->name, one.substr(1));
       }

@@ -24,7 +24,9 @@ bool parse_relation(std::string_view word, kv::Compare::Relation& relation) {
   return relation != Relation::kEqual || word == "=";
 }
 
-// IF key EXISTS | ABSENT | VERSION|CREATED|REVISION|VALUE =|!=|<|> operand
+// Parses one condition of KV.TXN, in either of these forms:
+//   IF key EXISTS|ABSENT
+//   IF key VERSION|CREATED|REVISION|VALUE =|!=|<|> operand
 std::string read_compare(Arguments words, size_t& at, kv::Compare& compare) {
   if (at + 2 >= words.size()) {
     return kSyntaxError;

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// TxnWords: parses the arguments of KV.TXN into a Run, and encodes its reply. It needs no
-// connection, so an embedded node uses it, too.
+// TxnWords: parses the arguments of KV.TXN into an atomic batch of Redis commands (a kv::Run), and
+// encodes the reply. It needs no connection, so an embedded node uses it too.
 #pragma once
 
 #include <string>

@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-// Generates the Redis commands of every service with declared verbs: SERVICE.VERB, with required
-// fields by position and the others by name. A command that does not fit this convention is written
-// in the service's folder, such as service/queue/api, and replaces the generated one.
+// Generates Redis commands such as QUEUE.EXTEND from the request structs (verbs) that the services
+// declare. Required fields become positional arguments, and the others named options. A command
+// that does not fit this convention is written by hand in the service's folder, such as
+// service/queue/api, and replaces the generated one.
 #pragma once
 
 #include <span>

@@ -35,7 +35,7 @@ using Ticket = uint64_t;
 struct CallStats {
   Histogram* seconds = nullptr;  // from arrival to reply; may be null
   uint64_t failed = 0;           // calls that were answered with an error
-  std::string_view name;         // of the command
+  std::string_view name;         // the name of the command
 };
 
 class Connection final : public listener::Connection {

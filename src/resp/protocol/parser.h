@@ -60,9 +60,9 @@ class Parser {
   // After kMore, this is the size that the input must reach before the parser can continue.
   [[nodiscard]] size_t wanted() const { return wanted_; }
   [[nodiscard]] const std::string& error() const { return error_; }
-  // The memory that it uses besides the input.
+  // The memory that the parser uses, not counting the caller's input buffer.
   [[nodiscard]] size_t held_bytes() const;
-  // Applies to all input that is not parsed yet.
+  // Changes the size limits, for all input that is not parsed yet.
   void set_bounds(const Bounds& bounds) { bounds_ = bounds; }
   // Frees memory that an unusually large command needed.
   void shrink();
@@ -96,7 +96,7 @@ class Parser {
   bool is_first_ = true;      // no command has been parsed yet
   std::vector<Piece> pieces_;
   std::vector<std::string_view> arguments_;
-  std::vector<std::string> words_;  // of an inline command, without their quotes
+  std::vector<std::string> words_;  // the unquoted words of an inline command
   std::string error_;
 };
 

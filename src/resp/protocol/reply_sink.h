@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-// ReplySink: encodes the answer of a verb as a RESP map, or as the single field that Verb::reply
-// names. The fields of nested structs are flattened into the map. Fields with default values are
-// included, because clients look them up by name. Durations and timestamps are in milliseconds,
-// with the suffix "_ms".
+// ReplySink: encodes the result of a service's command, such as QUEUE.EXTEND, as a RESP map, or as
+// the single field that Verb::reply names. The fields of nested structs are flattened into the map.
+// Fields with default values are included, because clients look them up by name. Durations and
+// timestamps are in milliseconds, with the suffix "_ms".
 #pragma once
 
 #include <string_view>

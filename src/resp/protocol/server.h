@@ -1,15 +1,16 @@
 // SPDX-License-Identifier: Apache-2.0
-// Server: the Redis protocol on one loop: listeners, their connections, their limits.
+// Server: accepts Redis connections on one event loop, and enforces their limits.
 //
-// A connection takes all commands that have arrived, several at once where its session allows it,
-// and answers in their order. Whatever was answered in one turn of the loop leaves in one write per
-// connection. A connection whose peer does not read its answers is not read either: that is the
-// back-pressure. Everything a client may send has a bound, and what it does slowly a time-out.
+// A connection starts the commands that have arrived, several at once if its Session allows it, and
+// replies in their order. All replies from one iteration of the event loop are sent in one write
+// per connection. If a client does not read its replies, the server stops reading its commands
+// (backpressure). All input has size limits, and slow clients time out.
 //
-// Invariants: a connection holds at most one command that is not begun, kRespInFlightMax that are,
-// limits::kRespOutputBytesMax of answers that are being made, unread_bytes_max of answers that its
-// client has not read, plus one more, and one read buffer.
-// What all of them hold for peers that do not read is bounded by output_bytes_max.
+// The memory of a connection is bounded. It holds at most:
+//   - one read buffer, and one parsed command that has not started;
+//   - limits::kRespInFlightMax commands in flight, and limits::kRespOutputBytesMax of replies;
+//   - unread_bytes_max of replies that the client has not read, plus one more reply.
+// The unread replies of all connections together are limited by output_bytes_max.
 #pragma once
 
 #include <cstdint>
@@ -29,9 +30,9 @@
 
 namespace quorate::resp {
 
-// A client id that is unique across nodes is the node's number times this, plus a counter. The
-// factor is small enough that JavaScript, whose numbers are doubles, can hold the ids of nodes that
-// share a port exactly.
+// To make client ids unique across nodes, an id is node number * kIdsPerNode + a counter. The
+// factor is small enough to keep the ids of nodes that share a port below 2^53, so that JavaScript
+// clients can represent them exactly.
 inline constexpr uint64_t kIdsPerNode = 10'000'000'000;
 
 struct ServerOptions {

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Test support: a connection without a socket, whose peer is the test.
+// Test support: an in-memory replacement for a socket, through which a test acts as the client.
 #pragma once
 
 #include <boost/asio/buffer.hpp>
@@ -27,7 +27,8 @@ class TestClock final : public env::Clock {
   Stamp the_wall = Stamp::from_millis(1'000'000);
 };
 
-// The data in both directions, and the behaviour of the peer. Outlives the stream.
+// The state of a fake socket: the bytes in both directions, and how the client (the peer) behaves.
+// It outlives the TestStream, so a test can inspect it after the connection has closed.
 struct Wire {
   std::string said;  // bytes that the peer has sent and the server has not read
   std::string told;  // bytes that the peer has received

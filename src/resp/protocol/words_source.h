@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
-// WordsSource: reads the fields of a verb from the arguments of a Redis command. Required fields
-// come first, by position; the others follow by name, in any order.
+// WordsSource: reads the fields of a service's request struct from the arguments of a Redis
+// command. Required fields come first, by position; the others follow by name, in any order.
 //
 //   QUEUE.EXTEND jobs 1-17-42 1-18-43 LEASE 60000
 //
-// Durations are milliseconds. A flag is set by its name alone; an optional flag takes YES or NO.
-// Pairs repeat their name, HEADER name value HEADER name value, and so do the items of an optional
-// list. An item that is a struct begins with the number of its words:
+// Durations are in milliseconds. A bool is set by its name alone; an optional bool takes YES or NO.
+// For name-value pairs and optional lists, the keyword is repeated before each item, as in "HEADER
+// a 1 HEADER b 2". An item that is a struct begins with the number of its words:
 //
 //   STREAM.COMPLETE ... STEP 5 visits BUSY 40 BUSY 38 STEP 3 pages INPUTS 0
 #pragma once

@@ -133,7 +133,8 @@ void Feed::read(GroupId group) {
   }
 }
 
-// The page is a copy, because a listener may run a command that changes the history.
+// Reads the next page of changes from the local replica, and delivers it. The page is copied first,
+// because a listener may run a command that changes the history.
 void Feed::read_replica(GroupId group, const kv::State& state, Revision after) {
   const kv::History& history = history_of(state);
   const Revision end = state.history().end();

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Feed: reads the changes of groups for blocked clients, subscribers and tracking.
+// Feed: follows the committed changes of Raft groups, and passes them to the code that wakes
+// blocked clients, delivers Pub/Sub messages and sends CLIENT TRACKING invalidations.
 //
 // It reads the history of the local replica after each applied entry. If there is no such replica,
 // or its history is too short, it queries the leader, which also notifies this node of its next

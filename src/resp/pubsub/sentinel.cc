@@ -24,8 +24,9 @@ std::string address_of(const NodeView& node) { return node.host + " " + std::to_
 
 }  // namespace
 
-// If the leader is unknown or unreachable, this node names itself as long as the leader or a
-// majority is alive. New clients then connect and wait for the election, instead of failing.
+// Normally the leader is reported as the master. If it is unknown or clients cannot use it, this
+// node reports itself, provided that it reaches a leader or a majority. New clients then connect
+// and wait for the election, instead of failing.
 const NodeView* Sentinel::master(const ClusterView& view) {
   const GroupId home = backend_.kv.group_of_slot({}, 0);
   const auto found = std::ranges::find(view.slots, home, &SlotsView::group);
@@ -200,7 +201,7 @@ constexpr Row kSentinelCommands[] = {
     {"sentinel", -2, kAnyTime, 0, 0, 0, "sentinel", "2.8.4",
      "A container for Redis Sentinel commands.", kSentinelRows},
     {"role", 1, kFast | kAnyTime, 0, 0, 0, "server", "2.8.12",
-     "Returns sentinel, and the names of the masters.", run_sentinel_role},
+     "Reports the role 'sentinel' and the names of the masters.", run_sentinel_role},
 };
 
 }  // namespace

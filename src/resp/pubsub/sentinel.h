@@ -23,13 +23,14 @@ class Sentinel {
       : backend_(backend), topology_(topology), subscribers_(subscribers) {}
 
   void set_names(std::vector<std::string> names) { names_ = std::move(names); }
-  // The names of the masters. They all stand for the same node.
+  // The master names that clients may ask for. All names resolve to the same node.
   [[nodiscard]] const std::vector<std::string>& names() const { return names_; }
   // Returns the master, or null if this node is cut off from the majority.
   [[nodiscard]] const NodeView* master(const ClusterView& view);
   // Returns the description of each master for INFO.
   [[nodiscard]] std::vector<std::string> describe_masters();
-  // Polls for dead nodes as long as any client has a subscription.
+  // Starts to check periodically whether a reported master has died, in order to announce the
+  // failover. The checks continue as long as any client is subscribed.
   void watch();
 
  private:

@@ -19,7 +19,8 @@ constexpr size_t kUnreadBytesMax = 32 * 1024 * 1024;
 // nodes, plus twice its name, which is stored both per client and per topic.
 constexpr size_t kSubscribedBytesMax = 128 * 1024 * 1024;
 constexpr size_t kSubscriptionBytes = 256;
-// UNSUBSCRIBE, RESET and closing the connection end all its subscriptions without yielding.
+// The limit on one connection's subscriptions. UNSUBSCRIBE, RESET and a disconnection remove them
+// all without yielding, so too many would block the event loop.
 constexpr size_t kConnectionSubscriptionsMax = 65'536;
 // Limits on pattern subscriptions. Each message is matched against all patterns, and sent to all
 // their subscribers, without yielding to the event loop. A pattern has a weight of one, plus one

@@ -33,8 +33,8 @@
 
 namespace quorate::resp {
 
-// Each node publishes on this channel itself, for its own clients. So subscribing to it needs no
-// rights, and no request to a group.
+// The channel for CLIENT TRACKING invalidations. Each node publishes on it only to its own clients,
+// so subscribing needs no rights, and no request to a group.
 inline constexpr std::string_view kInvalidations = "__redis__:invalidate";
 
 class Subscriber {
@@ -71,7 +71,7 @@ class Subscriber {
   }
   // The number of subscriptions of this kind, without those that a pending UNSUBSCRIBE removes.
   [[nodiscard]] size_t count(Kind kind) const;
-  // The keyspace in which it has subscribed.
+  // The keyspace that the connection's subscriptions belong to.
   [[nodiscard]] kv::KeyspaceId keyspace() const { return keyspace_; }
   [[nodiscard]] Connection& connection() const { return connection_; }
   [[nodiscard]] Scope& scope() const { return scope_; }

@@ -1,10 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-// Subscriptions: stores the subscriber counts of this node for one keyspace as rows in each of its
-// groups (redis/messages.h), and receives the messages of that keyspace.
+// Subscriptions: registers this node's Pub/Sub subscriptions for one keyspace, and receives the
+// messages for them. Each Raft group of the keyspace stores how many clients of this node are
+// subscribed to each channel or pattern (redis/messages.h).
 //
-// The counts are absolute. One batch is in flight at a time, and is retried with the same
-// idempotency key until every group has applied it. So an older count never overwrites a newer one.
-// Unchanged subscriptions are renewed by heartbeats, which write nothing to the log.
+// Updates carry absolute counts, not increments. One batch of updates is in flight at a time, and
+// is retried with the same idempotency key until every group has applied it. So an older count
+// never overwrites a newer one. Heartbeats renew the subscriptions without writing to the log.
 #pragma once
 
 #include <deque>

@@ -12,9 +12,10 @@ constexpr size_t kTrackedBytesMax = 256 * 1024 * 1024;
 constexpr size_t kTrackedBytes = 96;
 // If a client's unsent invalidations exceed this size, it is told to invalidate all keys instead.
 constexpr size_t kInvalidationBytesMax = 4 * 1024 * 1024;
-// A client with more unread output is disconnected, like a subscriber.
+// A client that receives invalidations is disconnected if its unread output exceeds this size.
 constexpr size_t kTrackerOutputBytesMax = 32 * 1024 * 1024;
-// NOLOOP remembers this many writes of a client. An older one causes a spurious invalidation.
+// For NOLOOP, this many of a client's latest writes are remembered. If the change from an older
+// write arrives late, the client gets an unnecessary but harmless invalidation.
 constexpr size_t kOwnWritesMax = 256;
 constexpr Duration kTrackingTick = Duration::seconds(1);
 
@@ -75,7 +76,8 @@ void Tracker::invalidate(const std::string& message, std::string_view key) {
   state_ = std::max(state_, State::kPending);
 }
 
-// A write may remove expired keys on its way, and those are not the client's changes.
+// An expiry always causes an invalidation, even with NOLOOP. The client's write may have removed
+// the expired key as a side effect, but the client does not know that.
 bool Tracker::invalidate_change(const std::string& message, GroupId group,
                                 const kv::Change& change) {
   const bool may_be_own = options_.is_noloop && change.kind != kv::Change::Kind::kExpire;
@@ -198,7 +200,7 @@ void Tracking::start(Connection& connection, Scope& scope, Tracker::Options opti
     join->done(join->status);
   };
   ++starting_;
-  // The Feed starts at the current revision of each group, which only the leader knows.
+  // Ask each group's leader for its current revision, and follow the changes from there on.
   for (const GroupId group : groups) {
     const auto on_usage = [this, join, on_group_done, group](const Result<kv::Usage>& usage,
                                                              const state::Origin&) {
@@ -231,7 +233,8 @@ void Tracking::stop(uint64_t connection) {
   }
 }
 
-// Keeps the rights of idle clients up to date, and leaves the Feed when the last client has gone.
+// Runs periodically. It rechecks the rights of idle tracking clients, and stops following the
+// groups' changes when no tracking client is left.
 void Tracking::tick() {
   has_timer_ = !trackers_.empty() || starting_ > 0;
   if (has_timer_) {

@@ -8,9 +8,8 @@
 //   2. An invalidation is sent only after the replies that were in flight when it was created. So a
 //      client never caches a value after the invalidation for that value.
 //   3. If the keys are unknown or too many, the client is told to invalidate all keys.
-//   4. With NOLOOP, a key stays registered while a change may be the client's own. A follower may
-//   see
-//      that change after the client has read the key again.
+//   4. With NOLOOP, a change that may be the client's own leaves the key registered. A follower may
+//      only see that change after the client has read and cached the key again.
 //
 // The states of a Tracker:
 //
@@ -58,15 +57,15 @@ class Tracker {
   // Records a CLIENT CACHING, which applies to the next read. `command` is its sequence number
   // among the commands of the connection.
   void set_caching(uint64_t command);
-  // True if the keys that this command reads must be tracked. The first read after a CLIENT CACHING
-  // uses that up.
+  // True if the keys that this command reads must be tracked. A CLIENT CACHING only affects the
+  // first read after it.
   [[nodiscard]] bool tracks(uint64_t command);
 
   // Queues the invalidation of a key. Keys with the same `message` are sent in one push. That is
   // the matching prefix in BCAST mode, and otherwise usually the key itself.
   void invalidate(const std::string& message, std::string_view key);
-  // Like invalidate(), for a change that may be the client's own. Returns false if, because of
-  // NOLOOP, the invalidation is not sent, or may not be.
+  // Like invalidate(), but honours NOLOOP. Returns false if the client has made the change itself,
+  // or if that is not known yet because it still has commands in flight.
   bool invalidate_change(const std::string& message, GroupId group, const kv::Change& change);
   void invalidate_all();
   void note_write(const Backend::Write& write);
@@ -74,8 +73,8 @@ class Tracker {
   // above). A RESP2 connection only receives them if it is a Pub/Sub subscriber, as it has no push
   // messages otherwise.
   void flush(const Subscribers& subscribers, env::Timer& timer);
-  // Tells the tracker that the replies have advanced. Returns true if it was waiting for one, and
-  // so must be flushed again.
+  // Tells the tracker that more replies have been written. Returns true if invalidations were
+  // waiting for a reply, in which case the caller must call flush() again.
   bool resume();
 
   [[nodiscard]] State state() const { return state_; }
@@ -91,7 +90,8 @@ class Tracker {
   [[nodiscard]] Scope& scope() const { return scope_; }
 
  private:
-  // A change that was seen before the replies which tell whether the client has made it.
+  // With NOLOOP, a change that arrived while the client had commands in flight. Only their results
+  // will show whether the client made the change itself, and so needs no invalidation.
   struct Undecided {
     GroupId group;
     Revision revision;
@@ -167,7 +167,8 @@ class Tracking final : private Feed::Listener {
   void on_change(GroupId group, kv::KeyspaceId keyspace, const kv::Change& change) override;
   void on_gap(GroupId group) override;
   void add(Connection& connection, Scope& scope, Tracker::Options options);
-  // `change` is null if the key is only dropped from the table.
+  // Invalidates a tracked key for the clients that have read it. `change` is null if the key has
+  // not changed, but is being evicted from the tracking table.
   void invalidate(Readers::iterator entry, GroupId group = {}, const kv::Change* change = nullptr);
   void flush_soon(uint64_t connection);
   void flush();
