@@ -13,7 +13,7 @@
 namespace quorate::state {
 namespace {
 
-// added to the level, so that zeroed bytes are not a valid payload
+// This is added to the format level in a payload's first byte, so that zeroed bytes are invalid.
 constexpr uint8_t kFirstLevel = 1;
 constexpr uint8_t kServiceMask = 0x0f;
 constexpr uint8_t kHasSession = 0x10;
@@ -21,7 +21,8 @@ constexpr uint8_t kHasKey = 0x20;
 constexpr uint8_t kKnownBits = kServiceMask | kHasSession | kHasKey;
 static_assert(kServicesMax == kServiceMask + 1);
 
-// The first byte of a stand-in. No ordinary command starts with this byte.
+// The first byte of a command that is wrapped with the hash of its original request (a "stand-in",
+// see batch.h). No ordinary command starts with this byte.
 constexpr char kStandInMark = '\xfd';
 constexpr size_t kStandInBytes = 1 + sizeof(uint64_t);
 

@@ -34,9 +34,10 @@ class CommandKey {
   // REQUIRES: bytes.size() == kBytes.
   [[nodiscard]] static CommandKey from_bytes(std::string_view bytes);
 
-  // Derives a separate key for each routing epoch (routing.h), with the same age. It is needed if
-  // the bytes of a command depend on the epoch: a retry in a new epoch would otherwise be rejected
-  // as a different request under the same key.
+  // Derives a separate idempotency key for each version (epoch) of the routing settings; see
+  // routing.h. The result keeps age(). This is needed if the bytes of a command depend on the
+  // epoch: a retry in a new epoch would otherwise be rejected as a different request under the same
+  // key.
   [[nodiscard]] CommandKey in_epoch(uint64_t epoch) const;
 
   // All zeros mean that there is no key; of() never returns that.

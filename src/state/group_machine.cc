@@ -205,7 +205,7 @@ Status GroupMachine::apply_some(std::string_view payload, const ApplyContext& st
       return status;
     }
     if (command.service == ServiceId::kNode) {
-      context = sessions_.attended(stamped);  // a restore raises the token floor
+      context = sessions_.attended(stamped);  // a restore step may have changed token_floor
     }
     if (sink != nullptr) {
       sink->on_answer(ordinal, status, answer_);
@@ -316,7 +316,8 @@ void GroupMachine::speculate(BatchCommand command, const ApplyContext& stamped,
   Hosted* const machine = own(command.service);
   ASSERT(machine != nullptr, "a speculative command needs a state machine for its service");
   const bool gated = !command.session.none() || !command.key.none();
-  // The sender may have made the command a stand-in already, to choose its fingerprint.
+  // The sender may already have prefixed the command with a hash for deduplication (a "stand-in",
+  // see batch.h). The service's machine must not see that prefix.
   const std::string_view body = without_stand_in(command.body);
   const bool runs = (!gated || sessions_.would_run(command, context)) && is_current(routing);
   if (runs) {
@@ -639,8 +640,9 @@ Status GroupMachine::load_staged(const RestoreStep& step) {
   }
   RETURN_IF_ERROR(staged.machine->restore_piece(step.bytes));
   staged.bytes += step.bytes.size();
-  // A replica of an older release would reject an image of a higher level, and the others would
-  // not. So the command must carry that level, which such a replica never applies.
+  // Reject a backup with a higher format level than this group has applied. Otherwise new replicas
+  // would load it while replicas of an older release fail, and they would diverge. The restore
+  // command must itself carry the backup's level, so that an older replica halts before it.
   if (staged.machine->level_ > level_) {
     return Status(Code::kPreconditionFailed, too_new(staged.machine->level_, level_));
   }

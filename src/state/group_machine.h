@@ -57,7 +57,8 @@ class Pace {
  public:
   virtual ~Pace() = default;
   virtual bool may_go_on() = 0;
-  // Begins the work, or continues it if it has paused. Returns false if it has paused.
+  // Starts a long command, or resumes it after a pause. Returns true if the command has finished,
+  // and false if it is paused.
   virtual bool carry_out(LongWork& work) {
     work.run(nullptr);
     return true;
@@ -122,7 +123,7 @@ class GroupMachine {
   // how long the caller may wait before it tries again, unless the state changes first.
   [[nodiscard]] Stamp next_due() const;
   Duration add_due_commands(Stamp now, const Heard& heard, BatchWriter& batch) const;
-  // The same for a leader that has received no heartbeats.
+  // Like the overload above, but assumes that the leader has received no client heartbeats.
   void add_due_commands(Stamp now, BatchWriter& batch) const;
   // These forward to the functions of the same name in Hosted (machine.h).
   void subjects(ServiceId service, std::string_view query, std::vector<std::string>& out) const;
@@ -139,9 +140,10 @@ class GroupMachine {
   void restore_begin();
   [[nodiscard]] Status restore_piece(std::string_view piece);
   [[nodiscard]] Status restore_end();
-  // True while a backup is being loaded through the log (restore.h). A snapshot would lack it.
+  // True while a backup is being loaded through the log (restore.h). No snapshot may be taken then,
+  // because it would not contain the partly loaded backup.
   [[nodiscard]] bool is_staging() const { return staged_ != nullptr; }
-  // The part of memory_bytes() that holds that backup.
+  // The part of memory_bytes() that holds the backup that is being loaded.
   [[nodiscard]] size_t staged_bytes() const;
 
   [[nodiscard]] uint64_t digest() const;
@@ -182,12 +184,12 @@ class GroupMachine {
     bool is_known = true;
   };
 
-  // A restore in progress.
+  // A backup that is being loaded through the log into a second machine (restore.h).
   struct Staged {
     uint64_t id = 0;
     bool only_users = false;
     std::unique_ptr<GroupMachine> machine;
-    uint64_t bytes = 0;  // of the image, loaded so far
+    uint64_t bytes = 0;  // the bytes of the backup image that are loaded so far
     bool is_complete = false;
     Stamp ends = {};  // when the restore is cancelled, unless another step comes first
   };
@@ -230,8 +232,8 @@ class GroupMachine {
   std::string answer_;  // answer of the current command; reused to avoid allocations
   Restore restore_;
   std::unique_ptr<Staged> staged_;
-  // The machines that a restore has replaced. A snapshot that began earlier may still read them, so
-  // they are kept until the next one begins.
+  // The old machines that were replaced when a backup was restored. A snapshot that began earlier
+  // may still read them, so they are kept until the next snapshot begins.
   std::vector<std::unique_ptr<Hosted>> replaced_;
 };
 

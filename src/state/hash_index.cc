@@ -235,8 +235,9 @@ void HashIndex::clear() {
   size_ = 0;
 }
 
-// The number of overflow buckets depends on the secret of the hash, and the result decides when
-// snapshots are taken. So their usual share is counted, which keeps simulations repeatable.
+// Estimates the overflow buckets as a sixth of the buckets instead of counting them. Their real
+// number depends on the random hash seed. Memory use decides when snapshots are taken, so an exact
+// count would make simulations unrepeatable.
 size_t HashIndex::memory_bytes() const {
   return buckets_.memory_bytes() + bucket_count_ / 6 * sizeof(Bucket);
 }

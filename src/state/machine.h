@@ -101,9 +101,10 @@ struct SpeculationResult {
 // which advances only while one leader measures time with its monotonic clock. It may lag behind
 // real time, but is never ahead of it.
 //
-// `token_floor` is zero until the group is restored from a backup, and then the time of the restore
-// in microseconds. It is larger than every number that an earlier cluster has issued. It is added
-// to `index`, and fencing tokens that do not come from `index` must be larger than it.
+// `token_floor` keeps fencing tokens increasing when a backup is restored. It is zero until then,
+// and afterwards the time of the restore in microseconds, which exceeds every token of the earlier
+// cluster. `index` already includes it. A token that is not derived from `index` must also be
+// larger than `token_floor`.
 struct ApplyContext {
   Stamp at;
   Index index;
@@ -124,8 +125,8 @@ class Heard {
   [[nodiscard]] virtual Duration silence_of(ServiceId service, std::string_view subject) const = 0;
 };
 
-// A query that every leader understands: it stops the group's running speculative execution. The
-// answer is a status: ok, or not_found if nothing is running.
+// A special query that makes the leader abort the command, such as a script, that it is executing
+// speculatively. SCRIPT KILL sends it. The answer is ok, or not_found if nothing is running.
 inline constexpr std::string_view kStopSpeculationQuery = "\xfe";
 
 // A state machine's response when one of its deadlines has passed: either an expiry command for the
@@ -157,7 +158,7 @@ class Hosted {
   // stop.
   virtual bool apply(std::string_view command, const ApplyContext& context,
                      std::string* answer) = 0;
-  // Says what this release does not know about a command for which apply() has returned false.
+  // If apply() has returned false for a command, this returns the reason, for the error message.
   [[nodiscard]] virtual std::string why_unknown(std::string_view) const { return {}; }
   [[nodiscard]] virtual Effort effort_of(std::string_view) const { return Effort::kShort; }
   // Speculative execution runs the commands of a batch before it is proposed, and then undoes them.
@@ -179,8 +180,8 @@ class Hosted {
   // Runs a read-only query and appends its encoded answer. `now` is the time against which TTLs are
   // checked: the timestamp of the group's newest entry, or the leader's wall time if that is later.
   virtual void query(std::string_view query, Stamp now, std::string& answer) const = 0;
-  // The earliest stamp at which something is due (expiry); Stamp::never() if nothing is. When the
-  // leader's wall time passes it, the node proposes due_command().
+  // Returns the earliest deadline in the state, such as a TTL, or Stamp::never() if there is none.
+  // When the leader's wall clock passes it, the node proposes due_command().
   [[nodiscard]] virtual Stamp next_due() const = 0;
   [[nodiscard]] virtual std::string due_command(Stamp now) const = 0;
   // ---- for machines with leases that heartbeats renew -------------------------------------------
@@ -211,10 +212,12 @@ class Hosted {
   virtual void restore_begin() = 0;
   [[nodiscard]] virtual Status restore_piece(std::string_view piece) = 0;
   [[nodiscard]] virtual Status restore_end() = 0;
-  // True if the machine holds something that a restore must not discard, such as a key or a lock.
+  // True if the machine holds user data, such as a key or a lock, which restoring a backup must not
+  // overwrite.
   [[nodiscard]] virtual bool is_in_use() const { return false; }
-  // The meta machine describes the running cluster, so a restore does not replace it. It copies the
-  // users from `restored` instead, and unless `only_users` is set, the catalogue.
+  // Merges the meta machine of a backup (`restored`) into this one. The meta machine describes the
+  // running cluster, so it cannot simply be replaced. This copies the users and, unless
+  // `only_users` is set, the catalogue.
   virtual void adopt(const Hosted& /*restored*/, bool /*only_users*/) {}
   [[nodiscard]] virtual uint64_t digest() const = 0;
   virtual void check_invariants() const = 0;

@@ -354,8 +354,8 @@ void OrderedIndex::merge_child(Inner& parent, size_t child, const Fences& fences
   parent.sizes[first] += parent.sizes[first + 1];
   std::memmove(parent.sizes + first + 1, parent.sizes + first + 2,
                (parent.count - first) * sizeof(uint32_t));
-  // The merged node has wider fences and perhaps a shorter prefix. The heads of the keys that came
-  // from the right were not copied, so all are computed again.
+  // The merged node covers a wider key range, so its common prefix may be shorter. Recompute the
+  // prefix and all of `heads`, which were not copied for the keys from the right node.
   const Fences around = fences_of(parent, first, fences);
   left->is_open = is_open(around);
   set_prefix(*left, prefix_of(*left, around));

@@ -36,7 +36,7 @@ class OrderedIndex {
     uint32_t prefix = 0;
     uint16_t count = 0;
     bool is_leaf = true;
-    // true for the first or last node of a level, which lacks a bounding separator
+    // True for the first or last node of a level, which lacks a bounding separator.
     bool is_open = true;
     uint32_t heads[kSlots];
     Ref refs[kSlots];
@@ -159,7 +159,8 @@ class OrderedIndex {
   void set_prefix(Node& node, size_t prefix);
   [[nodiscard]] size_t common_prefix_of(const Node& node) const;
   [[nodiscard]] size_t prefix_of(const Node& node, const Fences& fences) const;
-  // Updates the prefix for new fences. REQUIRES: the heads match the node's current prefix.
+  // Recomputes the node's common prefix after its bounding separators have changed. REQUIRES:
+  // `node.heads` were computed for the node's current prefix.
   void fence(Node& node, const Fences& fences);
   // Before `key` is inserted into the first or last node of a level, shortens the node's common
   // prefix if `key` does not share it.

@@ -113,7 +113,8 @@ class Proposer {
   [[nodiscard]] virtual Duration round_trip() const { return {}; }
   // True while commands that may make the state of this service larger must be refused.
   [[nodiscard]] virtual bool is_short_of_memory(ServiceId) const { return false; }
-  // True if a node that is short of memory still has room for work that drains queues.
+  // True if the node has not used up the memory reserve beyond its limit. The reserve is for
+  // commands such as LMOVE, which add a little data but are needed to drain queues.
   [[nodiscard]] virtual bool has_memory_reserve() const { return false; }
   // Gives direct access to the local state machine, without a copy or a callback, if `mode` can be
   // satisfied right now. Otherwise the result's `machine` is null, and the caller must use query().

@@ -87,7 +87,8 @@ concept Quick = requires(M machine, std::string_view command, const ApplyContext
   { machine.apply_quickly(command, context, answer) } -> std::same_as<bool>;
 };
 
-// A machine with long or speculative commands; see Hosted.
+// A machine with commands that may run for long, or that only the leader executes, such as scripts;
+// see Hosted::speculate().
 template <class M>
 concept Speculating = requires(M machine, std::string_view command, const ApplyContext& context,
                                SpeculationResult& result) {
@@ -97,7 +98,7 @@ concept Speculating = requires(M machine, std::string_view command, const ApplyC
   machine.end_speculation(context.yielder);
 };
 
-// A machine that can prefetch; see Hosted.
+// A machine that can load a command's data into the CPU cache in advance; see Hosted::prefetch().
 template <class M>
 concept Prefetching = requires(const M& seen, std::string_view command, uint64_t hint, int step) {
   { seen.prefetch_self(step) } -> std::same_as<void>;

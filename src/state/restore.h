@@ -9,8 +9,8 @@
 //   begin --> load, load, ... load (is_last) --> commit
 //                  `--------------------------> cancel, which the leader proposes after a timeout
 //
-// Every step may be repeated. The staged machine is in no snapshot, so a group takes none while it
-// has one.
+// Every step is idempotent. Snapshots do not contain the staged machine, so a group takes no
+// snapshot during a restore.
 //
 //   step = kind u8, id u64, offset varint, is_last u8, only_users u8, bytes to the end
 #pragma once
@@ -24,10 +24,11 @@
 
 namespace quorate::state {
 
-// A restore that makes no step for this long is cancelled.
+// The leader cancels a restore if the client sends no further step for this long.
 inline constexpr Duration kRestoreTimeout = Duration::seconds(300);
 
-// These are commands of ServiceId::kNode, like ExpireSessions, whose first byte is 0.
+// One step of a restore, as a log command for ServiceId::kNode. Kind starts at 1, because a first
+// byte of 0 marks that service's other command, ExpireSessions.
 struct RestoreStep {
   enum class Kind : uint8_t { kBegin = 1, kLoad = 2, kCommit = 3, kCancel = 4 };
 
@@ -35,8 +36,9 @@ struct RestoreStep {
   uint64_t id = 0;       // chosen at random by the client; the same in all steps of a restore
   uint64_t offset = 0;   // for kLoad: the position of `bytes` in the image
   bool is_last = false;  // for kLoad: the image ends after `bytes`
-  // For kBegin: the group keeps its data, and may be in use. The commit only raises the floor of
-  // its fencing tokens and, in the meta group, adds the users and API tokens of the image.
+  // For kBegin: if true, only the users and API tokens of the backup are added to the meta group.
+  // Each group keeps its data, and need not be empty. The commit still raises the lower bound for
+  // new fencing tokens (ApplyContext::token_floor).
   bool only_users = false;
   std::string_view bytes = {};
 };

@@ -24,8 +24,8 @@ constexpr uint8_t kKept = 1;
 
 constexpr int64_t kAgeUnitMillis = 100;
 constexpr int64_t kAgeMax = (1 << 24) - 1;
-// When answers must be dropped early, this many are dropped together. Each such step must also
-// update the record "f", which costs as much as dropping several answers.
+// When stored answers must be dropped early, this many are dropped together. Each such step must
+// also update the record kForgottenKey, which costs as much as dropping several answers.
 constexpr int kForgottenAtOnce = 16;
 
 // Builds a table key in a fixed buffer. Each command needs several keys, so they must not allocate.
@@ -139,7 +139,8 @@ ApplyContext Sessions::foreseen(const ApplyContext& context) const {
           leaps ? leapt_ + (context.at - leader_since_) : leapt_, nullptr, token_floor_};
 }
 
-// The restored services have stored the total of their clock jumps, so ours must not be smaller.
+// The restored machines remember the backup's total of clock jumps at leader changes
+// (ApplyContext::leapt). That total must never decrease, so keep the larger of the two.
 void Sessions::note_restore(uint64_t id, const Sessions& restored, Stamp at) {
   leapt_ = std::max(leapt_, restored.leapt_);
   store_leap();
@@ -282,8 +283,8 @@ void Sessions::make_room(Stamp now) {
   }
 }
 
-// Drops the oldest answers that are stored by idempotency key, and records in "f" when the newest
-// of them was stored; see may_have_forgotten(). REQUIRES: there is such an answer.
+// Drops the oldest answers that are stored by idempotency key. It records under kForgottenKey when
+// the newest of them was stored, for may_have_forgotten(). REQUIRES: there is such an answer.
 void Sessions::forget_oldest_keys() {
   Stamp done;
   for (int count = 0; count < kForgottenAtOnce && !keyed_.empty(); ++count) {

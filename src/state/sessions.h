@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Sessions: make retries exactly-once. They are part of the state of every group.
+// Sessions: deduplicates retried commands, so that each takes effect only once. It is part of the
+// replicated state of every group.
 //
 // A group recognises a retry in two ways:
 //   - A node that forwards a command gives it a slot in the node's session (slots.h). The session
@@ -91,7 +92,8 @@ class SlotAnswers {
   uint64_t written_ = 0;                             // total size of all answers ever stored
 };
 
-// A command of ServiceId::kNode: removes the sessions and keyed answers that are due.
+// A log command for ServiceId::kNode. It removes expired sessions, and expired answers that were
+// stored under idempotency keys.
 struct ExpireSessions {
   Stamp through;
   uint64_t records_max = 0;
@@ -116,8 +118,9 @@ class Sessions : private Table::RestoreObserver {
   // timestamp of the next command may be a clock jump, so it is added to ApplyContext::leapt and
   // does not count as elapsed.
   void on_new_leader(const ApplyContext& context);
-  // Returns `context` with the clock jumps at leader changes and the token floor filled in. It
-  // must be called for each command entry, and the functions below must be given its result.
+  // Returns `context` with its fields `leapt` and `token_floor` filled in (see ApplyContext). It
+  // must be called for each log entry with commands, and the functions below must be given its
+  // result.
   [[nodiscard]] ApplyContext attended(const ApplyContext& context) {
     if (leader_since_ != Stamp()) {
       count_leap(context.at);
@@ -138,8 +141,8 @@ class Sessions : private Table::RestoreObserver {
   // Applies an encoded ExpireSessions, and appends the encoded answer.
   void apply(std::string_view body, const ApplyContext& context, std::string& answer);
 
-  // Records that the restore `id` has replaced the services at the time `at`. `restored` are the
-  // sessions of the backup.
+  // Records that the restore `id` has replaced the group's state with a backup at the time `at`.
+  // `restored` is the Sessions object from that backup.
   void note_restore(uint64_t id, const Sessions& restored, Stamp at);
 
   [[nodiscard]] bool is_open(SessionId id) const;

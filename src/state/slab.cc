@@ -200,7 +200,8 @@ void Slab::free_large_blocks(const Chunk& chunk) {
 }
 
 void Slab::compact(const OnMoved& on_moved) {
-  // Moving a block takes about two microseconds, and skipping a chunk much less.
+  // These limits keep one call within a few milliseconds: moving a block takes about two
+  // microseconds, and skipping a chunk much less.
   constexpr size_t kMovesMax = 1'000;
   constexpr size_t kChunksVisitedMax = 10'000;
   if (next_to_compact_ == 0) {
@@ -241,7 +242,7 @@ size_t Slab::evacuate(uint32_t number, const OnMoved& on_moved) {
   for (const Ref ref : moved) {
     free(ref, bytes);
   }
-  // blocks freed by compaction must not trigger another compaction
+  // Blocks that the compaction itself has freed must not trigger another compaction.
   freed_bytes_ -= moved.size() * bytes;
   if (chunks_[number].base != nullptr && chunks_[number].live == 0) {
     release(number);

@@ -8,8 +8,8 @@
 //
 //   reference = chunk number (19 bits) | number of the block in its chunk (13 bits)
 //
-// Chunks of 64 KiB would limit a slab to 32 GiB. So the chunks beyond the first 8 GiB are wide:
-// they have 8,192 blocks or 1 MiB, whichever is less.
+// With chunks of 64 KiB, 19 bits could only address 32 GiB. So the chunks beyond the first 8 GiB
+// are larger ("wide"): they have 8,192 blocks or 1 MiB, whichever is less.
 //
 // Scattered deletions leave chunks that are nearly empty, and whose free space only blocks of the
 // same size class can use. compact() moves the blocks out of such chunks. No other call moves a
@@ -65,7 +65,7 @@ class Slab {
   static constexpr size_t kSmallBytesMax = 8 * 1024;
 
   Slab() = default;
-  // `narrow_chunks` is the number of chunks of 64 KiB.
+  // The first `narrow_chunks` chunks have 64 KiB each; later ones may have up to 1 MiB.
   explicit Slab(uint32_t narrow_chunks) : narrow_chunks_(narrow_chunks) {}
   Slab(const Slab&) = delete;
   Slab& operator=(const Slab&) = delete;
@@ -164,7 +164,8 @@ class Slab {
   void free_large_blocks(const Chunk& chunk);
   // Returns the numbers of the blocks in use.
   [[nodiscard]] static std::vector<uint16_t> live_blocks(const Chunk& chunk);
-  // Moves the blocks of a chunk into other chunks while these have room. Returns their number.
+  // Moves the blocks of a chunk into other chunks, as long as those have free space. Returns the
+  // number of moved blocks.
   size_t evacuate(uint32_t number, const OnMoved& on_moved);
   [[nodiscard]] bool is_sparse() const {
     return unused_bytes() > live_bytes_ / 4 + kUnusedBytesMin;
@@ -173,14 +174,15 @@ class Slab {
 
   std::vector<Chunk> chunks_;
   std::vector<uint32_t> free_numbers_;
-  // For each size class, the first chunk with room plus one; 0 for none. Empty until the first
-  // block, since a node may have tens of thousands of tables that stay empty.
+  // For each size class, 1 + the number of the first chunk with free space, or 0 if there is none.
+  // The vector is only filled at the first allocation, because a node may have tens of thousands of
+  // tables that stay empty.
   std::vector<uint32_t> with_room_;
   size_t large_bytes_ = 0;
   size_t chunk_bytes_ = 0;
   size_t live_bytes_ = 0;   // total size of the live blocks, not counting heap-allocated large ones
   size_t freed_bytes_ = 0;  // bytes freed since compact() last started from the first chunk
-  // the chunk at which compact() continues; 0 if no pass is in progress
+  // The chunk at which compact() continues; 0 if no pass is in progress.
   uint32_t next_to_compact_ = 0;
   uint32_t narrow_chunks_ = kNarrowChunks;
 };

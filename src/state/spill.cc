@@ -308,8 +308,9 @@ void Spill::written(uint64_t number, bool is_written) {
   if (block.items == 0 && !is_held_) {
     drop(found);
   } else if (block.items == 0) {
-    // The block is empty, but a snapshot holds the spill. If its last item was removed before
-    // hold(), removed_ has no record of it, so add one to make release() drop the block.
+    // The block is empty, but must stay until the running snapshot ends. If its last item was
+    // removed before hold(), removed_ has no record of it, so add one to make release() drop the
+    // block.
     removed_.push_back({.address = address_of(number), .bytes = 1});
   }
 }

@@ -147,7 +147,8 @@ class Spill {
   std::map<uint64_t, uint32_t> files_;  // the number of blocks in each file
   uint64_t memory_bytes_ = 0;
   uint64_t file_bytes_ = 0;
-  // after a failed write: do not write again until SpillBudget::bytes reaches this
+  // After a failed write, no further write is attempted until SpillBudget::bytes reaches this
+  // value.
   uint64_t retry_at_ = 0;
   bool is_held_ = false;
   std::vector<Spilled> removed_;  // removals deferred until release()

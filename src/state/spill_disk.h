@@ -2,8 +2,8 @@
 // SpillDisk: the files that hold the spilled data (spill.h) of all machines of a node;
 // spill_files.h implements it.
 //
-// These files are only for the present process. So nothing is synced, and the files of an earlier
-// process are removed at the start.
+// These files are temporary, and are never read after a restart. So nothing is synced, and a node
+// deletes leftover files when it starts.
 #pragma once
 
 #include <cstddef>
@@ -39,9 +39,9 @@ class SpillArea {
   // Writes whole pages in the background. `done` may run before the call returns. It never runs
   // after the area was destroyed or cleared.
   virtual void write(uint64_t address, std::string pages, Done done) = 0;
-  // Blocks. Returns false if the write fails, for example because the disk is full.
+  // Writes synchronously. Returns false on failure, for example because the disk is full.
   [[nodiscard]] virtual bool write_now(uint64_t address, std::string_view bytes) = 0;
-  // Blocks. Returns false if not all bytes can be read.
+  // Reads synchronously. Returns false if not all bytes can be read.
   [[nodiscard]] virtual bool read(uint64_t address, std::span<char> out) = 0;
   // Declares a range of whole pages unused, so that its disk space may be freed.
   virtual void discard(uint64_t address, uint64_t bytes) = 0;

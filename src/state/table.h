@@ -259,7 +259,7 @@ class Table {
   struct Freeze {
     std::string cursor;  // last key that was written
     bool has_cursor = false;
-    // the largest key at the time of freeze(); larger keys are not in the snapshot
+    // The largest key at the time of freeze(). Larger keys are not in the snapshot.
     std::string last_key;
     std::unique_ptr<Table> aside;
     uint64_t count = 0;
