@@ -269,8 +269,7 @@ Result<Ran> RedisPart::perform(const Run& run, redis::Session& session) {
     return Status(Code::kTooLarge, "the conditions compare more than 64 MiB of compressed values");
   }
   session.steps += decompressed_bytes / kWorkPerStep;
-  // The history differs between replicas, so WATCH may only consult it if just this replica runs
-  // the commands: in a read, or in speculative execution.
+  // Replicas have different histories, so WATCH only uses one in a read or speculative execution.
   const bool is_only_here = session.store == nullptr || session.effects != nullptr;
   Ran ran{.held = conditions_hold(run, session.now) &&
                   !(is_only_here && may_have_come_and_gone(run, keys_.log().history()))};
@@ -323,8 +322,7 @@ Result<Ran> RedisPart::perform(const Run& run, redis::Session& session) {
   ran.revision = log_.revision();
   ran.replies = replies_;
   ran.has_unacked_pop = has_unacked_pop_;
-  // The answer of a write is stored for retries, so it must be equal on all replicas. Releases of
-  // format level 0 report no hits and misses for a write, so leave them out at that level.
+  // At format level 0, a write reports no hits or misses, to match the answer of older replicas.
   ran.lookups = session.store == nullptr || run.level > 0 ? session.lookups : redis::Lookups();
   return ran;
 }

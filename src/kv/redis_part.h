@@ -176,7 +176,7 @@ class RedisStore final : public redis::Store {
   const Run* const run_;
   size_t depth_ = 0;    // nesting depth of begin()
   Amount used_before_;  // usage at the outermost begin(); set only if has_quota()
-  // Whether the first write since the outermost begin() is allowed while memory is short, as a pop
+  // True if the first write since the outermost begin() is allowed while memory is short, as a pop
   // is. It is unset before that write.
   std::optional<bool> drains_;
   uint64_t nominal_bytes_before_ = 0;

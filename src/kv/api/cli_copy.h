@@ -46,7 +46,7 @@ class KeyWriter final : public KeySink {
   size_t bytes_ = 0;
   // The collections that were started. finish() deletes those whose copy has failed.
   Strings collections_;
-  // Whether the target supports HPEXPIREAT. It is unset until a hash field with a TTL is copied.
+  // True if the target supports HPEXPIREAT. It is unset until a hash field with a TTL is copied.
   std::optional<bool> has_field_expiry_;
 };
 
