@@ -26,7 +26,8 @@ struct VerbInfo {
   bool is_query = false;
   bool may_wait = false;
   bool can_be_fenced = false;
-  bool is_ordered_by_scope = false;  // all names of a scope are in one group
+  // All objects of a scope, such as a lock domain, are in one Raft group.
+  bool is_ordered_by_scope = false;
   // Reads the verb's fields from `source`, checks that the request has no others, and makes the
   // call. If the call waits, returns its id for give_up().
   uint64_t (*call)(AnyCalls& api, FieldSource& source, const CallOptions& options,
@@ -188,7 +189,7 @@ template <class M>
 [[nodiscard]] ApiOf<M>& api_of(std::span<const AnyApi> apis) {
   const auto found = std::find_if(apis.begin(), apis.end(),
                                   [](const AnyApi& api) { return api.service() == M::kService; });
-  ASSERT(found != apis.end(), "it is in the list of services");
+  ASSERT(found != apis.end(), "the service must be in the list of services");
   return found->template typed<M>();
 }
 

@@ -125,7 +125,7 @@ class Api : public ApiBase {
   template <class V>
   uint64_t call(const V& verb, const CallOptions& options, DoneOf<V> done);
 
-  // ---- for M::Spread: calls to a group of its choice ------------------------------------------
+  // ---- calls to an explicit group, used to route partitioned objects (M::Spread) ----------------
   // Sends `command`, which is a V or wraps one, to the given group. The group answers with
   // V::Answer.
   template <class V, class Command>
@@ -156,7 +156,8 @@ class Api : public ApiBase {
   }
 
  protected:
-  // Checks the rights, the fence, the memory and the limits, before anything is sent.
+  // Before a request is sent, checks the caller's rights, the fencing token, the node's free memory
+  // and the limits of the fields.
   template <class V>
   [[nodiscard]] Result<Checked<V>> admit(const V& verb, const CallOptions& options) const;
   // Decodes the bytes of an answer. Fails if `status` or the answer is an error, or if the answer
@@ -313,10 +314,10 @@ template <class V, class Command>
 void Api<M>::propose_to(GroupId group, const Command& command, const CallOptions& options,
                         DoneOf<V> done) {
   if constexpr (requires { command.epoch(); }) {
-    // This command contains the routing epoch, so a retry through a node with an outdated replica
-    // is encoded differently. Under the same idempotency key, the group would reject that
-    // permanently as a different request. With a separate key for each epoch, the group rejects it
-    // only as misplaced, and it is sent again.
+    // The command contains its routing epoch (for a queue, the number of partitions), so a retry
+    // through a node with an outdated replica has different bytes. Under the same idempotency key,
+    // the group would reject the retry permanently as a different request. With a separate key for
+    // each epoch, the group only reports that it was misrouted, and it can be sent again.
     const CallOptions keyed = {.timeout = options.timeout,
                                .key = options.key.in_epoch(command.epoch())};
     send_command(group, encodable<typename M::Command>(command), keyed, reader(done));

@@ -162,7 +162,7 @@ class ToBytes {
   template <class Variant, class T>
   void put_chosen(const T& chosen) {
     if constexpr (std::same_as<T, Status>) {
-      ASSERT(!chosen.ok(), "success is one of the other kinds");
+      ASSERT(!chosen.ok(), "a Status in a result must be an error");
       encode_status(words_ != nullptr ? chosen.saying({}) : chosen, writer_.out());
       if (words_ != nullptr) {
         Writer(*words_).bytes(chosen.message());
@@ -468,17 +468,19 @@ template <class T>
 // Inserts the message texts of nested errors (`words`) into the successful answer that starts at
 // offset `begin` of `out`; see encode_ok().
 inline void put_words_first(std::string_view words, size_t begin, std::string& out) {
-  ASSERT(code_of(std::string_view(out).substr(begin)) == Code::kOk, "a refusal has its own words");
+  ASSERT(code_of(std::string_view(out).substr(begin)) == Code::kOk,
+         "only a successful result may contain nested errors");
   std::string opening;
   encode_ok(words, opening);
   out.replace(begin, 1, opening);
 }
 
-// `Answer` is a variant that has Status, for errors, among its alternatives.
+// Appends the encoding of a result. `Answer` is a variant of a service's result types and, for
+// errors, Status.
 template <class Answer>
 void write_answer(const Answer& answer, std::string& out) {
   if (const Status* const refusal = std::get_if<Status>(&answer)) {
-    ASSERT(!refusal->ok(), "success is one of the other kinds");
+    ASSERT(!refusal->ok(), "a Status in a result must be an error");
     encode_status(*refusal, out);
     return;
   }

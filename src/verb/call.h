@@ -35,8 +35,8 @@ struct CallOptions {
   Duration timeout = Duration::seconds(10);
   const Caller* caller = nullptr;  // only used until call() returns; null has all rights
   // For commands.
-  CommandKey key = {};  // makes a retry safe
-  Fence fence = {};     // only for the commands in M::Fenced
+  CommandKey key = {};  // the idempotency key, which makes a retry safe
+  Fence fence = {};     // a fencing token; only the commands in the service's Fenced::Op accept one
   // For queries.
   ReadMode mode = {};
   // For verbs that may wait: the deadline of the wait. Zero means no waiting.

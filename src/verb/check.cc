@@ -60,7 +60,7 @@ class Validator final : public ConstVisitor {
     }
   }
 
-  std::string path_;  // of the current field, such as "tasks[3].name"
+  std::string path_;  // the path of the current field, such as "tasks[3].name"
   Status status_;
 };
 

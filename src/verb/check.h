@@ -112,7 +112,7 @@ class Fits {
 // only known at run time.
 [[nodiscard]] bool is_valid(ConstValue value, const Rule& rule);
 
-// Checks a verb, or a variant of them.
+// Validates the fields of a command or query. T may also be a variant of commands or queries.
 template <class T>
 [[nodiscard]] Status check(const T& verb) {
   if (Fits::fits(verb, kAnyValue)) [[likely]] {

@@ -9,8 +9,8 @@
 namespace quorate::verb {
 namespace {
 
-// A mark's expiry is only extended once it would move by at least this much, so that most writes
-// leave the mark unchanged.
+// The expiry of a stored fencing token is extended only in steps of at least this size, so that
+// most writes need not update its record.
 constexpr Duration kEndStep = kFenceKept / 8;
 
 std::string shown(std::string_view lock) {

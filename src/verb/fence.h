@@ -66,7 +66,7 @@ struct FenceMark {
 
 [[nodiscard]] std::string mark_name(const Fence& fence);
 [[nodiscard]] std::string encode_mark(const FenceMark& mark);
-// Parses untrusted bytes. Returns false if they are not a mark.
+// Parses a FenceMark from untrusted bytes. Returns false if they are malformed.
 [[nodiscard]] bool parse_mark(std::string_view record, FenceMark& mark);
 
 // REQUIRES: `record` was made by encode_mark().

@@ -112,7 +112,7 @@ struct ConstItems {
 struct ConstType {
   ValueKind kind;
   uint32_t bytes;                                // sizeof
-  std::span<const std::string_view> names = {};  // of an enumeration
+  std::span<const std::string_view> names = {};  // the names of an enumeration's values
 
   // For containers.
   ConstItems (*items)(const void* container) = nullptr;
@@ -272,7 +272,7 @@ struct MutableValue {
 struct MutableType {
   ValueKind kind;
   uint32_t bytes;                                // sizeof
-  std::span<const std::string_view> names = {};  // of an enumeration
+  std::span<const std::string_view> names = {};  // the names of an enumeration's values
 
   // For containers.
   const MutableType* item = nullptr;

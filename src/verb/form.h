@@ -80,13 +80,15 @@ class FieldSink {
   virtual void end_list() = 0;
   virtual void begin_object(const Field& field) = 0;
   virtual void end_object() = 0;
-  // One call of text() follows for each pair.
+  // Begins a list of name-value pairs. The caller then calls text() once for each pair.
   virtual void begin_pairs(const Field& field, size_t size) = 0;
   virtual void end_pairs() = 0;
   // Only the key-value API's JSON responses contain signed numbers and nulls, so other sinks need
   // not implement these.
-  virtual void signed_number(const Field&, int64_t) { ASSERT(false, "this sink has no sign"); }
-  virtual void null(const Field&) { ASSERT(false, "this sink has no null"); }
+  virtual void signed_number(const Field&, int64_t) {
+    ASSERT(false, "this sink does not support signed numbers");
+  }
+  virtual void null(const Field&) { ASSERT(false, "this sink does not support null"); }
   // Returns true if fields with Rule::omit_default should be left out when they have their default
   // value.
   [[nodiscard]] virtual bool omits() const { return true; }

@@ -27,7 +27,8 @@ struct Gathered {
   size_t left;
   Status failure;
   Origin origin;
-  // One for each group. An answer is empty if it has not arrived, or was merged into another one.
+  // The encoded answer of each group; empty if it has not arrived, or was merged into another
+  // answer.
   std::vector<std::string> answers;
   size_t bytes = 0;
   // Merges the answers that have arrived, and sets `bytes`.
@@ -37,8 +38,8 @@ struct Gathered {
 
 using Gather = std::shared_ptr<Gathered>;
 
-// Adds the origin of one group's answer to that of the merged answer, which is as stale as its
-// stalest part.
+// Updates the metadata of the merged answer (group, log index, node, staleness) with that of one
+// group's answer. The merged answer is as stale as its stalest part.
 inline void merge_origin(const Origin& part, Origin& whole) {
   whole.group = part.group;
   whole.index = part.index;
@@ -65,7 +66,7 @@ void gather_pages(Pages pages, Done done, Gathered& all) {
     pages.encode(merged(it), whole);
     const auto is_there = [](const std::string& answer) { return !answer.empty(); };
     const auto first = std::find_if(it.answers.begin(), it.answers.end(), is_there);
-    // Assigning an empty string would not free the memory.
+    // Free the memory by swapping; assigning an empty string would keep the capacity.
     std::for_each(first, it.answers.end(), [](std::string& answer) { std::string().swap(answer); });
     it.bytes = whole.size();
     *first = std::move(whole);

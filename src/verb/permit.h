@@ -172,7 +172,7 @@ class Needs {
   void name(int wanted, Scope scope, std::string_view name) {
     may(static_cast<uint8_t>(wanted), scope.value(), name);
   }
-  // For a service whose names have no scopes.
+  // Requires the rights on `name`, for a service without scopes (keyspaces or lock domains).
   void name(int wanted, std::string_view name) { may(static_cast<uint8_t>(wanted), 0, name); }
   // Requires the rights for every name n with begin <= n < end. An empty end means no upper bound.
   template <class Scope>
@@ -203,7 +203,8 @@ class Needs {
   Status status_;
 };
 
-// A null caller has all rights.
+// Returns an error if the caller lacks a right that the request needs. A null caller has all
+// rights.
 template <class V>
 [[nodiscard]] Status permit(const Caller* caller, ServiceId service, const V& verb) {
   if (caller == nullptr) {

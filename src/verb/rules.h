@@ -64,7 +64,7 @@ struct Rule {
   uint64_t min = 0;
   uint64_t max = UINT64_MAX;
   std::string_view text = {};     // documentation, one line
-  std::string_view example = {};  // JSON
+  std::string_view example = {};  // an example value for the documentation, as JSON
   std::string_view word = {};     // the name in Redis commands, if it differs
   // For a boolean: the words for false and true in Redis commands, such as "refuse|drop".
   std::string_view choice = {};
@@ -78,8 +78,8 @@ struct Rule {
   bool or_zero = false;  // zero is allowed even below `min`, and means "use the default"
   // The value to use if a client omits the field; for a duration, in milliseconds.
   uint64_t preset = 0;
-  // If set, a client must not send 0, because that is how an omitted field is represented. This is
-  // the error message.
+  // If not empty, an explicit 0 from a client is rejected with this error message. Use it for a
+  // field in which 0 means "omitted".
   std::string_view no_zero = {};
   // The field controls the call on the receiving node. Clients may send it, but it is not encoded.
   bool is_local = false;
@@ -90,7 +90,7 @@ struct Rule {
   bool omit_default = false;   // omit the field from a response if it has its default value
   bool internal = false;       // encoded, but neither read from clients nor shown to them
   Resource resource = Resource::kNone;
-  const Rule* each = nullptr;  // for the items of a list
+  const Rule* each = nullptr;  // for a list, the rule that each item must satisfy
 };
 inline constexpr Rule kAnyValue = {};
 
@@ -110,7 +110,7 @@ struct Verb {
   std::string_view word = {};
   // A Redis client gets only this field of the answer. "ok" makes the reply +OK.
   std::string_view reply = {};
-  // Alternatively, a Redis client gets a cursor and this list field, as from SCAN.
+  // If set instead of `reply`, a Redis client gets a cursor and this list field, as from SCAN.
   std::string_view page = {};
   std::string_view said = {};  // what the command line prints, such as "removed {count}"
   // A list field of the answer, with the items that could not be processed. The command-line tool
@@ -120,7 +120,8 @@ struct Verb {
   // For each version of the verb, the format level (machine.h) of the release that added it.
   std::array<uint8_t, 4> levels = {};
   std::string_view details = {};  // documentation that follows `text`
-  bool waits = false;             // it may block, so its latency says nothing about the server
+  // The call may block, so its latency says nothing about the server.
+  bool waits = false;
 };
 
 // The names of a service. A machine with declared verbs has them as kName.

@@ -33,7 +33,7 @@ struct LiveView {
 
 // The incidents of one object since its group was created.
 struct Incident {
-  std::string name = {};  // of the queue or job; empty if no single object is affected
+  std::string name = {};  // the affected queue or job; empty if no single object is affected
   uint64_t count = 0;
   std::string detail = {};
 };
@@ -125,7 +125,8 @@ template <class M>
   }
 }
 
-// M is a machine, or a struct with the same declarations if the verbs have no machine of their own.
+// Describes a service's commands and queries. M is its state machine or, for a service without one,
+// a struct with the same declarations.
 template <class M>
 [[nodiscard]] ServiceInfo describe_verbs() {
   return {.id = M::kService,

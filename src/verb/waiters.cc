@@ -18,9 +18,10 @@ constexpr Duration kAskPause = Duration::millis(20);
 constexpr Duration kAskPauseMax = Duration::seconds(1);
 // The pause after a failed attempt, so that waits do not spin while a group has no leader.
 constexpr Duration kRetryPause = Duration::millis(100);
-// The number of subjects that one scan of a group checks. Each may take 0.1 ms.
+// The number of awaited objects (such as queues) that one scan of a group checks. Each check may
+// take 0.1 ms.
 constexpr size_t kSeenAtOnce = 32;
-// The number of subjects in one query to a leader.
+// The maximum number of awaited objects (such as queues) in one query to a leader.
 constexpr size_t kAskedAtOnce = 1'000;
 // After a failed attempt, this many clients try other groups first (see Group::passes). The number
 // is small enough that the group is soon preferred again, even if this node does not see it
@@ -167,7 +168,7 @@ void Waiters::attempt(uint64_t id) {
   waiting->wait.attempt(id);
 }
 
-// Releases the reservation of an attempt, regardless of its outcome.
+// Releases the ready items that were reserved for an attempt, regardless of its outcome.
 void Waiters::release(Waiting& waiting) {
   Group& group = groups_[waiting.wait.group];
   --group.attempts;
@@ -177,7 +178,9 @@ void Waiters::release(Waiting& waiting) {
     waiting.choice->is_asked = false;
   }
   if (group.is_remote) {
-    ask_soon(group);  // the leader's last answer may have shown items that this wait reserved
+    // Ask the leader again: the items reserved for this attempt may now be available to other
+    // clients.
+    ask_soon(group);
   }
 }
 
@@ -376,6 +379,7 @@ void Waiters::serve(GroupId group, const std::string& subject, uint64_t ready, I
       break;
     }
     Waiting& waiting = *waits_.at(id);
+    // A wait that pauses after two empty attempts may retry early if a new entry was applied.
     const bool has_missed = waiting.has_failed && waiting.is_second;
     if ((waiting.has_failed && !has_missed) || waiting.index > index || !may_attempt(waiting)) {
       continue;
@@ -388,7 +392,7 @@ void Waiters::serve(GroupId group, const std::string& subject, uint64_t ready, I
       chosen.push_back(id);
       reserved += waiting.wait.demand;
     } else if (!waiting.has_failed) {
-      // pause as after a failure; has_missed tells the two cases apart
+      // Treat the second empty attempt like a failure, so that the next one follows after a pause.
       waiting.has_failed = has_paused = true;
       ++failed_;
     }

@@ -94,7 +94,7 @@ class Waiters final : public Polled, private AppliedListener {
   struct Choice {
     uint64_t client = 0;  // the id that add_any() returned, which is also that of the first wait
     std::vector<uint64_t> waits = {};
-    bool is_asked = false;  // an attempt of one of them is in flight
+    bool is_asked = false;  // an attempt for one of `waits` is in flight
                             // The following fields are only used if the client does not block.
                             // `attempted` is the index in `waits` of the next one to try.
     size_t attempted = 0;
@@ -103,8 +103,8 @@ class Waiters final : public Polled, private AppliedListener {
   struct Waiting {
     Wait wait;
     std::shared_ptr<Choice> choice = {};  // null if the client has only this wait
-    // The log index of the last empty response. A replica that has applied less has no newer
-    // information.
+    // The log index at which the last attempt found nothing. There is no point in retrying until
+    // the local replica has applied at least this index.
     Index index = {};
     bool is_second = false;  // the last two attempts were made at the same log index; see serve()
     bool is_asked = false;   // an attempt is in flight
@@ -125,11 +125,11 @@ class Waiters final : public Polled, private AppliedListener {
     // There may be thousands of subjects, so each scan checks only some of them.
     std::string next_subject = {};  // where the next scan begins
     size_t unseen = 0;              // subjects that were not checked since the last entry
-    // Set after a failed attempt, which suggests that the group has no leader. While it is not
-    // zero, clients that can choose between groups try the others first, each of them counting it
-    // down, and only one of them at a time tries this group.
+    // A countdown that starts after a failed attempt, which suggests that the group has no leader.
+    // Until it reaches zero, each client that can choose between groups decrements it and tries the
+    // other groups first, and only one such client at a time tries this group.
     uint32_t passes = 0;
-    size_t attempts = 0;  // in flight
+    size_t attempts = 0;  // number of attempts in flight
   };
 
   void on_applied(GroupId group) override;
@@ -162,11 +162,14 @@ class Waiters final : public Polled, private AppliedListener {
   std::map<uint64_t, std::shared_ptr<Waiting>> waits_;
   std::set<std::pair<Instant, uint64_t>> ends_;  // the deadlines, with the ids of their waits
   std::map<GroupId, Group> groups_;
-  size_t failed_ = 0;     // waits whose last attempt failed
-  size_t more_ends_ = 0;  // elements of ends_ beyond the first of each client, for waiting()
+  size_t failed_ = 0;  // waits whose last attempt failed
+  // A client that waits in several groups has several elements in ends_; this counts the extra
+  // ones, so that waiting() counts each client once.
+  size_t more_ends_ = 0;
   std::shared_ptr<bool> alive_ = std::make_shared<bool>(true);
-  uint64_t last_id_ = 0;  // zero until the first wait, which registers the listener
-  Instant now_ = {};      // of the last poll
+  // The id of the newest wait; zero means that the AppliedListener is not registered yet.
+  uint64_t last_id_ = 0;
+  Instant now_ = {};  // the time of the last poll
 };
 
 }  // namespace quorate::verb

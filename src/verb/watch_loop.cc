@@ -58,7 +58,8 @@ uint64_t WatchLoop::add(std::shared_ptr<Watch> watch) {
   return last_id_;
 }
 
-// All groups of the watch are checked at once, for entries that were applied while it was starting.
+// Each group of the watch is checked immediately, because it may have applied entries while the
+// watch was starting.
 void WatchLoop::begin(Watch& watch) {
   watch.phase_ = Watch::Phase::kRunning;
   for (size_t place = 0; place < watch.places_.size(); ++place) {
@@ -140,7 +141,7 @@ Instant WatchLoop::next_poll() const {
   return planned_.empty() ? check_at_ : std::min(check_at_, planned_.begin()->first);
 }
 
-// ---- turns --------------------------------------------------------------------------------------
+// ---- sending changes ----------------------------------------------------------------------------
 
 void WatchLoop::poll(Instant now) {
   now_ = now;

@@ -50,7 +50,7 @@ class WatchClient {
   // false if the client cannot announce that, for example because the cause is that the server is
   // short of memory. The loop then retries after a pause.
   [[nodiscard]] virtual bool notify_on_room(UniqueFunction<void()> /*wake*/) { return false; }
-  // Returns the current identity of the client. Null has all rights.
+  // Returns the current identity of the client. A null Caller has all rights.
   [[nodiscard]] virtual Result<const Caller*> caller(Instant /*now*/) {
     return static_cast<const Caller*>(nullptr);
   }
@@ -90,7 +90,7 @@ class Watch : public std::enable_shared_from_this<Watch> {
   enum class Phase : uint8_t { kStarting, kRunning, kOver };
   struct Schedule {
     GroupId group = {};
-    bool is_ready = false;  // it is queued in WatchLoop::ready_
+    bool is_ready = false;  // true while this group of the watch is queued in WatchLoop::ready_
     bool is_stale = true;
     Instant at = Instant::never();  // the earliest time for which a call of advance() is planned
   };
@@ -157,14 +157,16 @@ class WatchLoop final : public Polled, private AppliedListener {
   UniqueFunction<void()> wake_;
   std::map<uint64_t, std::shared_ptr<Watch>> watches_;
   std::map<GroupId, std::vector<Place>> followers_;
-  std::set<GroupId> changed_;  // since the last poll
+  std::set<GroupId> changed_;  // the groups that have applied entries since the last poll
   std::deque<Place> ready_;
   std::multimap<Instant, Place> planned_;
   std::map<GroupId, LocalRead> replicas_;  // cached during one poll
-  uint64_t last_id_ = 0;   // zero until the first watch, which registers the listener
-  size_t bytes_left_ = 0;  // what the current poll may still send
-  Instant now_ = {};       // of the last poll
-                           // Both are Instant::never() while there are no watches.
+  // The id of the newest watch; zero means that the AppliedListener is not registered yet.
+  uint64_t last_id_ = 0;
+  size_t bytes_left_ = 0;  // the number of bytes that the current poll may still send
+  Instant now_ = {};       // the time of the last poll
+
+  // The next periodic check and heartbeat. Both are Instant::never() while there are no watches.
   Instant check_at_ = Instant::never();
   Instant heartbeat_at_ = Instant::never();
 };

@@ -38,7 +38,7 @@ inline constexpr Rule kWorkPool = {.min = 1,
 
 // A worker from which the leader has received a heartbeat, and the time since that heartbeat.
 struct HeardWorker {
-  std::string_view subject = {};  // the key of its record
+  std::string_view subject = {};  // the table key of the worker's record
   Duration silence = {};
   static void fields(auto& self, auto& io) {
     io("subject", self.subject);
@@ -47,15 +47,15 @@ struct HeardWorker {
   bool operator==(const HeardWorker&) const = default;
 };
 
-// The answer to the command that a leader proposes when deadlines have passed.
+// The result of the command that processes expired timers: how many timers it has processed.
 struct Ran {
   uint64_t count = 0;
   static void fields(auto& self, auto& io) { io("count", self.count); }
   bool operator==(const Ran&) const = default;
 };
 
-// Looks up the workers that a deadline command lists as alive, to renew their leases while the
-// command is applied.
+// Computes the new lease ends while the command that processes expired timers is applied. That
+// command lists the workers from which the leader has received heartbeats.
 class RenewedLeases {
  public:
   explicit RenewedLeases(const std::vector<HeardWorker>& heard) {
