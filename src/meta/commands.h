@@ -287,7 +287,7 @@ using Command =
                  SetNodeSite, SetLeaderZones, EvictNode>;
 
 [[nodiscard]] std::string encode_command(const Command& command);
-// kCorrupted if the bytes are not exactly one command.
+// Fails with kCorrupted if the bytes are not exactly one command.
 [[nodiscard]] Result<Command> decode_command(std::string_view bytes);
 
 }  // namespace quorate::meta
@@ -458,7 +458,7 @@ using Answer = Result<Success>;
 [[nodiscard]] Result<Query> decode_query(std::string_view bytes);
 // Writes the status, as every service does (registry.h), and then the result if the status is ok.
 void encode_answer(const Answer& answer, std::string& out);
-// kCorrupted if the bytes are not an answer.
+// Fails with kCorrupted if the bytes cannot be decoded.
 [[nodiscard]] Answer decode_answer(std::string_view bytes);
 
 }  // namespace quorate::meta

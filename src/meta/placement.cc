@@ -498,7 +498,7 @@ class LeaderSpread {
   const PlacementRules& rules_;
   const size_t nodes_;
   std::vector<std::vector<size_t>> choices_;
-  std::vector<size_t> leader_;  // nodes_: none
+  std::vector<size_t> leader_;  // the leader of each group, or nodes_ if it has none
   std::vector<uint32_t> load_;
   std::vector<uint32_t> quota_;
   PairCounts could_;  // for each pair (a, b), the number of groups that a leads and b could lead

@@ -29,7 +29,7 @@ namespace quorate::meta {
 
 struct Candidate {
   NodeId node;
-  uint32_t weight = kWeightDefault;  // not 0
+  uint32_t weight = kWeightDefault;  // must not be 0
   bool may_lead = true;
   Site site = {};
   size_t leader_rank = 0;  // voters with the lowest rank are preferred as leaders
@@ -45,10 +45,10 @@ using Placement = std::vector<std::vector<NodeId>>;  // by group, each sorted by
 
 [[nodiscard]] uint64_t placement_score(uint64_t seed, GroupId group, NodeId node);
 
-// One party among which quotas() divides a total: its weight, the most that it may get, and how
-// much it has now.
+// A node, host or zone that gets a part of the total in quotas(). `cap` is the most that it may
+// get, and `held` is how much it has now.
 struct Claim {
-  uint32_t weight = 0;  // not 0
+  uint32_t weight = 0;  // must not be 0
   uint32_t cap = 0;
   uint32_t held = 0;
 };
@@ -103,7 +103,7 @@ class Domains {
                                              const std::vector<uint32_t>& held) const;
 
  private:
-  using Host = std::vector<size_t>;  // its nodes
+  using Host = std::vector<size_t>;  // the indexes of the nodes on one host
   using Zone = std::vector<Host>;
 
   [[nodiscard]] size_t room_of(const Host& host) const;

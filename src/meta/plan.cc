@@ -192,8 +192,8 @@ class Planner {
 
   const Group& group_;
   const LeaderView& view_;
-  std::vector<NodeId> missing_;  // wanted, and not voting yet
-  std::vector<NodeId> leaving_;  // voting, and not wanted
+  std::vector<NodeId> missing_;  // nodes that should be voters but are not yet
+  std::vector<NodeId> leaving_;  // voters that should be removed
 };
 
 // Returns the group's voters as far as the meta group knows: the last reported ones, or the

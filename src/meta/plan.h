@@ -45,7 +45,7 @@ struct LeaderView {
   bool may_balance = false;      // leadership may move just for balance
 };
 
-// The same numbers as in raft::ChangeKind.
+// The values must equal those of raft::ChangeKind.
 enum class MemberKind : uint8_t { kVoter = 1, kLearner = 2, kRemove = 3 };
 
 struct MemberChange {
@@ -89,7 +89,8 @@ struct Step {
 
 struct LocalReplica {
   GroupId group;
-  Index config_index;  // the index of the newest configuration that it knows to be committed
+  // Log index of the newest configuration that the replica knows to be committed.
+  Index config_index;
 };
 
 struct ReplicaWork {

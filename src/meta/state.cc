@@ -66,7 +66,7 @@ Status check_name(std::string_view name) {
 
 Status check_object(const CreateObject& command) {
   RETURN_IF_ERROR(check_name(command.name));
-  // The objects of kNode are settings that apply to all nodes.
+  // Only kMeta is rejected. kNode is allowed: its objects hold settings that apply to all nodes.
   if (command.kind == ServiceId::kMeta) {
     return Status(Code::kInvalidArgument, "this service has no named objects");
   }
@@ -103,8 +103,8 @@ Status check_principal(const Principal& principal) {
   return Status::success();
 }
 
-// A snapshot may come from a backup file, and read() must never meet a record that it cannot
-// decode.
+// Validates a record of a snapshot, which may come from an untrusted backup file. Without this
+// check, read() would later abort on a record that it cannot decode.
 bool is_valid_record(std::string_view key, std::string_view record) {
   if (Object object; key.starts_with(kObjects)) {
     return decode(record, object) && key == key_of(kObjects, object.kind, object.name) &&
@@ -133,7 +133,7 @@ template <class T>
 bool list(const Table& table, const std::string& prefix, std::string_view after, uint32_t limit,
           std::vector<T>& out) {
   const auto count = std::clamp<size_t>(limit, 1, kListMax);
-  // No stored name is longer, so cutting `after` does not change any comparison.
+  // Names have at most kNameBytesMax bytes, so truncating `after` here changes no comparison.
   const std::string start = prefix + std::string(after.substr(0, limits::kNameBytesMax + 1));
   for (auto at = table.at_or_after(start); at.valid() && at.key().starts_with(prefix); at.next()) {
     if (at.key() == start) {
@@ -308,8 +308,9 @@ void State::adopt(const State& restored, bool only_users) {
       ++(is_object ? objects_ : principals_);
     }
   }
-  // A restore to a point in time cuts each group by the clock of its own leader. So a data group
-  // may have keys of an object that is slightly newer than the catalogue. Its id must stay unused.
+  // A point-in-time restore cuts each group's log by the clock of its own leader. So a data group
+  // may have keys of an object that the restored catalogue does not contain yet. Skip some ids, so
+  // that no new object gets that object's id and inherits its keys.
   constexpr uint64_t kIdsSkipped = 100;
   if (!only_users) {
     object_id_last_ = std::max(object_id_last_, restored.object_id_last_ + kIdsSkipped);
@@ -352,7 +353,7 @@ size_t State::memory_bytes() const {
   return bytes;
 }
 
-// ---- digest, image ------------------------------------------------------------------------------
+// ---- digest and snapshots -----------------------------------------------------------------------
 
 namespace {
 

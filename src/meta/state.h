@@ -49,8 +49,9 @@ class State {
   [[nodiscard]] Status restore_piece(std::string_view piece);
   [[nodiscard]] Status restore_end();
 
-  // See Hosted. The settings of nodes (objects of ServiceId::kNode) belong to the running cluster,
-  // so they neither count nor are copied.
+  // These support restoring a backup (see Hosted). is_in_use() returns true if there are named
+  // objects, and adopt() copies missing objects and users from the backup. Both ignore the node
+  // settings (objects of ServiceId::kNode), which belong to the running cluster.
   [[nodiscard]] bool is_in_use() const;
   void adopt(const State& restored, bool only_users);
 

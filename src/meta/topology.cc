@@ -125,8 +125,8 @@ Status check_members(const Members& members) {
 
 }  // namespace
 
-// A command that changes nothing succeeds and leaves the generation as it is. So its sender can
-// repeat it after a lost response.
+// A command that changes nothing succeeds and keeps the map's generation (version), so its sender
+// can safely repeat it after a lost response.
 Answer Topology::apply(const Bootstrap& command, Stamp at) {
   RETURN_IF_ERROR(check_bootstrap(command));
   if (bootstrapped()) {
@@ -184,7 +184,8 @@ Answer Topology::apply(const ActivateNode& command, Stamp at) {
   RETURN_IF_ERROR(found);
   Node& node = **found;
   if (node.state != NodeState::kJoining) {
-    // already activated; this must not cancel a drain
+    // The node was activated before. A repeated command must not cancel a drain that has begun
+    // since.
     return Success(Placed{0, 0, map_.generation});
   }
   set_state(node, NodeState::kActive, at);
@@ -267,7 +268,7 @@ Answer Topology::apply(const ResumeNode& command, Stamp at) {
 }
 
 Answer Topology::apply(const RemoveNode& command, Stamp at) {
-  // This does not use find(), because removing a node twice must succeed.
+  // find() is not used, because it fails for a removed node, and a repeated removal must succeed.
   Node* node = map_.node(command.node);
   if (node == nullptr) {
     return refuse(Code::kNotFound, text(command.node) + " is not known");

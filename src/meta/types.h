@@ -76,12 +76,14 @@ struct Node {
   NodeId id;
   Addresses addresses;
   Site site;
-  uint32_t weight = kWeightDefault;  // its share of replicas and leaders; 0: none
+  uint32_t weight = kWeightDefault;  // the node's relative share of replicas and leaders; 0: none
   NodeState state = NodeState::kJoining;
-  bool dead = false;     // the meta group's leader has not heard from it for long
-  bool leaving = false;  // it is draining, and is removed once its replicas have moved
-  bool evicted = false;  // draining because it was dead for long; it is active again if it returns
-  NodeId replaces;       // the node whose replicas this one takes over when it becomes active
+  // The meta group's leader has had no heartbeat from the node for a long time.
+  bool dead = false;
+  bool leaving = false;  // the node is draining, and is removed once its replicas have moved
+  // The node is draining because it was dead for too long; it becomes active again if it returns.
+  bool evicted = false;
+  NodeId replaces;  // the node whose replicas this one takes over when it becomes active
   Stamp changed_at;
 
   bool operator==(const Node&) const = default;
@@ -102,7 +104,7 @@ struct Node {
 // A group's configuration as its leader knows it; sorted like raft::Config.
 struct Members {
   std::vector<NodeId> voters;
-  std::vector<NodeId> outgoing;  // not empty: joint
+  std::vector<NodeId> outgoing;  // the old voters during joint consensus; otherwise empty
   std::vector<NodeId> learners;
 
   bool operator==(const Members&) const = default;
@@ -113,11 +115,12 @@ struct Members {
   }
 };
 
-// The last report of a group's leader. Term zero: there was no report yet.
+// The last report of a group's leader. The term is zero if there has been no report yet.
 struct Reported {
-  Term term;  // of the newest leader that has reported
+  Term term;  // the term of the newest leader that has reported
   NodeId leader;
-  Index config_index;  // the log index of `members`; a report must exceed it to replace them
+  // The log index of `members`; only a report with a larger index replaces them.
+  Index config_index;
   Members members;
 
   bool operator==(const Reported&) const = default;
