@@ -62,7 +62,7 @@ class Writer {
   template <std::unsigned_integral T>
   void fixed(T value) {
     char bytes[sizeof(T)];
-    std::memcpy(bytes, &value, sizeof(T));  // little-endian hosts only; checked in codec_test
+    std::memcpy(bytes, &value, sizeof(T));  // little-endian hosts only; checked in base_test.cc
     out_.append(bytes, sizeof(T));
   }
 

@@ -20,12 +20,12 @@ template <class R, class... Args>
 class UniqueFunction<R(Args...)> {
  public:
   UniqueFunction() = default;
-  UniqueFunction(std::nullptr_t) {}  // NOLINT: as std::function
+  UniqueFunction(std::nullptr_t) {}  // NOLINT: implicit, like std::function
 
   template <class F>
   requires(!std::is_same_v<std::decay_t<F>, UniqueFunction> &&
            std::is_invocable_r_v<R, std::decay_t<F>&, Args...>)
-      UniqueFunction(F&& callable) {  // NOLINT: as std::function
+      UniqueFunction(F&& callable) {  // NOLINT: implicit, like std::function
     using Held = std::decay_t<F>;
     if constexpr (fits<Held>) {
       new (&storage_) Held(std::forward<F>(callable));

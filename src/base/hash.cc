@@ -119,8 +119,8 @@ KeyedHash::KeyedHash() {
   secret_ = kSecret;
 }
 
-// Both factors of each product contain a part of the secret, so an input cannot make one of them
-// zero, which would erase the bytes before it.
+// Both factors of each multiplication depend on the secret. Otherwise an attacker could choose
+// input that makes a factor zero, and so construct collisions.
 uint64_t KeyedHash::operator()(std::string_view bytes) const {
   uint64_t state = fold(bytes.size() ^ secret_[0], secret_[1]);
   const auto absorb = [&](uint64_t first, uint64_t second) {

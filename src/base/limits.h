@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// All limits of the system, each with its unit in the name and its reason above it. A queue, map,
-// message or retry that no constant in this file bounds is a defect.
+// The limits that several folders share, each with its unit in the name and its reason above it.
+// Every queue, map, message and retry must have a limit, here or next to the code that enforces it.
 #pragma once
 
 #include <cstddef>
@@ -89,12 +89,13 @@ inline constexpr size_t kAddressBytesMax = 262;
 inline constexpr size_t kObjectOptionsBytesMax = 64 * 1024;
 // Partitions of one named object. More partitions than groups would not spread it further.
 inline constexpr size_t kPartitionsMax = 4'096;
-// Groups of one cluster; the per-group state must stay below a kilobyte for this.
+// The Raft groups of one cluster. To allow so many, the state per group must stay below a kilobyte.
 inline constexpr uint32_t kGroupsMax = 65'536;
 // The sessions that one group remembers for deduplication. Beyond it, the one that has been idle
 // longest is dropped.
 inline constexpr size_t kSessionsMax = 100'000;
-// A larger response is not stored for retries. A retry then fails with unknown_outcome.
+// The size of a response that is stored for retries. If the response was larger, a retry fails with
+// unknown_outcome.
 inline constexpr size_t kSessionAnswerBytesMax = 64 * 1024;
 // All data that one group keeps for retries; beyond it the records that expire first are dropped.
 inline constexpr size_t kSessionBytesMax = 64 * 1024 * 1024;
@@ -116,7 +117,8 @@ inline constexpr uint32_t kKeyspacesMax = 1'000'000;
 // Values of this size or more are compressed, unless the keyspace overrides it. Smaller values do
 // not shrink enough to be worth the work.
 inline constexpr uint64_t kKvCompressAboveDefault = 1024;
-// A larger value is not compressed, because that would block the loop for a millisecond.
+// The size of the largest value that is compressed. A larger value would block the event loop for a
+// millisecond.
 inline constexpr size_t kKvCompressBytesMax = 256 * 1024;
 // The work of one key-value command, in bytes that it writes, copies or decompresses (kv/keys.cc
 // counts them). A replica applies a command without a pause, and this much takes about 50 ms, a
@@ -128,15 +130,17 @@ inline constexpr uint64_t kKvEntryWorkBytesMax = 2 * kKvWorkBytesMax;
 // The size of a member of a set or sorted set, or of a hash field's name. Each is stored as part
 // of a key in the state machine's table.
 inline constexpr size_t kRedisMemberBytesMax = 1024 * 1024;
-// The values in the response to a command, transaction or script, which must fit into a frame.
+// The total size of the values in the reply to a Redis command, transaction or script. The reply
+// must fit into one frame between nodes.
 inline constexpr size_t kRedisReplyBytesMax = 15 * 1024 * 1024;
 // The size of a pattern of MATCH or PSUBSCRIBE. The time to match each byte of a name grows with
 // it.
 inline constexpr size_t kRedisPatternBytesMax = 4 * 1024;
-// The work that a Redis read may do without letting the event loop run, in steps of about 100 ns: 8
-// ms in all. A longer read is executed speculatively instead, like a script, so that it can pause.
+// The work that a Redis read may do without yielding to the event loop, in steps of about 100 ns (8
+// ms in total). A longer read runs like a Lua script instead, which can yield.
 inline constexpr uint64_t kRedisReadStepsMax = 80'000;
-// The time limit of one speculative command. Its group serves no other request meanwhile.
+// The time limit of a command that the leader executes speculatively, such as a Lua script. Its
+// group serves no other request meanwhile.
 inline constexpr int64_t kSpeculationMillisMax = 5'000;
 // The secondary indexes of a keyspace. Each write must update all of them.
 inline constexpr size_t kKvIndexesMax = 16;

@@ -127,8 +127,8 @@ class [[nodiscard]] Status {
 template <class T>
 class [[nodiscard]] Result {
  public:
-  Result(T value) : value_(std::move(value)) {}         // NOLINT: a value is a result
-  Result(Status status) : status_(std::move(status)) {  // NOLINT: so is a failure
+  Result(T value) : value_(std::move(value)) {}         // NOLINT: implicit on purpose
+  Result(Status status) : status_(std::move(status)) {  // NOLINT: implicit on purpose
     ASSERT(!status_.ok(), "a Result needs a value or a failure");
   }
   Result(const Result& other) requires std::is_copy_constructible_v<T> : status_(other.status_) {
@@ -186,7 +186,7 @@ class [[nodiscard]] Result {
 
 }  // namespace quorate
 
-// Early return of a Status, or of the Status inside a Result.
+// Evaluates a Status or a Result. If it is an error, returns it from the enclosing function.
 #define RETURN_IF_ERROR(expression)                                             \
   do {                                                                          \
     if (::quorate::Status status_ = (expression); !status_.ok()) [[unlikely]] { \

@@ -23,9 +23,9 @@ constexpr std::array<int8_t, 256> make_base64_values() {
 }
 constexpr std::array<int8_t, 256> kBase64Values = make_base64_values();
 
-// Returns the size of the leading eight-byte words for which `is_special` is false. Values can be
-// megabytes of mostly plain bytes, and checking a word at a time is ten times faster than a byte at
-// a time.
+// Scans the text in eight-byte words, and returns the offset of the first word for which
+// `is_special` is true, or of the incomplete last word. Values can be megabytes of mostly plain
+// bytes, and this is ten times faster than checking each byte.
 template <class IsSpecial>
 size_t plain_run(std::string_view text, IsSpecial is_special) {
   size_t at = 0;
@@ -53,7 +53,7 @@ bool has_escaped(uint64_t word) {
 
 bool has_no_ascii(uint64_t word) { return (word & kHighBits) != 0; }
 
-// The length of the UTF-8 sequence at the front, or 0 if it is not one.
+// Returns the length of the first UTF-8 sequence in `bytes`, or 0 if it is invalid.
 size_t utf8_length(std::string_view bytes) {
   const auto at = [&bytes](size_t i) { return static_cast<unsigned char>(bytes[i]); };
   const unsigned char lead = at(0);
@@ -71,7 +71,8 @@ size_t utf8_length(std::string_view bytes) {
       return 0;
     }
   }
-  // The second byte shows overlong forms, surrogates and code points beyond U+10FFFF.
+  // Reject overlong forms, surrogates and code points beyond U+10FFFF, which the second byte
+  // reveals.
   const bool bad = (lead == 0xe0 && at(1) < 0xa0) || (lead == 0xed && at(1) > 0x9f) ||
                    (lead == 0xf0 && at(1) < 0x90) || (lead == 0xf4 && at(1) > 0x8f);
   return bad ? 0 : length;
