@@ -165,8 +165,8 @@ class WatchLoop final : public Polled, private AppliedListener {
   uint64_t last_id_ = 0;
   size_t bytes_left_ = 0;  // the number of bytes that the current poll may still send
   Instant now_ = {};       // the time of the last poll
-                           // The times of the next periodic check and heartbeat; Instant::never()
-                           // while there are no watches.
+
+  // The next periodic check and heartbeat. Both are Instant::never() while there are no watches.
   Instant check_at_ = Instant::never();
   Instant heartbeat_at_ = Instant::never();
 };
