@@ -154,8 +154,8 @@ void Caching::on_fetched(coherence::Holder::RequestId request, const Status& sta
 coherence::Fill Caching::fill(GroupId group, const coherence::Keepable& answer, NodeId reader) {
   const Instant now = ports_.now();
   coherence::Fill fill;
-  // Grant the reader's lease first: that may start a new session with the reader, and the cached
-  // line must be recorded in that session.
+  // Grant the reading node's cache lease first. That may change its lease session number, and the
+  // response must be cached under the new number.
   if (!home_.is_leased(reader, now)) {
     const std::optional<coherence::Grant> grant = home_.renew(reader, {}, now, ports_);
     fill.lease = grant.has_value() ? grant->lease : Duration();
@@ -205,8 +205,8 @@ void Caching::hand_on(HomeCall call) {
   if (call.changes) {
     return ports_.change(query, std::move(call.done));
   }
-  // The next leader does not know the original reader and could not invalidate its copy, so the
-  // response must not be cached.
+  // The new leader will not know which node asked, and could not invalidate that node's copy. So
+  // the response must not be cached.
   read_home(query, without_keeping(std::move(call.done)));
 }
 

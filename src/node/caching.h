@@ -93,14 +93,14 @@ class Caching final : public coherence::Front {
   // Called when this node becomes the leader of the group in `term`. A zero `term` means that it
   // has lost the leadership.
   void restart(GroupId group, Term term, Instant now);
-  // Retries the waiting requests for unlogged values. It is called on every tick, because they may
-  // wait for a cache lease to expire.
+  // Retries the waiting requests for cache values that exist only in the leader's memory. It is
+  // called on every tick, because they may wait for a cache lease to expire.
   void advance();
   [[nodiscard]] bool has_calls() const { return !calls_.empty(); }
   // Asks the nodes whose responses are cached here to extend the cache leases. Called once per
   // heartbeat interval.
   void renew_leases();
-  // Sends the invalidations that the Home has queued.
+  // Sends the cache invalidations that home_ has queued.
   void send_out();
 
  private:

@@ -24,7 +24,7 @@ constexpr int kEnough = 10;
 constexpr Duration kLeadMax = Duration::millis(30);
 constexpr Duration kWaitForPeer = Duration::millis(250);
 
-// `own_way` and `other_way` are the adjustments that this node and a peer still have to make.
+// `own_way` and `other_way` are the clock corrections that this node and a peer still have to make.
 // Returns true if the peer has noticeably further to go.
 bool has_lead(Duration own_way, Duration other_way) {
   return is_far(own_way) &&

@@ -59,11 +59,11 @@ class CrashGuard {
     Scope(const Scope&) = delete;
     Scope& operator=(const Scope&) = delete;
   };
-  // Records the entry of this thread's Scope, if it has one. It is async-signal-safe.
+  // Records in the crash file which entry this thread is applying, if any. It is async-signal-safe.
   static void on_fatal_signal();
 
-  // `last` is the last index of the replica's log. All entries through it are recorded while they
-  // are applied.
+  // `last` is the last index of the replica's log. Each entry up to that index is noted in the
+  // crash file while it is being applied.
   CrashGuard(GroupId id, Context& context, Index last);
   ~CrashGuard() { stop_recording(); }
   CrashGuard(const CrashGuard&) = delete;

@@ -82,8 +82,7 @@ class Expiry {
   [[nodiscard]] bool wants_check(Instant now) const {
     return is_known_ ? is_due(now) : may_check(now);
   }
-  // Returns when the next check is needed, or never() if nothing expires in the period `within`
-  // from now.
+  // Returns the time of the next expiry check, or never() if nothing expires by now + `within`.
   [[nodiscard]] Instant next_check(Instant now, Duration within) const;
 
  private:

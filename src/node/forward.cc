@@ -25,8 +25,9 @@ constexpr uint8_t kQuestion = 4;
 constexpr uint8_t kWantsNotification = 0x80;  // a flag in the request's consistency byte
 constexpr Duration kRetryPause = Duration::millis(20);
 constexpr uint32_t kImmediateRetries = 3;
-// The timeout for a queue's first command if it went to a node that has turned out not to be the
-// leader. Such a node responds at once, so silence means that a message was lost.
+// A queue's first command is sent alone, to find the leader. This is its timeout if the receiver
+// has turned out not to be the leader. Such a node responds at once, so silence means that a
+// message was lost.
 constexpr Duration kStrayTimeout = Duration::millis(50);
 
 const Status kPassed(Code::kUnavailable,

@@ -146,7 +146,7 @@ class Targets {
   // Returns the node to try next: the group's leader if it is known, and otherwise a different
   // replica for each attempt. Returns zero if there is no other node to try.
   [[nodiscard]] NodeId of(const Forwarded& request);
-  // Records that `asked` does not lead the group and has named `leader`, which may be zero.
+  // Records the leader hint from the node `asked`, which is not the leader. `leader` may be zero.
   void learn(GroupId group, NodeId asked, NodeId leader);
   void forget(GroupId group) { hints_.erase(group); }
 
@@ -306,7 +306,7 @@ class Repeater {
   Targets targets_;
   std::vector<Slot> slots_;
   // Indexes of free slots. The most recently freed slot is reused first. That keeps the number of
-  // slots small, and with it the deduplication state that the groups store for each slot.
+  // slots small, which matters because the groups store deduplication state for each slot.
   std::vector<uint32_t> free_;
   uint64_t attempts_ = 0;
   Instant next_check_at_;

@@ -39,8 +39,8 @@ Status Founding::begin(bool groups_unknown, Instant now) {
   if (groups_unknown) {
     return Status(
         Code::kCorrupted,
-        "the data directory is not marked as established, and its damaged log may have lost whole "
-        "groups: restore a backup, or empty the directory if it was never in use");
+        "the data directory has no record of a completed first start, and its damaged log may have "
+        "lost whole groups: restore a backup, or empty the directory if it was never in use");
   }
   found();
   return Status::success();
@@ -69,8 +69,8 @@ bool Founding::has_founded() const {
   return !is_pending_ && (storage_.identity().established || !site_.has_replicas());
 }
 
-// Peers repeat their stage with each heartbeat. So if a disk write fails here, the next heartbeat
-// simply causes a retry.
+// Peers repeat their bootstrap stage with each heartbeat. So if a disk write fails here, the next
+// heartbeat simply causes a retry.
 void Founding::on_stage(NodeId from, std::string_view bytes) {
   Reader reader(bytes);
   const auto stage = static_cast<Stage>(reader.u8());

@@ -73,7 +73,7 @@ class Founding {
   // Called when a local replica has seen an election, which shows that the cluster is in use.
   void note_life() { has_lived_ = true; }
 
-  // Encodes this node's stage for the other nodes.
+  // Encodes this node's progress in bootstrapping the cluster, to be sent with its heartbeats.
   [[nodiscard]] std::string stage() const;
   // True while the node waits for the other founders. It has no groups until then.
   [[nodiscard]] bool is_pending() const { return is_pending_; }
@@ -90,7 +90,8 @@ class Founding {
  private:
   // True if the first entries of the groups here are durable.
   [[nodiscard]] bool has_founded() const;
-  // Records that `founder` has reached this node's stage, and returns true if all founders have.
+  // Records that `founder` has reached this node's bootstrap stage, and returns true if all
+  // founders have.
   [[nodiscard]] bool all_are_ready(NodeId founder);
   [[nodiscard]] bool agree_on_size(bool has_groups, uint32_t groups, uint32_t partitions);
   void found() { site_.found(std::exchange(is_pending_, false)); }
@@ -103,8 +104,8 @@ class Founding {
   bool is_pending_ = false;     // this node waits for the other founders and has no groups yet
   bool size_is_final_ = false;  // a node that already has groups has reported how many there are
   bool has_lived_ = false;      // the replicas here may have taken part in elections
-  // When a sole founder creates its cluster, unless a node of an existing cluster contacts it
-  // first.
+  // The time at which a sole founder creates its cluster, unless a node of an existing cluster
+  // contacts it first.
   std::optional<Instant> founds_alone_at_;
 };
 

@@ -112,7 +112,8 @@ class StateCheck {
   // the leader has lost committed entries.
   [[nodiscard]] bool expect(const StateMark& mark);
   [[nodiscard]] bool waits_for(Index applied) const { return expected_.applied == applied; }
-  // Compares `digest` with the saved mark. REQUIRES: waits_for() is true for the digest's index.
+  // Compares `digest` with the leader's digest that expect() has saved. REQUIRES: waits_for() is
+  // true for the digest's index.
   [[nodiscard]] Verdict judge(uint64_t digest);
 
  private:
@@ -216,7 +217,7 @@ class Group final : public Ticked, private SnapshotInstaller::Owner {
   // turn.
   [[nodiscard]] bool apply_committed(Instant now);
   // Returns true if apply_committed() may be postponed to the next iteration of the event loop, in
-  // favour of work that other nodes wait for. It does so at most twice in a row.
+  // favour of work that other nodes wait for. It returns true at most twice in a row.
   [[nodiscard]] bool may_settle_later();
   // fetch_ahead() prefetches the memory that work() and apply_committed() will use. It is called
   // with the steps 0 to 6, with other work in between, so that each step can follow pointers that

@@ -87,7 +87,7 @@ class GroupLog {
   [[nodiscard]] raft::Node& raft() { return raft_; }
   [[nodiscard]] const raft::Node& raft() const { return raft_; }
   [[nodiscard]] bool leads() const { return raft_.role() == raft::Role::kLeader; }
-  // The machine may apply the entries up to here.
+  // The state machine may apply the entries up to this index.
   [[nodiscard]] Index commit() const { return commit_; }
 
  private:

@@ -71,7 +71,7 @@ class Slices final : public state::Pace, private state::Yielder, private Fiber::
     yield_points_ = 0;
   }
   bool may_go_on() override { return !is_stepping_ && has_time(); }
-  // While this is set, a slice ends after each command.
+  // While this is set, the time slice ends after each command, so commands are applied one by one.
   void set_stepping(bool is_stepping) { is_stepping_ = is_stepping; }
   // Starts or resumes `work`. Returns true if it has finished, and false if it has paused. When
   // resumed work finishes, the slice ends too, so that waiting reads are served before the next
@@ -186,7 +186,7 @@ class GroupState {
   [[nodiscard]] bool is_whole() const { return !is_halted_ && !is_rebuilding_; }
   [[nodiscard]] bool is_occupied() const { return slices_.is_paused(); }
   [[nodiscard]] Instant occupied_since() const { return slices_.paused_since(); }
-  // The position in the next entry of the command that is paused, or that is applied next.
+  // Returns the position, within its log entry, of the command that is paused or is applied next.
   [[nodiscard]] uint32_t next_command() const { return in_entry_; }
   // True if the entry after applied() is partly applied.
   [[nodiscard]] bool is_in_entry() const { return in_entry_ != 0; }

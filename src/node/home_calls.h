@@ -33,7 +33,8 @@
 
 namespace quorate::node {
 
-// A request for an unlogged value in the memory of a group's leader (coherence::HomeRequest).
+// A request (coherence::HomeRequest) for a cache value that is not in the Raft log and exists only
+// in the memory of the group's leader.
 struct HomeCall {
   GroupId group;
   std::string body;

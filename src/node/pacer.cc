@@ -108,8 +108,8 @@ uint64_t Pacer::work_of(const state::Query& query, state::Done& done) {
   if (!costs || query.service != costs->service || !costs->may_read_much(query.body)) {
     return 0;
   }
-  // Estimating the result size of a range scan costs part of the time of the scan itself. A single
-  // scan does no harm, so the estimate is made only if another scan is in flight.
+  // Estimating the result size of a range scan is itself expensive. A single scan needs no
+  // throttling, so the estimate is made only if another scan is in flight.
   const bool is_search = costs->is_search(query.body);
   if (is_search) {
     uint32_t& searches = searches_[query.group.value() % searches_.size()];
@@ -138,8 +138,8 @@ bool Pacer::holds(Queue queue, const state::Command& command) const {
   return !queues_[queue].is_idle() && queues_[queue].holds(command.group, touched_by(command));
 }
 
-// Returns true if the command must wait in the leader's queue (kLog). Only its own size counts
-// here, not what it copies, because that is what all replicas must write to their logs.
+// Returns true if the command must wait in the leader's queue (kLog). That queue limits log writes,
+// so only the command's encoded size counts, not the bytes that applying it copies.
 bool Pacer::must_enter(const state::Command& command) const {
   return (is_heavy(command.body.size()) && host_.leads(command.group)) || holds(kLog, command);
 }
@@ -264,7 +264,8 @@ Instant HeavyCommands::next_change(Instant now) const {
   if (may_go(waiting_.front().work, now)) {
     return now;
   }
-  // The first command waits for the end of a pause, or else for the commands in flight.
+  // The first waiting command is blocked either by the pause until free_at_, or by the commands in
+  // flight, the oldest of which stops counting after kTimeout.
   Instant at = now < free_at_ ? free_at_ : under_way_.front().at + kTimeout;
   for (const Command& command : waiting_) {
     at = std::min(at, command.latest);

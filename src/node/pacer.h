@@ -52,7 +52,7 @@ class HeavyCommands {
   // batch that a Redis connection builds from a pipeline (src/resp/pipeline.cc).
   static constexpr uint64_t kHeavyBytes = 1'250'000;
   // The rate limit for this node's heavy commands. A replica copies several GiB per second, so even
-  // the commands of several nodes leave it most of its time.
+  // the commands of several nodes take only a small share of its time.
   static constexpr uint64_t kBytesPerSecond = 256 * 1024 * 1024;
   // The limit on the total work in flight; a single command may exceed it. It keeps large entries
   // from piling up in the log when the network or a disk is slow.

@@ -81,8 +81,8 @@ void Peers::add_heartbeat(rpc::Outbox& outbox, NodeId peer, bool has_lived) {
   });
   const bool is_frequent = is_partner(peer, has_lived);
   if (is_frequent) {
-    // This heartbeat announces the short interval. Record that, so that send_heartbeats() sends the
-    // next one in time even if the peer no longer needs frequent heartbeats by then.
+    // This heartbeat tells the peer to expect the next one after the short interval. Record that,
+    // so that send_heartbeats() is on time even if the peer no longer needs frequent heartbeats.
     partners_.try_emplace(peer);
   }
   const raft::Options& options = context_.options.raft;

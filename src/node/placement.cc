@@ -256,8 +256,7 @@ void Placement::keep_self(const meta::Map& map) {
   if (self == nullptr || self->state == meta::NodeState::kRemoved) {
     return;
   }
-  // The site is reported before the node is activated, because it decides which replicas the node
-  // gets.
+  // Report the node's location (site) before activation, because replica placement depends on it.
   if (self->site != options_.site) {
     say(meta::SetNodeSite{self->id, options_.site});
   } else if (self->state == meta::NodeState::kJoining) {
@@ -541,9 +540,9 @@ void Placement::note(const meta::Answer& answer) {
   }
 }
 
-// The active level is the highest level of any entry in the log of the meta group. So an upgrade
-// needs no state of its own, only an entry at the new level; an empty report changes nothing else.
-// A node with an older release halts at that entry, even if it has lost its data directory.
+// Enables a new data format. The cluster's active format level is the highest level of any entry in
+// the meta group's log. So it is enough to log a no-op (an empty report) at the new level. A node
+// with an older release halts at that entry, even if it has lost its data directory.
 void Placement::finalize_upgrade(Done done) {
   const meta::Map* const known = map();
   if (known == nullptr) {

@@ -119,7 +119,7 @@ class Placement {
   };
 
   void reconcile();
-  // Shortens the interval between passes for a while, because further steps are likely.
+  // Runs the reconcile passes more often for a while, because more placement changes are likely.
   void hurry();
   void adopt(const meta::Map& map);
   void adopt_peers(const meta::Map& map);
@@ -160,7 +160,8 @@ class Placement {
   std::map<NodeId, std::string> addresses_;  // the peer addresses that were last passed to the node
   // The groups that may move a replica now, sorted; see meta::turns().
   std::vector<GroupId> turns_;
-  // The groups that may differ from the map, and that the next pass must examine.
+  // The groups whose placement may differ from the cluster map. The next reconcile pass checks
+  // them.
   std::set<GroupId> restless_;
   std::set<GroupId> unbalanced_;  // groups led here whose preferred leader is another node
   GroupId balanced_last_;         // the next balance() continues after this group

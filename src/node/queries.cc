@@ -161,7 +161,8 @@ void Queries::tick(Instant now) {
     }
   }
   for (WaitingRead& late : reads_.take_late(now)) {
-    late.done(Status(Code::kTimeout, "no read index from the group in time"), {}, state_.origin());
+    late.done(Status(Code::kTimeout, "timed out waiting for a Raft read index"), {},
+              state_.origin());
   }
   turn_.mark_dirty();
 }

@@ -55,8 +55,8 @@ void Reads::round_failed(uint64_t context) {
   }
   std::vector<WaitingRead> reads = std::move(round->reads);
   const auto next = rounds_.erase(round);
-  // The next read index request also began after these reads, so its result is valid for them. They
-  // go in front of its own reads, because they are older.
+  // Move the reads to the next read index request. It begins after they arrived, so its result is
+  // valid for them. They are older than that request's own reads, so they go first.
   std::vector<WaitingRead>& later = next == rounds_.end() ? waiting_ : next->reads;
   move_all(later, reads);
   later = std::move(reads);
@@ -79,7 +79,7 @@ void Reads::round_granted(uint64_t context, Index index) {
     index = std::max(index, granted_.back().index);
   }
   granted_.push_back({index, {}});
-  // The index is also valid for the reads of all earlier rounds.
+  // The index is also valid for reads that still wait for an earlier read index request.
   for (auto earlier = rounds_.begin(); earlier <= round; ++earlier) {
     move_all(earlier->reads, granted_.back().reads);
   }

@@ -121,7 +121,7 @@ raft::Options Replicas::raft_options(GroupId id) const {
   result.cached_bytes_max =
       std::min(result.cached_bytes_max,
                limits::kEntryCacheBytesMax / (parts_.storage.identity().groups + 1));
-  // All groups share one link to a peer, and heartbeats wait behind the data in flight.
+  // Limit each group's data in flight: all groups share one link, and heartbeats queue behind it.
   result.inflight_bytes_max =
       std::min(result.inflight_bytes_max,
                std::max(kLinkBytesMax / (parts_.storage.identity().groups + 1), kGroupBytesMin));
@@ -238,8 +238,8 @@ void Replicas::trust_recovered() {
   for (const auto& [id, birth] : recovered) {
     parts_.storage.wal().trust(id);
   }
-  // Until this flush is complete, a restart would find the replicas suspect again. Only afterwards
-  // do they report to their leaders that their votes can be relied on.
+  // The replicas tell their leaders that they can vote again only after this flush. Until then, a
+  // restart would still find them marked as suspect (barred from voting).
   parts_.storage.wal().flush(
       [this, recovered = std::move(recovered), alive = alive_](const Status& status) {
         for (const auto& [id, birth] : recovered) {
@@ -363,7 +363,7 @@ void Replicas::on_raft_message(NodeId from, GroupId id, const Buffer& bytes) {
   if (here == nullptr || parts_.founding.awaits_founders()) {
     return;  // placement has not created the replica yet, or has removed it
   }
-  // The two most frequent messages are decoded without a raft::Message.
+  // Fast path: the two most frequent messages are decoded without building a raft::Message.
   raft::Acknowledgement answer;
   if (raft::decode(bytes.view(), answer)) {
     ++context_.counters.messages_received;
@@ -386,7 +386,7 @@ void Replicas::on_raft_message(NodeId from, GroupId id, const Buffer& bytes) {
 }
 
 void Replicas::on_group_changed(Group& group) {
-  // This also runs for each step of an election or membership change, so count only real changes.
+  // Every step of an election or membership change gets here, so count only a change of leader.
   if (const NodeId leader = group.raft().leader(); !leader.none()) {
     const NodeId before = std::exchange(slots_[group.id().value()].leader, leader);
     context_.counters.leader_changes += !before.none() && before != leader ? 1 : 0;
@@ -813,7 +813,7 @@ void Loader::discard_group(const wal::RecoveredGroup& log) {
   storage_.note("group " + std::to_string(log.group.value()) +
                 " lost its snapshot and will be brought up to date by its leader");
   storage_.wal().remove_group(log.group);
-  // An old snapshot that stayed on disk could be mistaken for a newer one than the leader's.
+  // Remove old snapshots, so that none is mistaken as newer than the one that the leader sends.
   storage_.snapshots().remove_group(log.group);
   // Keep the term and the vote, so that the replica never votes twice in one term.
   const wal::State kept = log.state;

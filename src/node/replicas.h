@@ -27,7 +27,7 @@ namespace quorate::node {
 
 class Replicas final : public Founding::Site, public Group::Owner {
  public:
-  // The node, which builds groups and passes their changes on to its other parts.
+  // The interface to the node, which creates Group objects and is notified of their changes.
   class Host {
    public:
     [[nodiscard]] virtual std::unique_ptr<Group> make_group(GroupId id, uint64_t birth,
@@ -94,7 +94,8 @@ class Replicas final : public Founding::Site, public Group::Owner {
   // The following five functions are called once per heartbeat interval.
   void retry_halted();
   void leave_slow_disk();
-  // True until every replica has applied the log that it had at startup, and while one is halted.
+  // Returns true if a local replica is halted, or is still replaying the log that it had at
+  // startup.
   [[nodiscard]] bool check_behind();
   void send_state_marks();
   void trust_recovered();
@@ -103,8 +104,8 @@ class Replicas final : public Founding::Site, public Group::Owner {
   [[nodiscard]] Group* find(GroupId id) const {
     return id.value() < slots_.size() ? slots_[id.value()].group.get() : nullptr;
   }
-  // Returns null if the replica with this birth number has been destroyed, even if the group has a
-  // newer replica here.
+  // Like find() above, but only for the replica with the unique number `birth`. Returns null if
+  // that replica was destroyed, even if the group has a newer replica here.
   [[nodiscard]] Group* find(GroupId id, uint64_t birth) const {
     const Slot& slot = slots_[id.value()];
     return slot.birth == birth ? slot.group.get() : nullptr;
@@ -167,8 +168,8 @@ class Replicas final : public Founding::Site, public Group::Owner {
   const Parts parts_;
   std::vector<Slot> slots_;  // by group number
   uint64_t births_ = 0;
-  // The (group, birth) of replicas whose removal is durable, but which may still be listed as
-  // suspect in the identity file.
+  // Replicas whose removal is durable, but which the identity file may still list as suspect
+  // (barred from voting). Each pair is a group and the unique number (`birth`) of its replica.
   std::vector<std::pair<GroupId, uint64_t>> gone_;
   std::vector<GroupId> diverged_;  // waiting for replace_diverged()
   std::map<GroupId, Instant> leaderless_;

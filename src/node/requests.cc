@@ -93,8 +93,8 @@ void Requests::read(ForwardKind kind, const state::Query& query, state::Done don
 void Requests::take_back(GroupId id, const state::BatchCommand& command, state::Done done,
                          TakenBack how) {
   const bool is_own = command.session == state::kOwnSession;
-  // A command in a node's session may only be retried by that node (Repeater in forward.h), so
-  // reject it instead of forwarding it.
+  // A command with a session id is retried only by the node that owns the session (Repeater in
+  // forward.h), so reject it instead of forwarding it.
   if (!is_own && !command.session.none()) {
     done(Status(Code::kNotLeader, "this node does not lead the group any more"), {},
          {id, {}, {}, context_.options.id});

@@ -97,7 +97,7 @@ class Requests final : private ForwardRoutes, private Pacer::Host {
     Turns& turns;
     const Founding& founding;
     const Status& failure;  // the node's fatal disk error; no replica serves once it is set
-    // Requests only passes these two references on, to rpc::Calls and Notifications.
+    // These two references are only passed on, to rpc::Calls and Notifications.
     PeerOutboxes& outboxes;
     Listeners& listeners;
   };
@@ -131,9 +131,9 @@ class Requests final : private ForwardRoutes, private Pacer::Host {
   void outcome_known(GroupId id) { forwarder_.go_on(id); }
 
   // ---- questions about a node -------------------------------------------------------------------
-  // Sends a request to another node itself and not to one of its groups. The peer passes the bytes
-  // to the handler from set_answerer(). `done` is called once and asynchronously, with kUnavailable
-  // if the peer has no handler.
+  // Sends a request that is addressed to a peer node, not to a Raft group. The peer passes the
+  // bytes to the handler from set_answerer(). `done` is called once and asynchronously, with
+  // kUnavailable if the peer has no handler.
   using Told = UniqueFunction<void(const Status&, std::string_view answer)>;
   void ask(NodeId peer, std::string_view question, Duration timeout, Told done);
   void set_answerer(UniqueFunction<std::string(std::string_view question)> answerer) {

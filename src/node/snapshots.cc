@@ -73,7 +73,8 @@ void SnapshotTaker::tick(Instant now) {
   const bool is_long = bytes >= context_.options.snapshot_log_bytes &&
                        bytes >= machine_bytes / 100 * context_.options.snapshot_machine_percent;
   const auto restore_millis = static_cast<int64_t>(machine_bytes / kRestoredPerMilli);
-  // Another snapshot would free nothing while a follower still needs the log before the last one.
+  // Take no new snapshot while a lagging follower keeps the log from being compacted up to the
+  // previous snapshot: a new snapshot would free nothing.
   if (!releasable_.has_value() &&
       (is_long || state_.replay_time() >= kReplayTime + Duration::millis(restore_millis))) {
     start();

@@ -128,9 +128,9 @@ class SnapshotInstaller : private SnapshotJob {
   void store(raft::SnapshotWrite&& write);
 
  private:
-  // Returns true while the last piece is stored or the state machine is being restored.
-  // GroupState::is_rebuilding() mirrors this value. It stays true after a read error, which stops
-  // the node.
+  // Returns true while the snapshot's last piece is being written or the state machine is being
+  // restored. GroupState::is_rebuilding() mirrors this value. It stays true after a read error,
+  // which stops the node.
   [[nodiscard]] bool busy() const { return finishing_ || reader_ != nullptr; }
   void set_finishing(bool finishing);
   [[nodiscard]] bool goes_on(const raft::SnapshotWrite& first);

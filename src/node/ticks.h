@@ -16,7 +16,7 @@
 
 namespace quorate::node {
 
-// The interface of a group to Ticks.
+// The interface that a group implements to receive timer ticks.
 class Ticked {
  public:
   virtual ~Ticked() = default;
@@ -54,8 +54,8 @@ class Ticks {
   // Schedules the group's next tick, after it has finished its work.
   void await(Ticked& group);
 
-  // Starts the timer. `is_idle` says that nothing other than groups needs a tick. If no group does
-  // either, the timer is set for the next heartbeat between nodes.
+  // Starts the timer. `is_idle` is true if the node, apart from its groups, needs no tick. If no
+  // group needs a tick either, the timer is set for the next heartbeat between nodes.
   void arm(bool is_idle);
   // Begins a tick. Returns false if the tick must be skipped because the process has stalled.
   [[nodiscard]] bool begin();

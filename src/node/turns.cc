@@ -120,7 +120,7 @@ void Turns::work(size_t begin, size_t end) {
 }
 
 void Turns::apply_committed() {
-  // Send and flush first: peers wait for that, while only this node's callers wait for applying.
+  // Send and flush before applying: peers wait for the former, only local callers for the latter.
   const bool awaited = !crowded_ && parts_.owner.send_and_flush();
   // No client waits for a follower to apply. So only a few follower replicas apply in one iteration
   // of the event loop, and the loop polls the sockets and the disk in between. `followed` is the
@@ -200,8 +200,8 @@ void Turns::release_held() {
     }
     held_.clear();
   } else if (hold_timer_ == env::TimerId::kNone) {
-    // The held groups wait for the current replication round. That round never ends if one of its
-    // groups has no quorum, so a timer limits the wait.
+    // These groups delay their proposals until the current replication round ends. It never ends if
+    // one of its groups has no quorum, so a timer limits the wait.
     hold_timer_ = context_.timer.start(now + Rounds::kWorthWaiting, [this] {
       hold_timer_ = env::TimerId::kNone;
       release_held();

@@ -78,7 +78,7 @@ class Flushes {
     std::move(after.begin(), after.end(), std::back_inserter(next_.messages));
     after.clear();
   }
-  // REQUIRES: no flush is under way, and the last one was cleared.
+  // REQUIRES: no flush is in progress, and clear() was called after the previous flush.
   void begin(Instant now) {
     began_ = now;
     std::swap(covered_, next_);
@@ -113,7 +113,7 @@ class Flushes {
   std::optional<Instant> began_;  // start of the flush in progress
 };
 
-// FlushTimes: how long the recent flushes of the log took. The class is pure.
+// FlushTimes: how long the recent flushes of the log took. The caller passes in the time.
 
 class FlushTimes {
  public:
@@ -376,7 +376,8 @@ class Turns {
   std::shared_ptr<bool> alive_ = std::make_shared<bool>(true);
 };
 
-// A group's handle to Turns. With it, the parts of a group need not know the Group class.
+// A group's handle to the node's scheduler (Turns). The components of a group use it to schedule
+// work without depending on the Group class.
 class GroupTurn {
  public:
   GroupTurn(Turns& turns, Group& group) : turns_(turns), group_(group) {}

@@ -287,7 +287,7 @@ void Writes::answer_after_round(const state::BatchCommand& command, std::string 
   queries_.add_to_round(std::move(read));
 }
 
-// REQUIRES: there is no speculation, or it is over.
+// REQUIRES: no speculative execution is still running.
 void Writes::drop_speculation() {
   speculation_.reset();
   gate_.passed(CacheGate::EntrySource::kBatch, Status(Code::kUnavailable, "the batch has changed"));
