@@ -307,7 +307,7 @@ void Configs::reset(Index base, Config config) {
   all_.push_back(Step{base, {}, std::move(config), true});
 }
 
-// An invalid change has no effect: its step gets the same configuration as the step before it.
+// An invalid change has no effect: its element of all_ repeats the previous configuration.
 void Configs::replay(size_t first) {
   ASSERT(first > 0 && first <= all_.size());
   for (size_t i = first; i < all_.size(); ++i) {
@@ -348,7 +348,7 @@ bool Configs::truncate(Index last) {
 }
 
 void Configs::compact(Index base) {
-  // The newest step at or before `base` stays, because it is the configuration of the snapshot.
+  // Keep the newest configuration at or before `base`, because it is that of the snapshot.
   size_t kept = 0;
   while (kept + 1 < all_.size() && all_[kept + 1].index <= base) {
     ++kept;

@@ -103,7 +103,7 @@ struct Receiving {
   SnapshotMeta snapshot;
   uint64_t offset = 0;   // the next expected byte
   bool writing = false;  // true while the owner is writing a chunk to disk
-  // True if the chunk being written is the last one. The owner then replaces the state machine.
+  // True if the last chunk is being written. The snapshot then replaces the state machine.
   bool last = false;
 };
 
@@ -315,8 +315,8 @@ struct Node::Core {
   bool suspect = false;
   bool diverged = false;
   bool retired = false;  // the owner cannot apply the log, so the replica must not lead
-  // True while the disk still marks this replica as suspect, so that it would be suspect again
-  // after a restart.
+  // True while the disk still marks this replica as possibly lacking entries (suspect), so that it
+  // could not vote after a restart.
   bool kept_suspect = false;
   uint8_t late_votes = 0;  // recent votes that came after the election had timed out
   Instant late_vote_at;    // arrival of the last late vote

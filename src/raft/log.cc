@@ -45,7 +45,7 @@ Restored mended(Restored restored) {
     restored.configs.clear();
     restored.holes.clear();
   }
-  // A commit index beyond the last entry proves that the log was longer.
+  // A saved commit index beyond the last entry proves that the end of the log was lost.
   restored.tail_suspect |= restored.hard_state.commit > restored.last;
   restored.hard_state.commit = std::clamp(restored.hard_state.commit, base, restored.last);
   return restored;
@@ -258,8 +258,8 @@ void Log::note_taken(uint64_t number) {
   }
 }
 
-// Hands the first contiguous range of recovered entries to the owner. Other ranges wait for the
-// next Ready.
+// Hands the first contiguous range of lost entries that peers have resent to the caller, to be
+// written. Other ranges wait for the next Ready.
 void Log::take_fills(uint64_t number, Entries& entries) {
   size_t count = 1;
   while (count < fills_.size() && fills_[count].index == fills_[count - 1].index.next()) {
@@ -289,8 +289,8 @@ void Log::on_persisted(uint64_t number) {
 
 Index Log::durable() const { return std::min(persisted_, whole()); }
 
-// A recovered entry counts as readable once the owner has taken it, even if it is not durable yet.
-// whole() is stricter: it waits for the sync.
+// A lost entry that a peer has resent counts as readable once a Ready has carried it, even if it is
+// not durable yet. whole() is stricter: it waits for the sync.
 Index Log::readable_after(Index applied) const {
   Index end = last_;
   for (const Hole& hole : holes_) {
@@ -354,7 +354,7 @@ bool Log::fill(const Entry& entry) {
   if (at == holes_.end() || term_at(entry.index) != entry.term) {
     return false;
   }
-  // The entry splits its hole into at most two.
+  // Remove the entry from its range of lost entries (hole), which may split the range in two.
   const Hole hole = *at;
   const auto next = holes_.erase(at);
   if (hole.last > entry.index) {

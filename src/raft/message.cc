@@ -257,8 +257,8 @@ class FieldWriter {
       write(value);
     }
   }
-  // A boolean is normally encoded by its bit in the mask alone. But the bits below kReject announce
-  // a varint, so a boolean that uses one of them also writes the number 1.
+  // A boolean is normally encoded by its bit in the mask alone. But the bits below kReject mean
+  // that a varint follows, so a boolean that uses one of them also writes the number 1.
   void operator()(Field field, bool value) {
     if (value && field < kReject) {
       out_.u8(1);

@@ -216,8 +216,8 @@ void encode(const Message& message, std::string& out);
 // Fast path: nearly all messages between busy replicas are one of the following two. They are
 // encoded exactly like the equivalent Message, but are cheaper to build.
 
-// An Append with one command. The command's entry comes after `previous` and is of the sender's
-// term.
+// An Append with exactly one entry, which holds commands, follows index `previous`, and has the
+// sender's term.
 struct SingleAppend {
   Term term;
   Index previous;

@@ -188,7 +188,7 @@ bool Node::Core::settle_term(const Message& message) {
   }
   const bool leads = message.as<Append>() != nullptr || message.as<Heartbeat>() != nullptr ||
                      message.as<Snapshot>() != nullptr;
-  // A message from a non-member, such as a removed node, must not end a term.
+  // A non-member, such as a removed node, must not make this replica adopt a higher term.
   if (!leads && !is_member(configs.newest(), message.from)) {
     return false;
   }
@@ -1048,7 +1048,7 @@ void Node::Core::on_snapshot_read(NodeId node, SnapshotPiece piece) {
     return;
   }
   if (piece.snapshot.index < log.base()) {
-    // The entries right after this snapshot are compacted, so it is too old to be of use.
+    // The entries right after this snapshot are compacted, so the follower could not catch up.
     return on_snapshot_read_failed(node);
   }
   if (peer->snapshot_index.none()) {
@@ -1121,8 +1121,8 @@ void Node::Core::on_snapshot(NodeId from, SnapshotPiece& piece) {
     return answer_snapshot(meta, 0, true);
   }
   if (meta.index <= commit_told && !hole_ahead(meta.index)) {
-    // The state machine is already past this snapshot, or soon will be. Only the log has lost
-    // entries, and a local snapshot repairs that.
+    // Decline the snapshot: the state machine is already past it, or soon will be. Only the log has
+    // lost entries, and taking a local snapshot repairs that.
     return on_snapshot_failed(meta);
   }
   if (receiving == nullptr || receiving->snapshot != meta) {

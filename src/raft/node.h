@@ -107,8 +107,8 @@ class Node {
   void retire(Instant now);
   // Undoes retire().
   void reinstate();
-  // The owner has recorded durably that this replica is no longer suspect.
-  // REQUIRES: !suspect().
+  // Reports that the disk no longer marks this replica as possibly lacking entries. REQUIRES:
+  // !suspect().
   void on_trusted();
   // Reports that a durable local snapshot covers the log through `meta.index`, so that these
   // entries may be dropped.
@@ -123,13 +123,13 @@ class Node {
   // once, and write its entry to the log.
   [[nodiscard]] bool propose_single(SingleAppend& append, Receivers& followers, Duties& duties,
                                     Instant now);
-  // Replaces step() and take_ready() for a SingleAppend. The caller must write the entry to the
-  // log, and send `from` an Acknowledgement once it is durable.
+  // The fast path for step() and take_ready() with a SingleAppend. The caller must write the entry
+  // to the log, and send `from` an Acknowledgement once it is durable.
   [[nodiscard]] bool accept_single(const SingleAppend& append, NodeId from, Duties& duties,
                                    Instant now);
-  // Replaces step() for an Acknowledgement.
+  // The fast path for step() with an Acknowledgement.
   [[nodiscard]] bool acknowledged(const Acknowledgement& answer, NodeId from, Instant now);
-  // Replaces take_ready() if the commit index is all that has changed.
+  // The fast path for take_ready(), if only the commit index has changed.
   [[nodiscard]] bool take_commit(Index& commit);
 
   // ---- views ------------------------------------------------------------------------------------

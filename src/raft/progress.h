@@ -65,7 +65,7 @@ struct Progress {
   Index applied;          // the applied index that the follower last reported
   Index heartbeat_match;  // `match` at the last heartbeat response, to detect stalls
   int priority = 0;
-  // The index of the snapshot being sent. Zero until the owner has chosen the snapshot.
+  // The index of the snapshot being sent. Zero until its first chunk has been read.
   Index snapshot_index;
   uint64_t snapshot_offset = 0;
   Instant chunk_at = Instant::never();  // when the current snapshot chunk was first sent
@@ -103,7 +103,7 @@ struct Progress {
 
 class Rounds {
  public:
-  // Returns the number of a new round, larger than all before.
+  // Begins a round of heartbeats and returns its number, which exceeds all earlier numbers.
   uint64_t begin(Instant now);
   [[nodiscard]] uint64_t newest() const { return newest_; }
   // The earliest instant at which messages of this round may have been sent.
@@ -128,7 +128,7 @@ class ReadQueue {
   [[nodiscard]] bool add(uint64_t context, NodeId from, Index index);
   // Drops the local read with this context, because it is being retried.
   void forget(uint64_t context);
-  // Assigns `round` to all reads that have none yet.
+  // Makes all reads that do not yet wait for a heartbeat round wait for `round`.
   void assign(uint64_t round);
   // Removes and returns the reads that are confirmed now that a quorum has answered `round`.
   [[nodiscard]] std::vector<PendingRead> confirmed(uint64_t round);

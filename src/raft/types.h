@@ -145,7 +145,7 @@ struct Options {
   uint64_t seed = 1;
 };
 
-// Timing information about the other members, provided by the owner.
+// Timing information about the other members, passed to Node::set_timing().
 struct Timing {
   // The round trip time to the farthest member. The election timeouts and the limit on
   // unacknowledged bytes grow with it. The lease, and the time for which a follower rejects votes,
