@@ -128,8 +128,8 @@ struct Item {
 
 // Appends the item to the directory.
 void encode_item(const Item& item, uint32_t seed, std::string& directory);
-// Reads the item at the start of `bytes`. Returns its size, or 0 if it is incomplete. `item` is
-// reused.
+// Decodes the item at the start of `bytes` into `item`, whose memory is reused. Returns the item's
+// size, or 0 if it is incomplete or damaged.
 [[nodiscard]] size_t decode_item(std::string_view bytes, uint32_t seed, Item& item);
 
 // Reads the item at `offset` of a batch's directory. The directory is stored twice, and the item is

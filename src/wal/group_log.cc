@@ -18,7 +18,7 @@ size_t part_of(const std::vector<Part>& parts, Index index) {
   return static_cast<size_t>(next - parts.begin()) - 1;
 }
 
-// Removes the parts that begin at or after `index`.
+// Removes the index ranges that begin at or after `index`.
 template <class Part>
 void cut_from(std::vector<Part>& parts, Index index) {
   while (!parts.empty() && parts.back().first >= index) {

@@ -58,7 +58,8 @@ class GroupLog {
   [[nodiscard]] Term term_at(Index index) const;
   [[nodiscard]] Term last_term() const { return term_at(last_); }
   [[nodiscard]] const std::vector<Run>& runs() const { return runs_; }
-  // Returns the position in runs() of the run with this entry. REQUIRES: compacted < index <= last.
+  // Returns the position in runs() of the range that contains this entry. REQUIRES: compacted <
+  // index <= last.
   [[nodiscard]] size_t run_of(Index index) const;
   [[nodiscard]] Index end_of(size_t run) const;
   [[nodiscard]] bool hole_at(Index index) const { return runs_[run_of(index)].hole(); }

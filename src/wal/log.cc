@@ -212,8 +212,8 @@ void Log::adopt(Recovered& recovered) {
     group.bounds_batch = rebuilt.bounds_batch;
     group.suspect = rebuilt.tail_suspect();
     pin(group);
-    // Write the group's holes and its suspect flag into the new batch. Recovery inferred them from
-    // damaged segments, which will eventually be freed.
+    // Record in the new batch which entries the group has lost or may have lost. Recovery inferred
+    // that from damaged segments, which will eventually be freed.
     if (group.suspect || !group.log.holes().empty()) {
       restate(group);
     }
@@ -1007,7 +1007,7 @@ void Log::maintain() {
   }
 }
 
-// Returns how many segments back an entry must be before it is copied into the newest segment.
+// Returns how old an entry must be, in segments, before it is copied into the newest segment.
 // Copying keeps one lagging group from holding on to segments that the others no longer need. But
 // if the segments are full of live entries, copying frees nothing and would never end. So the
 // distance is at least twice the space that all live entries take.
@@ -1059,8 +1059,8 @@ bool Log::maintain_oldest(Segment& segment, uint64_t& budget) {
 // false if some are left. An entry that cannot be read becomes a hole, which needs no segment.
 bool Log::rewrite(PinnedGroup& group, Segment& segment, uint64_t& budget) {
   if (group.stuck) {
-    // A read has failed before. Each retry may block for long, so wait until a snapshot compacts
-    // the entry.
+    // One of the group's entries could not be read earlier. Each retry may block for long, so wait
+    // until a snapshot compacts that entry.
     return false;
   }
   const auto in_segment = [&](const Run& run) {

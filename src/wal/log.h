@@ -192,7 +192,7 @@ class Log final : public Wal {
   void unpin(PinnedGroup& group);
   void maintain();
   [[nodiscard]] bool maintain_oldest(Segment& segment, uint64_t& budget);
-  // How many segments back an entry may be before it is rewritten into the newest one.
+  // The age, in segments, at which an entry is copied into the newest segment.
   [[nodiscard]] uint64_t window();
   [[nodiscard]] bool rewrite(PinnedGroup& group, Segment& segment, uint64_t& budget);
 

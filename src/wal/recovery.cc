@@ -171,8 +171,8 @@ void Replay::bound_guesses(GroupLog& log) {
 }
 
 // Truncates the log before a lost, committed entry whose term is only a guess. If the guess were
-// wrong, Raft would refuse for ever to replace that committed entry with the leader's. The replica
-// then counts as suspect until a leader has brought it up to date.
+// wrong, Raft would refuse for ever to replace that committed entry with the leader's. After the
+// truncation, the replica is suspect (may not vote) until a leader has brought it up to date.
 void Replay::cut_guesses(RebuiltGroup& group) {
   for (const Run& run : group.log.runs()) {
     const Term guess = group.log.term_at(run.first);

@@ -186,10 +186,10 @@ void Segments::prepare() {
   wait_and_write_ahead();
 }
 
-// Schedules the next write of zeros into the spare file. These writes delay the log's flushes, so
-// they are suspended while the log is busy and another spare exists. Without a spare, they stay
-// just ahead of the fill level of the newest segment, so that the file is ready when that segment
-// is full. They are never suspended if the newest segment is not preallocated itself, because
+// Schedules the next write of zeros into the file that is being preallocated. These writes delay
+// the log's flushes, so they are suspended while the log is busy and there is no hurry: either a
+// finished spare file exists, or this file already has 25 % more bytes than the newest segment has
+// used. They are never suspended if the newest segment is not preallocated itself, because
 // appending to such a file is even slower.
 void Segments::wait_and_write_ahead() {
   if (spares_.size() >= options_.spare_segments) {

@@ -75,7 +75,7 @@ class Segments {
   void adopt_newest(uint32_t number) { recorded_newest_ = number; }
   // Starts a new segment, from a spare file if there is one, and syncs the directory.
   [[nodiscard]] Status begin(uint32_t number, uint64_t first_batch);
-  // Gives the newest segment at least this size, durably. Blocks if the file is shorter.
+  // Extends the newest segment file to at least `bytes`, durably. Blocks if the file must grow.
   [[nodiscard]] Status extend_newest(uint64_t bytes);
   // Renames the marker file "newest-N" to name the newest segment, so that recovery notices if that
   // segment disappears. Must be called after each sync. Only the first call for a segment blocks.
@@ -122,7 +122,8 @@ class Segments {
   // The spare segment that is being preallocated by writing zeros.
   std::unique_ptr<env::File> filling_;
   uint32_t filling_number_ = 0;
-  // The previous spare's file. It cannot be closed inside its own callback, so it is closed later.
+  // The file that was preallocated last. It is kept here because it cannot be closed inside its own
+  // write callback.
   std::unique_ptr<env::File> filled_last_;
   uint64_t filled_ = 0;
   uint64_t end_seen_ = 0;  // newest().end at the last check; a change means that the log is busy

@@ -626,7 +626,7 @@ Result<GoodPart> read_good_part(env::File& file, const SnapshotInfo& info) {
   const uint32_t seed = seed_of(info);
   GoodPart good;
   std::string framed(kBlockHeadBytes + kBlockBytes, '\0');
-  // Only full blocks count: a shorter one may be the last, or may have been cut by the crash.
+  // Only full blocks count: a short final block cannot be told from one truncated by a crash.
   for (uint64_t block = 0; layout.block_at(block + 1) <= *size; ++block) {
     const Status status = read_exactly(file, layout.block_at(block), framed, "block");
     if (!status.ok() || !block_good(framed, block, seed)) {
@@ -727,7 +727,7 @@ void GrowingSnapshot::end_block() {
 
 void GrowingSnapshot::add(std::string_view body, Done done) {
   frame(body);
-  // Whole blocks of the disk are written now, and the rest stays pending.
+  // Write only whole disk blocks now. The remaining bytes stay in pending_.
   std::string blocks = std::move(pending_);
   pending_ = blocks.substr(blocks.size() - blocks.size() % kFileBlockBytes);
   blocks.resize(blocks.size() - pending_.size());
