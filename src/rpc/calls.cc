@@ -117,8 +117,8 @@ void Calls::on_request(NodeId from, std::string_view bytes) {
 }
 
 // Returns the peer's deduplication state, and clears the whole map first if it is full. A node
-// never has links to that many peers at once, so most entries of a full map are stale. Clearing the
-// live ones too is only harmful if the network duplicates a frame at that instant.
+// never has links to that many peers at once, so most entries of a full map are stale. Losing the
+// entries of connected peers is only harmful if the network duplicates a frame at that instant.
 Served& Calls::served_of(NodeId peer) {
   if (served_.size() >= limits::kPeersMax && !served_.contains(peer)) {
     served_.clear();
