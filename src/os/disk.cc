@@ -42,7 +42,7 @@ Status check_path(const std::string& path) {
   return {};
 }
 
-// The root itself is "" or ".".
+// Maps the empty path, which means the root directory, to ".".
 std::string directory_of(const std::string& path) { return path.empty() ? "." : path; }
 
 Status make_directories(const std::string& path) {

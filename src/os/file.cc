@@ -241,8 +241,8 @@ bool FileState::lay_batch() {
   return true;
 }
 
-// A repeated write uses the copy in `past` and not the caller's pieces, which may have been freed
-// if the File was destroyed meanwhile.
+// If the direct write must be repeated, its bytes come from the aligned buffer (`past`). The
+// caller's buffers may have been freed if the File was destroyed meanwhile.
 Status FileState::finish_laid(int result) {
   laid = false;
   if (result == static_cast<int>(past.bytes().size())) {

@@ -140,7 +140,7 @@ void Link::begin() {
     return;
   }
   state_ = State::kGreeting;
-  // The dialling side sends its hello first. The accepting side replies once it has checked it.
+  // The dialling side identifies itself first. The accepting side checks that and then replies.
   if (dialled_) {
     greet();
   }

@@ -167,7 +167,7 @@ class Link final : public std::enable_shared_from_this<Link> {
 // common name.
 [[nodiscard]] bool certificate_names(SSL* connection, NodeId node);
 
-// Fails if the other nodes would refuse this node with the certificate of the context.
+// Fails if other nodes would reject the certificate in `context` as proof of this node's identity.
 [[nodiscard]] Status check_own_certificate(boost::asio::ssl::context& context, NodeId node);
 
 }  // namespace quorate::os

@@ -33,7 +33,7 @@ constexpr Duration kTakeInMax = Duration::millis(60);
 // The loop keeps a score of how useful busy-polling is, which starts at this maximum. Polling that
 // finds work adds one, and polling that finds none subtracts one.
 constexpr int kSpinLuckMax = 8;
-// With a score of zero, the loop tries busy-polling only once in this many waits.
+// If busy-polling keeps finding no work, the loop tries it only once in this many waits.
 constexpr uint32_t kSpinRetryWaits = 64;
 
 // A sched_yield() normally returns within microseconds: the other thread is a kernel thread that
@@ -251,7 +251,7 @@ bool Loop::spin() {
   } while (!found && yield() && clock_.now() < end);
   spin_permit().clear(std::memory_order_release);
   spin_luck_ = found ? std::min(spin_luck_ + 1, kSpinLuckMax) : std::max(spin_luck_ - 1, 0);
-  // A timer that is due also ends the wait, although it does not raise the polling score above.
+  // A due timer also ends the wait, but does not count as a success for spin_luck_.
   return found || timers_.next() <= end;
 }
 

@@ -353,7 +353,7 @@ std::optional<LinkEnd> Net::Core::on_hello(Link& link, const Hello& hello) {
     return LinkEnd::kTwin;
   }
   if (!settled_ && refuser() != nullptr) {
-    // Another peer has rejected us as a duplicate, so do not connect to this one either.
+    // Another peer has reported that our node number is already in use, so refuse this link too.
     return LinkEnd::kTwin;
   }
   std::shared_ptr<Link> older = peer.link;

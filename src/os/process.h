@@ -91,7 +91,7 @@ struct DiskSpace {
   uint64_t free_bytes = 0;  // for users other than root
   uint64_t total_bytes = 0;
 };
-// The space of the file system that has the directory.
+// Returns the disk space of the file system that contains `directory`.
 [[nodiscard]] Result<DiskSpace> disk_space(const std::string& directory);
 
 // Returns the resource usage of this process. Values that cannot be read are zero.

@@ -31,7 +31,7 @@ class SyncPace {
   // A sync may block the loop only if the disk's score is at least this. Each fast sync adds one
   // point, so this many fast syncs are needed after startup and after a stall.
   static constexpr int kProofs = 32;
-  // The upper limit of the score.
+  // The upper limit of the disk's score, to which each fast sync adds one point.
   static constexpr int kProofsMax = 64;
   // A slow sync subtracts this many points from the score.
   static constexpr int kProofsPerSlow = 8;

@@ -48,16 +48,17 @@ struct Hello {
 };
 
 [[nodiscard]] std::string encode(const Hello& hello);
-// Returns false if `bytes` cannot be the beginning of a hello.
+// Returns false if `bytes` cannot be the beginning of a handshake message (Hello).
 [[nodiscard]] bool may_be_hello(std::string_view bytes);
-// The size of the whole hello that begins here. REQUIRES: at least kHelloBytes.
+// Returns the full size of the handshake message (Hello) at the start of `bytes`. REQUIRES:
+// bytes.size() >= kHelloBytes.
 [[nodiscard]] size_t hello_bytes(std::string_view bytes);
-// Returns nothing if the bytes are not a whole hello. REQUIRES: at least kHelloBytes.
+// Returns nothing unless `bytes` is a complete, valid Hello. REQUIRES: bytes.size() >= kHelloBytes.
 [[nodiscard]] std::optional<Hello> decode_hello(std::string_view bytes);
 
 using FrameHeader = std::array<char, kFrameHeaderBytes>;
 enum class Piece : uint32_t { kWhole = 0, kPart = 1u << 31, kLastPart = 3u << 30 };
-// REQUIRES: at most limits::kFrameBytesMax.
+// REQUIRES: bytes.size() <= limits::kFrameBytesMax.
 [[nodiscard]] FrameHeader frame_header(std::string_view bytes, Piece piece = Piece::kWhole);
 
 // A receive buffer that splits a byte stream into frames. Frames are returned in place; only those
