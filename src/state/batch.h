@@ -113,9 +113,10 @@ class BatchReader {
 // Returns a hash of the command's service and body, which shows whether an idempotency key is being
 // reused for a different request. For a stand-in, returns the hash of the original command.
 [[nodiscard]] uint64_t fingerprint_of(const BatchCommand& command);
-// Returns the prefix of a stand-in for `original`. The caller appends the replacement.
+// Returns a prefix that holds the hash of `original`. The caller appends the command that is logged
+// in place of `original`.
 [[nodiscard]] std::string begin_stand_in(const BatchCommand& original);
-// Returns the replacement, or the body itself if it is not a stand-in.
+// Returns `body` without the prefix from begin_stand_in(), if it has that prefix.
 [[nodiscard]] std::string_view without_stand_in(std::string_view body);
 
 }  // namespace quorate::state

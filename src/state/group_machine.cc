@@ -21,7 +21,7 @@ constexpr uint8_t kSessionsPart = static_cast<uint8_t>(ServiceId::kNode);
 constexpr uint8_t kEndMark = 0xff;
 constexpr size_t kFrameHeaderBytes = sizeof(uint8_t) + sizeof(uint32_t);
 constexpr size_t kEndBytes = sizeof(uint8_t) + sizeof(uint64_t);
-// A larger answer buffer is not kept for the next command.
+// The answer buffer is reused for the next command, unless it has grown beyond this size.
 constexpr size_t kAnswerKeptBytesMax = 1024 * 1024;
 
 std::string too_new(uint8_t needed, uint8_t known) {

@@ -198,8 +198,8 @@ class GroupMachine {
   [[nodiscard]] bool serves(ServiceId service) const;
   // Creates the machine if it does not exist; returns null if the group has no such service.
   [[nodiscard]] Hosted* own(ServiceId service);
-  // Returns machines_ without its trailing null elements; others may still be null. This shortens
-  // loops that run in every iteration of the event loop.
+  // Returns machines_ without its trailing null elements; elements in between may still be null.
+  // This shortens loops that run in every iteration of the event loop.
   [[nodiscard]] std::span<const std::unique_ptr<Hosted>> hosted() const {
     return {machines_.data(), machines_end_};
   }

@@ -118,7 +118,7 @@ size_t OrderedIndex::lower_bound(const Node& node, std::string_view key) const {
     const uint32_t* const end = node.heads + node.count;
     high = static_cast<size_t>(std::upper_bound(node.heads + high, end, head) - node.heads);
   }
-  // Only keys with an equal head are read, because each is probably a cache miss.
+  // Read full keys only where the cached four bytes (heads) tie: each read may be a cache miss.
   while (low < high) {
     const size_t middle = (low + high) / 2;
     if (entries_.key(node.refs[middle]) < key) {
@@ -175,8 +175,8 @@ void OrderedIndex::close_slot(Node& node, size_t at) {
   --node.count;
 }
 
-// Sets the length of the node's common prefix and recomputes all heads. The keys are prefetched
-// first, so that their cache misses overlap.
+// Sets the length of the node's common prefix and recomputes `heads`, the four bytes of each key
+// after that prefix. The keys are prefetched first, so that their cache misses overlap.
 void OrderedIndex::set_prefix(Node& node, size_t prefix) {
   node.prefix = static_cast<uint32_t>(prefix);
   for (size_t at = 0; at < node.count; ++at) {
@@ -278,7 +278,7 @@ OrderedIndex::Split OrderedIndex::split_leaf(Leaf& left, bool at_end, const Fenc
 }
 
 OrderedIndex::Split OrderedIndex::split_inner(Inner& left, bool at_end, const Fences& fences) {
-  // The separator at `middle` moves up to the parent, and the right node keeps at least one.
+  // The separator at `middle` moves up to the parent, and the right node keeps at least one key.
   const size_t middle = at_end ? kSlots - 2 : kSlots / 2;
   auto* const right = new Inner;
   ++inner_count_;
@@ -334,7 +334,7 @@ void OrderedIndex::merge_child(Inner& parent, size_t child, const Fences& fences
   const size_t first = child == parent.count ? child - 1 : child;
   Node* const left = parent.children[first];
   Node* const right = parent.children[first + 1];
-  // Inner nodes also take the separator between them from their parent.
+  // Merging inner nodes also moves their separator down from the parent, hence one more key.
   const size_t sum = left->count + right->count + (left->is_leaf ? 0u : 1u);
   const bool has_empty = left->count == 0 || right->count == 0;
   // Keys are never moved between neighbours, so a node may stay small, or even empty.

@@ -226,8 +226,8 @@ bool Sessions::may_have_forgotten(Stamp sent, Stamp now) const {
 
 void Sessions::keep(const BatchCommand& command, const ApplyContext& context,
                     std::string_view answer) {
-  // A slot records every answer, even a temporary refusal. Otherwise a delayed duplicate could be
-  // executed after the client was told that the command had failed.
+  // For a node's session, store every answer, even a temporary refusal. If it were not stored, a
+  // delayed duplicate could be executed after the client was told that the command had failed.
   if (!command.session.none()) {
     keep_in_slot(command, context, answer);
   }

@@ -76,7 +76,7 @@ class SlotAnswers {
  public:
   void keep(SessionId session, const SlotUse& use, std::string_view answer);
   void forget(SessionId session);
-  // Appends the answer, or returns false if it is not here.
+  // Appends the cached answer for this use of the slot, or returns false if there is none.
   [[nodiscard]] bool find(SessionId session, const SlotUse& use, std::string& answer) const;
   [[nodiscard]] size_t bytes() const { return bytes_; }
 
@@ -150,8 +150,8 @@ class Sessions : private Table::RestoreObserver {
   [[nodiscard]] bool is_open(SessionId id) const;
   [[nodiscard]] bool was_restored_by(uint64_t id) const;
 
-  // Returns when the next session or stored answer expires, on the leader's clock, that is, with
-  // the clock jumps added back.
+  // Returns when the next session or stored answer expires, on the leader's clock. Stored deadlines
+  // exclude the clock jumps at leader changes, so these are added here.
   [[nodiscard]] Stamp next_due() const {
     const Stamp next = first_due();
     return next == Stamp::never() ? next : next + leapt_;

@@ -214,8 +214,8 @@ class Entries {
     return ref;
   }
 
-  // Replaces the record in place. Returns false if it needs a block of another size.
-  // REQUIRES: the parts do not point into this entry.
+  // Replaces the record in place. Returns false if it needs a block of another size. REQUIRES:
+  // `record` does not point into this entry.
   [[nodiscard]] bool assign(Ref ref, const RecordParts& record) {
     char* const at = slab_.at(ref);
     const Sizes sizes = sizes_at(at);

@@ -13,7 +13,7 @@ namespace {
 // The limit of asynchronous writes in flight, for all machines of a node. Beyond it writes block
 // the loop. This backpressure bounds memory however fast messages arrive.
 constexpr uint64_t kWritingBytesMax = 8 * 1024 * 1024;
-// After a write has failed, the next one is tried when this much more is in memory.
+// After a failed file write, the next attempt waits until memory use has grown by this much.
 constexpr uint64_t kRetryBytes = 1024 * 1024;
 // Once at most 1/kSparse of the items of a block on disk are left, its unused pages are freed one
 // by one. Otherwise a few long-lived messages could keep the space of all blocks allocated.
@@ -211,7 +211,7 @@ void Spill::drop(Blocks::iterator found) {
   blocks_.erase(found);
 }
 
-// Removes a block from its file. Returns true if it was the last, and the file was deleted.
+// Removes a block from its file. Returns true if the file became empty and was deleted.
 bool Spill::leave_file(uint64_t number) {
   const auto file = files_.find(file_of(number));
   if (--file->second != 0) {

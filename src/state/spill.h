@@ -92,7 +92,7 @@ class Spill {
   void release();
 
   [[nodiscard]] size_t memory_bytes() const;
-  // The bytes that are in files only.
+  // The size of the data that is on disk and not in memory.
   [[nodiscard]] uint64_t file_bytes() const { return file_bytes_; }
   void check_invariants() const;
 

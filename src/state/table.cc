@@ -60,7 +60,7 @@ class Table::Source final : public SnapshotSource {
     return live.valid() && live.key() <= table_.freeze_->last_key;
   }
 
-  // Writes one key. A record in the side table overrides the live entry with the same key.
+  // Writes one key to the snapshot. If it has changed since freeze(), `aside` has its old state.
   void step(Cursor& live, Cursor& aside, std::string& out) {
     Freeze& freeze = *table_.freeze_;
     const bool from_aside = aside.valid() && (!is_old(live) || aside.key() <= live.key());

@@ -154,7 +154,7 @@ class Table {
   [[nodiscard]] std::string_view record(const Place& place) const;
   [[nodiscard]] std::optional<std::string_view> find(std::string_view key) const;
 
-  // Inserts or replaces a record. The parts must not point into the table.
+  // Inserts or replaces a record. `record` must not point into the table.
   void put(const Place& place, const RecordParts& record);
   void put(std::string_view key, std::string_view record) { put(locate(key), {record, {}}); }
   // REQUIRES: found().
@@ -164,7 +164,7 @@ class Table {
   // REQUIRES: no snapshot is in progress (see freeze()).
   void clear();
   // Defragments the memory; see Slab::compact(). Like a change, compact() invalidates all views,
-  // places and cursors.
+  // Place objects and cursors.
   [[nodiscard]] bool wants_compaction() const { return entries_.wants_compaction(); }
   void compact();
 
