@@ -46,8 +46,9 @@ const Line* Holder::find(const Asked& asked, Instant now) {
 }
 
 bool Holder::is_leased(const Scope& scope, Instant now) const {
-  // A line may be served only in the lease session in which it was cached, and only while that
-  // lease is valid. The numbers in brackets refer to the rules in docs/internals/cache.md.
+  // A cached response may be served only in the lease session in which it was cached, and only
+  // while that lease is valid. The numbers in brackets refer to the rules in
+  // docs/internals/cache.md.
   const Lease& lease = leases_[scope.lease];
   const bool is_of_session =
       lease.session == scope.session || MUTANT(cache_lines_outlive_sessions);         // [9]
@@ -68,8 +69,8 @@ Holder::Miss Holder::miss(const Asked& asked, ReaderId reader, Instant now) {
       request.later.push_back(reader);
       return {current->second, false};
     }
-    // Two queries have the same line id (a hash collision). An invalidation would find only the new
-    // request, so the response to the old one must not be cached.
+    // Two queries have the same cache key (a hash collision). An invalidation would find only the
+    // new request, so the response to the old one must not be cached.
     request.is_void = true;
   }
   const RequestId id = next_request_++;
@@ -108,7 +109,7 @@ Holder::Filled Holder::filled(RequestId id, NodeId home, const Fill& fill, std::
     const uint32_t lease = lease_of(home);
     const bool is_of_session =
         leases_[lease].session == fill.session || MUTANT(cache_fills_outlive_sessions);
-    // Do not cache the response if the line was invalidated while it was in flight, or if the lease
+    // Do not cache the response if its key was invalidated during the request, or if the lease
     // session has changed since the leader sent it. In both cases it may be stale.
     if ((!request.is_void || MUTANT(cache_late_fills_are_kept)) &&  // [7]
         is_of_session) {                                            // [8]
@@ -116,8 +117,8 @@ Holder::Filled Holder::filled(RequestId id, NodeId home, const Fill& fill, std::
     }
   }
   // A reader that joined the request after it was sent may have started after a write that the
-  // response does not include. Such a reader gets the response only if the line may be served from
-  // the cache now, which proves that it is current. Otherwise it retries. [16]
+  // response does not include. Such a reader must retry, unless the response is valid in the cache
+  // now, which proves that it is current (rule 16 in docs/internals/cache.md).
   const auto line = lines_.find(request.line);
   const bool is_of_now =
       line != lines_.end() && is_good(line->second, now) && line->second.query == request.query;

@@ -58,7 +58,7 @@ class Holder {
   // `self` is this node's id. Requests to itself are not counted as messages in the statistics.
   explicit Holder(NodeId self = {}) : self_(self) {}
 
-  // Returns the cached line, or null on a miss. The pointer is valid until the next call. REQUIRES:
+  // Returns the cache entry, or null on a miss. The pointer is valid until the next call. REQUIRES:
   // `now` was read from the clock after the client's request arrived; with an earlier time, an
   // expired lease could look valid.
   [[nodiscard]] const Line* find(const Asked& asked, Instant now);
@@ -71,19 +71,19 @@ class Holder {
 
   // Handles a lease from `home`. It is ignored unless it answers a recent renewal of this process.
   // After a reboot the monotonic clock restarts at zero, so a lease that was meant for the previous
-  // process could appear to last far into the future. [17]
+  // process could appear to last far into the future (rule 17 in docs/internals/cache.md).
   void granted(NodeId home, const Grant& grant);
   void invalidate(NodeId home, const Invalidation& invalidation);
-  // Returns the group leaders to which a lease renewal should be sent, because lines from them were
-  // read recently. Called once per heartbeat interval.
+  // Returns the leaders that this node should ask to renew its cache lease: those whose cached
+  // responses were read recently. Called once per heartbeat interval.
   [[nodiscard]] std::vector<NodeId> take_renewals(Instant now);
   // Records that a lease renewal is sent to `home` at `now`, so that granted() accepts the reply.
   void renewing(NodeId home, Instant now);
 
-  // Sets the size limits and eviction policy of a region, and evicts lines if it is over them.
+  // Sets a region's size limits and eviction policy, and evicts entries that exceed the new limits.
   void set_region(uint32_t region, const RegionOptions& options);
   [[nodiscard]] std::map<uint32_t, RegionStats> stats(Instant now) const;
-  // True if the line is cached and may be served. Does not count as a read.
+  // True if a response with this id is cached and may be served. Does not count as a read.
   [[nodiscard]] bool holds(LineId line, Instant now) const;
 
  private:
@@ -93,8 +93,8 @@ class Holder {
     Instant sent;  // when the renewal that produced this lease was sent
     Instant end;
     uint32_t renewals_left = 0;
-    // A ring buffer of the times at which recent renewals were sent. granted() looks a grant up
-    // here, so it must cover the round trip to any node.
+    // A ring buffer of the times at which recent lease renewals were sent. granted() accepts only
+    // replies to these, so the buffer must span the round trip to any node.
     std::array<Instant, 64> asked = {};
     size_t asks = 0;
   };
@@ -140,8 +140,8 @@ class Holder {
   std::map<std::pair<uint32_t, GroupId>, uint32_t> scope_places_;
   uint64_t next_scope_ = 1;
   std::map<RequestId, Request> requests_;
-  // For each line, the request in flight that further readers may join instead of sending their
-  // own.
+  // For each cache key, the request that is in flight to the leader. Further readers of that key
+  // wait for this request instead of sending their own.
   std::unordered_map<LineId, RequestId, LineHash> current_;
   RequestId next_request_ = 1;
 };

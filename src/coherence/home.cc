@@ -31,8 +31,8 @@ void Home::begin(GroupId id, Instant writes_from) {
   }
   std::unique_ptr<Group>& group = groups_[id.value()];
   if (group != nullptr && !MUTANT(cache_sessions_survive_elections)) {
-    // Nodes may still cache lines from an earlier term of this leader, and other leaders may have
-    // changed those values since. A new lease session invalidates them. [15]
+    // Other nodes may still cache values from an earlier term of this leader, which may have
+    // changed since. A new lease session invalidates them (rule 15 in docs/internals/cache.md).
     for_each_place(group->anybody, [this](size_t place) { give_up(place); });
   }
   std::erase(held_, id);
@@ -106,7 +106,7 @@ Home::Ticket Home::open(GroupId id, Write write, Instant now) {
   group.writes.push_back(std::move(write));
   resolve_writes(id, now);
   if (group_at(id) == nullptr) {
-    // Resolve_writes() has erased the group: this node no longer leads it, and no other node needs
+    // resolve_writes() has erased the group: this node no longer leads it, and no other node needs
     // an invalidation.
     return ticket;
   }
@@ -158,7 +158,7 @@ void Home::applied(GroupId id, Index through) {
   });
 }
 
-// Allows the lines of a write to be cached again, after it was applied or withdrawn.
+// Called when a write was applied or withdrawn. Allows nodes to cache the affected keys again.
 void Home::close(Group& group, const Write& write) {
   for (const LineId line : write.touched.lines) {
     const auto busy = group.busy.find(line);
@@ -192,7 +192,7 @@ void Home::drop_all(GroupId id, Instant now) {
 }
 
 // Stops waiting for the acknowledgements of nodes whose lease has expired, since they can no longer
-// serve their cached lines.
+// serve their cached responses.
 void Home::resolve_writes(GroupId id, Instant now) {
   Group& group = *group_at(id);
   for (Write& write : group.writes) {
@@ -206,7 +206,7 @@ void Home::resolve_writes(GroupId id, Instant now) {
   end_drops(id);
 }
 
-// Records that the node peers_[place] no longer serves the lines that the write changes.
+// Records that the node peers_[place] no longer serves cached values that the write changes.
 void Home::settled(Group& group, Write& write, size_t place) {
   write.owed &= ~bit_of(place);
   if (write.touched.everything) {
@@ -228,7 +228,7 @@ void Home::settled(Group& group, Write& write, size_t place) {
 
 // Starts a new lease session for a node that has not acknowledged an invalidation. The node learns
 // the new session number with its next lease, and then discards everything that it has cached from
-// this leader. [10]
+// this leader (rule 10 in docs/internals/cache.md).
 void Home::give_up(size_t place) {
   Peer& peer = peers_[place];
   if (peer.is_in_use && !MUTANT(cache_sessions_survive_their_holder)) {
@@ -276,8 +276,8 @@ std::optional<Grant> Home::renew(NodeId holder, const Renew& renew, Instant now,
   if (!place.has_value()) {
     return std::nullopt;
   }
-  // One lease covers all groups that this node leads. It is granted only if every group of which
-  // the requester may have cached lines allows it.
+  // One cache lease covers all groups that this node leads. So it is granted only if may_renew() is
+  // true for each group whose responses the requesting node may have cached.
   bool may = true;
   for (const GroupId id : std::vector<GroupId>(held_)) {
     may = may_renew(id, *place, now, leadership) && may;

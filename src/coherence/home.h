@@ -46,11 +46,12 @@ class Home {
     // A node that has not acknowledged an invalidation within this time gets no further lease. Its
     // lease then expires, and the waiting write can proceed.
     Duration ack_timeout = Duration::millis(50);
-    // The maximum number of lines tracked per group. At the limit, all nodes are told to drop all
-    // their cached lines of the group.
+    // The maximum number of cached keys (lines) that the leader tracks per group. At the limit, all
+    // nodes are told to drop everything that they have cached of the group.
     size_t lines_max = 1'000'000;
-    // If no line of a group was handed out for this long, all nodes are told to drop its lines. The
-    // group then needs no leader lease any more, and can stop its heartbeats.
+    // If no node has cached a new response of a group for this long, all nodes are told to drop
+    // their cached responses of that group. The group then needs no leader lease any more, and can
+    // stop its heartbeats.
     Duration idle = Duration::seconds(60);
     // The first invalidation number and session number. It must differ widely between processes, so
     // that messages from before a restart are not mistaken for current ones.
@@ -68,9 +69,11 @@ class Home {
 
   // ---- leadership -----------------------------------------------------------------------------
   // Called when this node becomes the group's leader. No write may be proposed before
-  // `writes_from`, when the leases of earlier leaders have expired. [11, 15]
+  // `writes_from`, when the leases of earlier leaders have expired (rules 11 and 15 in
+  // docs/internals/cache.md).
   void begin(GroupId group, Instant writes_from);
-  // Called when this node stops leading the group. Tells all nodes to drop the group's lines. [3]
+  // Called when this node stops leading the group. Tells all nodes to drop their cached responses
+  // of the group (rule 3 in docs/internals/cache.md).
   void end(GroupId group, Instant now);
   // True if writes to the group must go through begin_write().
   [[nodiscard]] bool watches(GroupId group) const {
@@ -79,16 +82,16 @@ class Home {
   }
 
   // Returns true once the leases of all earlier leaders have expired. Until then, other nodes may
-  // still serve cached lines that this Home does not know about.
+  // still serve cached responses that this leader does not know about.
   [[nodiscard]] bool may_serve(GroupId group, Instant now) const {
     const Group* const known = group_at(group);
     return known == nullptr || !known->leads || now >= known->writes_from;
   }
 
   // ---- reads ----------------------------------------------------------------------------------
-  // Records that the node `reader` will cache a line, which was read from committed state. Returns
-  // the lease session under which it may do so, or nothing if it must not cache the line. REQUIRES:
-  // watches(group), and this node is certain that it is still the leader.
+  // Records that the node `reader` will cache a response (`line`) that was read from committed
+  // state. Returns the lease session under which it may do so, or nothing if it must not cache the
+  // line. REQUIRES: watches(group), and this node is certain that it is still the leader.
   [[nodiscard]] std::optional<uint64_t> keep(GroupId group, LineId line, NodeId reader,
                                              Instant now);
 
@@ -161,7 +164,8 @@ class Home {
   const Options options_;
   uint64_t next_number_;
   std::vector<Peer> peers_;
-  // By group id; null unless this node leads the group or waits for its lines to be dropped.
+  // Indexed by group id. An element is null unless this node leads the group, or has led it and
+  // still waits for other nodes to drop their cached responses of the group.
   std::vector<std::unique_ptr<Group>> groups_;
   std::vector<GroupId> held_;  // groups whose responses some node may have cached
   std::vector<Sending> sendings_;

@@ -230,8 +230,8 @@ HomeStore::Readiness HomeStore::check(GroupId group, const HomeRequest& request,
     return Readiness::kRefused;
   }
   const bool is_claimed = item != nullptr && item->is_claimed(now);
-  // A client may take long to fetch a missing value (kLoad). So its claim does not block other
-  // requests, and a write to the key cancels the claim.
+  // A client that loads a missing value (kLoad) may take long. So its lock on the key (its claim)
+  // does not block other requests, and a write to the key cancels that lock.
   const bool is_loading = is_claimed && item->state == Known::kAbsent;
   const auto busy = request.waits ? Readiness::kBusy : Readiness::kRefused;
   switch (request.verb) {
@@ -385,8 +385,9 @@ bool HomeStore::may_be_duplicate(GroupId id, const HomeRequest& request, Stamp n
   if (write.age == Duration() || !serves(id) || finished(id, request, now) != nullptr) {
     return false;
   }
-  // Numbers never repeat, so the key has not been written if it still has the expected one. And a
-  // request that must wait is judged afterwards, because its first attempt may be about to end.
+  // A conditional write is safe if the key still has the expected write number: numbers never
+  // repeat, so the first attempt was not applied. A request that must wait (kBusy) is checked after
+  // the wait, because its first attempt may finish meanwhile.
   if ((request.condition == HomeRequest::Condition::kNumber &&
        holds(request, find(id, request), now)) ||
       check(id, request, now) == Readiness::kBusy) {
@@ -396,8 +397,9 @@ bool HomeStore::may_be_duplicate(GroupId id, const HomeRequest& request, Stamp n
   return group.finished.contains(write) || now - write.age <= group.remembers_after;
 }
 
-// Remembers the result of a write with an idempotency key. A claim is only the first step of a
-// write, but after kSeize the backing store may change without this node being notified.
+// Stores the result of a write with an idempotency key, to deduplicate retries. A request that only
+// locks the key (a claim) is not stored. kSeize is the exception, because its sender may then write
+// to the backing store without notifying this node.
 void HomeStore::remember(GroupId id, const HomeRequest& request, const HomeAnswer& answer,
                          Stamp now) {
   const bool is_in_doubt = request.verb == Step::kSeize;
@@ -436,7 +438,7 @@ void HomeStore::change(Item& item, const HomeRequest& request, uint64_t number, 
   const bool is_restored =
       std::exchange(item.is_put_aside, false) && request.verb == Step::kRestore;
   if (request.verb == Step::kRestore || (request.verb == Step::kRemove && was_claim)) {
-    // The request only ends a claim. kRestore also brings back the value that kSeize had hidden.
+    // The request only unlocks the key. kRestore also brings back the value that kSeize had hidden.
     item.state = item.is_dirty ? item.state : is_restored ? Known::kValue : Known::kUnknown;
     return;
   }

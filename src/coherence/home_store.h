@@ -42,8 +42,9 @@ namespace quorate::coherence {
 // Each write and each claim gets a number that is larger than all earlier ones in its group, even
 // across leader changes, and so serves as a fencing token.
 
-// The numbers of writes and claims have the leader's Raft term in their upper bits, and a counter
-// in the lower kNumberBits. At 50,000 writes per second, the counter lasts for eight months.
+// Each write and each key lock (claim) gets a fencing number. These numbers have the leader's Raft
+// term in their upper bits, and a counter in the lower kNumberBits. At 50,000 writes per second,
+// the counter lasts for eight months.
 inline constexpr int kNumberBits = 40;
 [[nodiscard]] constexpr uint64_t first_number_of(Term term) { return term.value() << kNumberBits; }
 [[nodiscard]] constexpr Term term_of_number(uint64_t number) { return Term(number >> kNumberBits); }
@@ -57,7 +58,7 @@ struct WriteId {
   Duration age = {};
 
   bool operator==(const WriteId&) const = default;
-  // Ignores the age, so that a map finds the first attempt of a retry.
+  // Ignores `age`, so that a retry and its first attempt are the same key in a map.
   bool operator<(const WriteId& other) const {
     return std::tie(key, fingerprint, item) < std::tie(other.key, other.fingerprint, other.item);
   }
@@ -146,11 +147,11 @@ class HomeStore {
     Stamp expires = Stamp::never();
     uint64_t epoch = 0;  // id of the region settings under which it was written
   };
-  // The outcome of an attempt to save a write.
+  // The outcome of an attempt to write a value back to the backing store.
   enum class Saving : uint8_t { kSaved, kFailed, kRefused };
 
-  // Called when this node becomes the group's leader. `first` is the first number to assign to
-  // writes and claims; it must exceed all numbers of earlier leaders.
+  // Called when this node becomes the group's leader. `first` is the first fencing number to assign
+  // to writes and key locks (claims); it must exceed all numbers of earlier leaders.
   void begin(GroupId group, uint64_t first, Stamp now);
   // Called when this node stops leading the group. Drops its values; the unsaved writes among them
   // remain available from take_orphans().
@@ -161,14 +162,14 @@ class HomeStore {
   // write-backs, so that the backlog can drain completely.
   void hand_over(GroupId group, bool hands_over);
   [[nodiscard]] bool is_handed_over(GroupId group) const;
-  // The number of unsaved writes in the group.
+  // The number of the group's writes that have not reached the backing store yet.
   [[nodiscard]] uint64_t unsaved(GroupId group) const;
 
   // The views in the result are valid until the next change. REQUIRES: serves(group).
   [[nodiscard]] HomeAnswer get(GroupId group, const HomeRequest& request, Stamp now);
   enum class Readiness : uint8_t { kReady, kRefused, kBusy, kUnsavable };
-  // Checks whether a write may be applied now. kBusy: it must wait, for another client's claim or
-  // for values to be saved. kUnsavable: the backing store rejects values.
+  // Checks whether a write may be applied now. kBusy: it must wait, for another client's lock on
+  // the key or for values to be saved. kUnsavable: the backing store rejects values.
   [[nodiscard]] Readiness check(GroupId group, const HomeRequest& request, Stamp now) const;
   // Applies the request if check() returns kReady. Otherwise returns the key's current state.
   [[nodiscard]] HomeAnswer apply(GroupId group, const HomeRequest& request, Stamp now);

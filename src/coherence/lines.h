@@ -40,8 +40,8 @@ struct Keepable {
   Duration left = kForever;  // the remaining TTL of the data
 };
 
-// Exclusion: a lock that protects a node's lines when other threads of an embedding program read
-// them. A standalone node has one thread and no Exclusion.
+// Exclusion: a lock that protects a node's cache when other threads of an embedding program read
+// it. A standalone node has one thread and no Exclusion.
 
 class Exclusion {
  public:

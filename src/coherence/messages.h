@@ -29,8 +29,8 @@ struct Renew {
   bool operator==(const Renew&) const = default;
 };
 
-// A lease, during which the node may serve its cached lines. It lasts for `lease` from the time
-// `sent`. Lines that were cached under another `session` number are invalid.
+// A lease, during which the receiver may serve reads from its cache. It lasts for `lease` from the
+// time `sent`. Responses that were cached under another `session` number are invalid.
 struct Grant {
   Instant sent;
   uint64_t session = 0;
@@ -38,7 +38,7 @@ struct Grant {
   bool operator==(const Grant&) const = default;
 };
 
-// Tells a node to drop cached lines. The Acknowledgement repeats `number` to identify it.
+// Tells a node to drop cached responses. The Acknowledgement repeats `number` to identify it.
 struct Invalidation {
   uint64_t number = 0;
   GroupId group;

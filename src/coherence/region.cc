@@ -15,7 +15,7 @@ constexpr size_t kSmallShare = 10;
 
 void Region::set_options(const RegionOptions& options) {
   options_ = options;
-  // LRU uses only the main queue, so move all lines there when switching to it.
+  // LRU uses only the main queue. After a switch to LRU, move all cache entries there.
   while (options_.eviction == Eviction::kLru && small_.count() != 0) {
     promote(*small_.oldest());
   }
@@ -73,7 +73,7 @@ Line* Region::victim() {
   if (!is_full()) {
     return nullptr;
   }
-  // The loop terminates, because each iteration promotes a line or decrements its hit count.
+  // The loop terminates, because each iteration promotes an entry or decrements its hit count.
   while (true) {
     if (small_.count() != 0 && (small_is_full() || main_.count() == 0)) {
       Line* const line = small_.oldest();

@@ -55,7 +55,7 @@ struct Line {
   [[nodiscard]] size_t bytes() const { return sizeof(Line) + query.size() + answer.size(); }
 };
 
-// An intrusive FIFO list of lines. It does not own them.
+// An intrusive FIFO list of cache entries. It does not own them.
 class LineQueue {
  public:
   void push(Line& line) {
@@ -92,15 +92,15 @@ class Region {
 
   void added(Line& line);
   void was_read(Line& line);
-  // Must be called before the line is erased or changes its size.
+  // Must be called before the cache entry is erased or changes its size.
   void removing(Line& line);
-  // Returns the number of lines that were cached under this lease session (see ScopeRef).
+  // Returns the number of entries that were cached under this lease session (see ScopeRef).
   [[nodiscard]] uint64_t lines_of(ScopeRef scope) const {
     const bool is_known = scope.at < by_scope_.size() && by_scope_[scope.at].number == scope.number;
     return is_known ? by_scope_[scope.at].lines : 0;
   }
-  // The next line to evict, or null if the region is within its limits. The caller must remove the
-  // line before the next call.
+  // Returns the next cache entry to evict, or null if the region is within its limits. The caller
+  // must remove that entry before the next call.
   [[nodiscard]] Line* victim();
 
   [[nodiscard]] RegionStats stats() const;

@@ -20,8 +20,8 @@
 namespace quorate::coherence {
 
 struct Rule {
-  // Adds the lines that the command may change, in any possible state. A command that cannot be
-  // decoded changes nothing.
+  // Adds to `touched` the ids of the cached responses that the command may make stale, whatever
+  // state it is applied to. A command that cannot be decoded changes nothing.
   void (*add_touched)(std::string_view command, TouchedLines& touched) = nullptr;
   // Returns nothing if the response to the query must not be cached.
   std::optional<Keepable> (*keepable)(const state::Hosted& machine, std::string_view query,
@@ -37,7 +37,7 @@ class Rules {
   }
   [[nodiscard]] bool empty() const { return is_empty_; }
 
-  // Adds the lines that a command may change.
+  // Adds to `touched` the ids of the cached responses that the command may make stale.
   void add_touched(state::ServiceId service, std::string_view command,
                    TouchedLines& touched) const {
     const Rule& rule = rules_[static_cast<size_t>(service)];
