@@ -7,8 +7,8 @@ namespace quorate {
 namespace {
 
 bool covers(const Caller::Grant& grant, Caller::Place place) {
-  // Redis's databases 1 to 15 have ids of their own, but the permissions of their keyspace. The
-  // numbering is that of kv::parent_keyspace().
+  // Redis's databases 1 to 15 have their own keyspace ids, but inherit the permissions of their
+  // parent keyspace. The numbering is that of kv::parent_keyspace().
   constexpr uint8_t kKvService = 1;
   constexpr uint64_t kExtraDatabases = 15;
   constexpr uint64_t kFirstDatabase = limits::kKeyspacesMax - kExtraDatabases + 1;

@@ -72,8 +72,8 @@ inline constexpr size_t kReplicasMax = 9;
 // The nodes of one cluster. Each has a replica of the meta group, whose leader must send the log to
 // all of them.
 inline constexpr size_t kNodesMax = 256;
-// The processes on one machine, each of which is a node. The first has a node number below
-// kProcessNumberStep, and each further one adds that step: 7, 1007, 2007.
+// The maximum number of server processes on one machine. Each process is a node. The first has a
+// node number below kProcessNumberStep, and each further one adds that step: 7, 1007, 2007.
 inline constexpr uint32_t kProcessesMax = 64;
 inline constexpr uint32_t kProcessNumberStep = 1'000;
 // The named objects, such as keyspaces, of one cluster. All of them are in every node's memory.
@@ -163,7 +163,8 @@ inline constexpr size_t kLockWatchBytesMax = 128 * 1024 * 1024;
 // The size of a lock's name. It is enough for a path, and short enough that a deadlock report that
 // lists several locks stays readable.
 inline constexpr size_t kLockNameBytesMax = 1'024;
-// Locks in one acquire. All are checked again whenever one of them is released.
+// The number of locks in one acquire request. While the request waits, all of them are checked
+// again whenever one is released.
 inline constexpr size_t kLockItemsMax = 64;
 // The lock owners and the held locks in one group. All of them are in the memory of each replica.
 inline constexpr size_t kLockOwnersMax = 1'000'000;

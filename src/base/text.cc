@@ -296,7 +296,7 @@ std::string repeated_json_name(std::string_view text) {
       return std::string(last);
     }
   }
-  return "(one name, escaped in two ways)";
+  return "(the two names differ only in their JSON escape sequences)";
 }
 
 }  // namespace quorate
