@@ -233,10 +233,12 @@ struct Api::Join {
       // A permanent error keeps its code, since a retry would fail again. After any other error, a
       // retry can complete the batch.
       const bool is_final = row_of(failure.code()).retry == Retry::kNo;
-      failure = is_final ? failure.saying(failure.message() + "; the other parts were done")
-                         : recoded(failure, Code::kUnknownOutcome,
-                                   "only a part of the batch was done: " +
-                                       std::string(row_of(failure.code()).name) + ": ");
+      failure =
+          is_final
+              ? failure.saying(failure.message() + "; the batch was applied in only some groups")
+              : recoded(failure, Code::kUnknownOutcome,
+                        "only a part of the batch was done: " +
+                            std::string(row_of(failure.code()).name) + ": ");
     }
     done(whole_or(failure, sum), origin);
   }
@@ -259,11 +261,10 @@ void Api::split_write(std::vector<std::pair<GroupId, Verb>> parts, const WriteOp
   }
   WriteOptions each = options;
   if (parts.size() > 1 && !options.key.none()) {
-    // A client may wrongly reuse an idempotency key for a different batch. Only the groups that saw
-    // the first batch can detect that, and the others would apply their part. So every group of the
-    // keyspace gets a command under this key; a group without a part gets an empty Sweep. A batch
-    // for a single group skips this step, so split batches use a derived key that cannot collide
-    // with it.
+    // Record the idempotency key in every group of the keyspace, so that all of them reject a
+    // different batch that wrongly reuses it. A group that stores none of the batch gets a no-op
+    // (an empty Sweep). A single-group batch records its idempotency key in only that group, so
+    // split batches use a derived one, which keeps the two cases apart.
     each.key = options.key.in_epoch(UINT64_MAX);
     for (const GroupId group : groups_of(parts.front().second.keyspace, {})) {
       if (std::ranges::find(parts, group, &std::pair<GroupId, Verb>::first) == parts.end()) {

@@ -82,7 +82,7 @@ struct TouchMany {
                                  .rights = rights::kWrite,
                                  .http = "POST /v1/kv:touch_many",
                                  .said = "{count} touched",
-                                 .details = "Give either ttl or persist."};
+                                 .details = "Give either 'ttl' or 'persist'."};
   KeyspaceId keyspace = {};
   Lifetime lifetime = {};
   std::vector<std::string_view> keys = {};
@@ -105,7 +105,7 @@ struct DeleteRange {
       .http = "POST /v1/kv:delete_range",
       .said = "{count} deleted",
       .details =
-          "One request deletes at most limit keys of each group, and says if more are left."};
+          "One request deletes at most 'limit' keys of each group, and says if more are left."};
   static constexpr Rule kLimit = {.example = "1000"};
   KeyspaceId keyspace = {};
   Range range = {};
@@ -144,9 +144,10 @@ struct Compare {
   bool operator==(const Compare&) const = default;
 };
 
-// Runs `then` if all compares are true, and `otherwise` if not, in order and in isolation. An
-// operation that fails changes nothing and does not affect the others. As with MULTI, the whole
-// transaction is undone if an operation violates a quota, a unique index or a size limit.
+// Runs the operations in `then` if all comparisons are true, or else those in `otherwise`. They run
+// in order and in isolation. An operation that fails changes nothing and does not affect the
+// others. As with MULTI, the whole transaction is undone if an operation violates a quota, a unique
+// index or a size limit.
 struct Txn {
   using Answer = TxnDone;
   static constexpr Verb kVerb = {"transact", "Run several operations atomically."};
@@ -282,7 +283,7 @@ struct Cleanup {
   bool operator==(const Cleanup&) const = default;
 };
 
-// Removes records that have expired by `through`; proposed by the leader.
+// Removes the records that have expired by the time `through`. The leader proposes this command.
 struct ExpireDue {
   using Answer = Expired;
   Stamp through = {};

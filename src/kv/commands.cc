@@ -226,7 +226,8 @@ Result<FindBounds> bounds_of(const ValueRange& range) {
   if ((!equals->empty() && is_range) || (!from->empty() && !above->empty()) ||
       (!to->empty() && !below->empty())) {
     return Status(Code::kInvalidArgument,
-                  "give 'equals', or one of 'from' and 'above' and one of 'to' and 'below'");
+                  "give 'equals', or at most one lower bound ('from' or 'above') and one upper "
+                  "bound ('to' or 'below')");
   }
   if (!equals->empty()) {
     return FindBounds{*equals, prefix_end(*equals)};

@@ -50,8 +50,8 @@ class Lifetime {
   int64_t micros_ = 0;
 };
 
-// Clients give a Lifetime in the parameter "ttl". Each of these rules adds one alternative
-// parameter: "keep_ttl", "persist" or "expires_at_ms", in this order (form.h).
+// Clients set an expiry with the parameter "ttl". The next three rules each allow one alternative
+// parameter: "keep_ttl", "persist" and "expires_at_ms", respectively (form.h).
 inline constexpr Rule kTtlOrKeep = {.text = "Keep the current expiry time."};
 inline constexpr Rule kTtlOrPersist = {.text = "Remove the expiry."};
 inline constexpr Rule kTtlOrTime = {.text = "When the key expires, in milliseconds since 1970."};

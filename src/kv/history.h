@@ -62,8 +62,8 @@ class History {
   // The history keeps the replaced values of keys up to this many bytes per log entry, and omits
   // the rest. Copying a large old value would take as long as the write itself.
   static constexpr size_t kPreviousBytesMax = 1024 * 1024;
-  // The limit on the bytes that are really stored, including those beyond kCommandCountedMax. It is
-  // large enough for the largest command.
+  // The hard limit on the history's memory. Unlike the normal size limit, it counts large commands
+  // in full (see kCommandCountedMax). It is large enough for the largest command.
   static constexpr size_t kBytesMax = 6 * limits::kValueBytesMax;
 
   explicit History(size_t counted_max = limits::kKvHistoryBytesMax) : counted_max_(counted_max) {}

@@ -34,8 +34,8 @@ class SecondaryIndexes {
 
   explicit SecondaryIndexes(Table& table) : table_(table) {}
 
-  // Returns true if the index is new, and false if an identical one exists. Unless the keyspace
-  // `has_keys`, there is nothing to build, and the index is ready at once.
+  // Returns true if the index is new, and false if an identical one exists. If the keyspace is
+  // empty (`has_keys` is false), there is nothing to build, and the index is ready at once.
   [[nodiscard]] Result<bool> create(const CreateIndex& command, bool has_keys);
   // Returns false if there is no such index, or it is being dropped already.
   [[nodiscard]] bool drop(const DropIndex& command);

@@ -28,8 +28,8 @@ Status KeyCommands::put(const Put& command, const ApplyContext& context, Written
     written.previous = handle.item;
     written.previous.value = previous_.assign(handle.item.value);
   }
-  // Compute the write's revision beforehand. Afterwards the current revision may be higher, because
-  // each keyspace notification also takes a revision.
+  // Compute the write's revision before the write. Afterwards the group's revision may be higher,
+  // because each keyspace notification increments it too.
   written.revision = revision().next();
   written.version = handle.item.version + 1;
   written.value_bytes = command.value.size();
@@ -102,8 +102,8 @@ Status KeyCommands::check_many(const PutMany& command, Stamp at) {
   const bool is_limited = keys_.spaces().has_quota(command.keyspace);
   const bool surely_fits =
       nominal_bytes(keys_.table()) + limits::kRequestBytesMax <= kNominalBytesMax;
-  // Without a condition, a quota or a nearly full table, count all keys as new and skip the
-  // lookups.
+  // Looking up the keys is only needed for if_all_absent, for a quota, or if the table is nearly
+  // full. In all other cases, it is safe to count every key as new.
   const bool needs_lookup = command.if_all_absent || is_limited || !surely_fits;
   std::set<std::string_view> seen;
   for (size_t at_item = command.items.size(); at_item > 0; --at_item) {

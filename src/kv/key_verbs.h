@@ -27,7 +27,7 @@ struct Put {
       .rights = rights::kWrite,
       .http = "PUT /v1/kv/{key...}",
       .said = "ok, version {version}",
-      .details = "When it returns, the value is on the disks of a majority."};
+      .details = "On success, a majority of the replicas has the value on disk."};
   static constexpr bool kMayGrow = true;
   KeyspaceId keyspace = {};
   std::string_view key = {};
@@ -58,7 +58,7 @@ struct Delete {
                                  .rights = rights::kWrite,
                                  .http = "DELETE /v1/kv/{key...}",
                                  .said = "{count} deleted",
-                                 .details = "If there is no such key, count is 0."};
+                                 .details = "If there is no such key, 'count' is 0."};
   KeyspaceId keyspace = {};
   std::string_view key = {};
   Condition condition = {};

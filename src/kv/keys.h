@@ -34,8 +34,8 @@ inline constexpr uint64_t kPackingWork = 3;
 inline constexpr uint64_t kLargeWork = 4;
 inline constexpr uint64_t kIndexingWork = 2;
 inline constexpr uint64_t kRemovedPerWork = 8;
-// Converts between the two units of cost: this much work (copied bytes) takes about as long as one
-// step of a Redis command's budget.
+// Converts between the two units of cost: copying this many bytes takes about as long as one step
+// of a Redis command's budget.
 inline constexpr uint64_t kWorkPerStep = 64;
 
 // A key that is about to be written. Keys::find() fills in its current record and its position in

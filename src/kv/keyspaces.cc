@@ -275,7 +275,7 @@ void Keyspaces::create(const Creation& creation, Done<Keyspace> done) {
   if (problem.ok() && (creation.partitions == 0 || creation.partitions > proposer_.groups())) {
     problem = Status(Code::kInvalidArgument, "a keyspace must have from 1 to " +
                                                  std::to_string(proposer_.groups()) +
-                                                 " partitions here, one per group");
+                                                 " partitions, at most one per Raft group");
   }
   if (!problem.ok()) {
     (*shared)(problem, {});

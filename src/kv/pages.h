@@ -81,7 +81,8 @@ struct Change {
     kUnindex = 7,
     kMessage = 8,  // a Pub/Sub message; `key` is its channel
     kShardMessage = 9,
-    // The subscriptions of a node process that has gone silent were removed. `version` is its id.
+    // A node process has stopped or timed out, and its subscriptions were removed. `version` holds
+    // the id of that process.
     kForgotten = 10,
   };
   Kind kind = Kind::kPut;
@@ -91,7 +92,7 @@ struct Change {
   uint64_t version = 0;  // the key's version after a put or a touch
   std::string_view previous = {};
   bool had_previous = false;  // true only if the previous value was a string
-  // The type that a put has written. A collection has no `value`.
+  // For a put, the Redis type of the key. `value` is empty unless the type is string.
   redis::Type type = redis::Type::kString;
   uint64_t count = 0;  // the number of elements of a collection
   static void fields(auto& self, auto& io) {

@@ -152,7 +152,8 @@ struct Scan {
   bool operator==(const Scan&) const = default;
 };
 
-// The end of the range of keys that begin with `prefix`; empty if there is none.
+// Returns the exclusive upper bound of the keys that begin with `prefix`, such as "ac" for "ab". An
+// empty result means that there is no upper bound.
 [[nodiscard]] std::string prefix_end(std::string_view prefix);
 
 // The changes with a revision greater than `after`, in order.

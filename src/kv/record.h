@@ -84,8 +84,8 @@ class TableKey {
   [[nodiscard]] std::string_view prefix() const { return {bytes_, prefix_bytes_}; }
 
  private:
-  // The longest name. It is one byte more than the longest key, because the bound of a range may be
-  // a key plus "\0".
+  // The longest name in a table key. It is one byte more than the longest client key, because the
+  // bound of a range may be such a key plus "\0".
   static constexpr size_t kNameBytesMax = limits::kKeyBytesMax + 1;
   static constexpr size_t kPrefixBytesMax = 5;
   size_t size_ = 0;
@@ -287,8 +287,8 @@ struct Bucket {
   Stamp end;  // the bucket is full by then, so its record can expire
   Stamp filled_at;
   uint64_t micro_tokens = 0;
-  // The remainder of the last refill's division by the period, which is carried into the next
-  // refill.
+  // A refill divides by the period. The remainder is kept for the next refill, so that rounding
+  // loses no tokens.
   uint64_t remainder = 0;
 };
 

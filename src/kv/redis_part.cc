@@ -28,11 +28,11 @@ constexpr size_t kPipelineReplyBytes = 1024 * 1024;
 constexpr size_t kSpeculationBytesMax = limits::kRequestBytesMax - 256 * 1024;
 // A buffer that has grown beyond this is not kept for the next command.
 constexpr size_t kKeptBufferBytes = 2 * kPipelineReplyBytes;
-// A Run of pipelined commands also stops after this much work, in copied bytes. The remaining
-// commands need a new Run, which an overloaded node can reject.
+// A batch of pipelined commands also stops after work that equals copying this many bytes. The
+// remaining commands need a new request, which an overloaded node can reject.
 constexpr uint64_t kPipelineWorkBytes = limits::kValueBytesMax;
-// Two limits, as divisors of Budget::steps. A Run of pipelined commands stops after 1/64 of the
-// budget. Once a log entry has used 1/16, its remaining Runs are rejected as overloaded.
+// A batch of pipelined commands (a Run) stops after 1/64 of the work limit Budget::steps. Once a
+// log entry has used 1/16 of that limit, its remaining batches are rejected as overloaded.
 constexpr uint64_t kPipelineStepsDivisor = 64;
 constexpr uint64_t kEntryStepsDivisor = 16;
 // The budget steps for one change of the table, including a possible undo. In a large table, both
@@ -408,7 +408,7 @@ void RedisPart::speculate(std::string_view bytes, const ApplyContext& context,
                           const std::function<Answer(const Command&)>& apply) {
   const Result<Command> command = decode_command(bytes);
   if (effort_of(bytes) != Effort::kSpeculative) {
-    // An ordinary command of the batch is applied too, so that later commands see its changes.
+    // This command needs no speculation. Apply it anyway, so that later scripts see its changes.
     if (command.ok() && can_be_undone(*command)) {
       (void)apply(*command);
     }
@@ -601,8 +601,8 @@ namespace {
 constexpr Duration kUnackedPopTimeout = Duration::seconds(10);
 // Number of keys that the leader samples for each key that it evicts.
 constexpr uint64_t kSamples = 5;
-// How long the target size of a Shrink command applies. A node checks its memory many times in this
-// period, so it renews the target in time. Eviction stops soon after the last request.
+// How long a request to evict keys (Shrink) stays in effect. A node that is still over its memory
+// limit repeats the request well within this time, so eviction stops soon after the last request.
 constexpr Duration kGoalLifetime = Duration::seconds(1);
 // How much the table may still grow during eviction before writers must wait. It is enough for a
 // few full batches of writes.

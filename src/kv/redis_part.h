@@ -176,8 +176,8 @@ class RedisStore final : public redis::Store {
   const Run* const run_;
   size_t depth_ = 0;    // nesting depth of begin()
   Amount used_before_;  // usage at the outermost begin(); set only if has_quota()
-  // Whether the first write since the outermost begin() is allowed while memory is short, as a pop
-  // is. It is unset before that write.
+  // True if the first write since the outermost begin() was a command that is allowed at the memory
+  // limit, such as LPOP. Unset until that first write.
   std::optional<bool> drains_;
   uint64_t nominal_bytes_before_ = 0;
   uint64_t table_memory_bytes_before_ = 0;

@@ -177,8 +177,8 @@ void Rows::add_unacked_pop(const UnackedPop& unacked) {
   put(unacked_pop_key(unacked.pop_id), record);
 }
 
-// The record is stored per connection. So the full id is compared: the record may belong to a later
-// pop of the same connection, which must stay.
+// Each connection has only one record, for its latest pop. Compare the full pop id, so that a late
+// call for an earlier pop does not erase that record.
 bool Rows::remove_unacked_pop(std::string_view pop_id, std::string& record, UnackedPop& unacked) {
   const std::string key = unacked_pop_key(pop_id);
   record = table_.find(key).value_or("");

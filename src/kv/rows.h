@@ -60,7 +60,8 @@ class Eviction {
 
   [[nodiscard]] const std::map<KeyspaceId, std::string>& policies() const { return policies_; }
   [[nodiscard]] const std::optional<Goal>& goal() const { return goal_; }
-  // True if the policy allows evicting from the keyspace, in which `expiring` keys have a TTL.
+  // True if the eviction policy allows evicting from the keyspace. `expiring` is the number of its
+  // keys that have a TTL.
   [[nodiscard]] bool may_evict(KeyspaceId keyspace, int64_t expiring) const;
   // The time since the last use of a key, in steps of 4 ms. REQUIRES: there is a policy.
   [[nodiscard]] uint32_t age_of(std::string_view table_key, Stamp now) const {
@@ -87,7 +88,7 @@ class Eviction {
   // The time of the last use, indexed by the hash of the key. Keys with the same index share a
   // time. It is empty until a policy is set.
   mutable std::vector<uint32_t> used_at_;
-  // The logarithmic use counts, with the same index. It is empty until an LFU policy is set.
+  // The logarithmic LFU counters, indexed like used_at_. Empty until an LFU policy is set.
   mutable std::vector<uint8_t> counts_;
   mutable uint64_t draws_ = 0;  // random state for the probabilistic LFU increments
   std::optional<Goal> goal_;
@@ -122,7 +123,8 @@ class Rows {
   [[nodiscard]] uint64_t sweep(uint64_t max);
   // Replaces any earlier unacknowledged pop of the same connection.
   void add_unacked_pop(const UnackedPop& unacked);
-  // Erases the pop with this id, or returns false if there is none. `unacked` points into `record`.
+  // Erases the record of an unacknowledged pop, or returns false if there is none with this id.
+  // `record` receives the erased bytes, and `unacked` the parsed fields, which point into them.
   [[nodiscard]] bool remove_unacked_pop(std::string_view pop_id, std::string& record,
                                         UnackedPop& unacked);
   // Erases up to kExpireItemsMax subscriptions of one node process, and returns their number.

@@ -153,7 +153,7 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   [[nodiscard]] bool begin(const ApplyContext& context);
   template <class V>
   Answer run(const V& command, const ApplyContext& context);
-  // The memory of the records, which is roughly proportional to their nominal size.
+  // The real memory of the table's records. It is roughly proportional to nominal_bytes().
   [[nodiscard]] uint64_t record_memory_bytes() const {
     return table_.used_bytes() + keys_.due().used_bytes() + keys_.fields_due().used_bytes();
   }

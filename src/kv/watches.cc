@@ -229,7 +229,7 @@ Instant Watches::PrefixWatch::advance(size_t place, const LocalRead& here, Insta
     note_dropped(place);
     return Instant::never();
   }
-  // Without a local replica whose history reaches back far enough, read from the leader.
+  // Ask the leader if this node has no replica, or if its history no longer has these changes.
   if (state == nullptr || state->history().begin() > after) {
     if (now < sources_[place].ask_at) {
       return sources_[place].ask_at;

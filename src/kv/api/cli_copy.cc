@@ -37,7 +37,7 @@ size_t size_of(const Strings& words) {
 Result<std::vector<ReplyTree>> read_field_expiries(Peer& source,
                                                    const std::vector<Strings>& commands) {
   Result<std::vector<ReplyTree>> replies = source.run(commands);
-  // A Quorate node returns kPreconditionFailed until its upgrade is finalized.
+  // A Quorate node rejects HPEXPIRETIME with kPreconditionFailed until its upgrade is finalized.
   const Code code = replies.status().code();
   if (code == Code::kInvalidArgument || code == Code::kPreconditionFailed ||
       (replies.ok() && !replies->empty() && replies->front().is_error() &&

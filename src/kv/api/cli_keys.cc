@@ -67,8 +67,8 @@ std::string describe_item(const Received<kv::ShownItem>& item, const Answer& ans
          std::string(answer.header("Quorate-Staleness-Ms").value_or("?")) + " ms\n";
 }
 
-// Formats those of id, field, value and score that a collection's element has. Each is followed by
-// a tab.
+// Formats an element of a collection: its "id", "field", "value" and "score", where present. Each
+// is followed by a tab.
 std::string parts_of(Session& session, const json::object& element) {
   std::string line;
   for (const std::string name : {"id", "field", "value", "score"}) {
@@ -475,7 +475,7 @@ std::string describe_answers(const json::object& body, bool held) {
   return text;
 }
 
-// Follows the response stream of a watch: splits it into lines, prints and counts the changes, and
+// Reads the response stream of a watch: splits it into lines, prints and counts the changes, and
 // remembers the last cursor so that the watch can resume.
 class Follower {
  public:

@@ -293,10 +293,10 @@ Status RdbServer::start(const std::string& path, RedisPeer& peer) {
     }
     problems += "\n  " + program + ": " + status.message();
   }
-  return Status(Code::kPreconditionFailed,
-                path +
-                    " is an RDB file. To read it, the PATH must have a server that is at least " +
-                    "as new as the one that wrote it." + problems);
+  return Status(
+      Code::kPreconditionFailed,
+      path + " is an RDB file. To read it, PATH must have a Redis or Valkey server at least " +
+          "as new as the one that wrote it." + problems);
 }
 
 Status RdbServer::try_program(const std::string& program, RedisPeer& peer) {

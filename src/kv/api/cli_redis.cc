@@ -475,7 +475,8 @@ class RedisImport {
     finish_on_signal();
     print_failures();
     session_.io().error(
-        "quorate: the copy is complete, and follows the changes. Stop the writers, and then press "
+        "quorate: the copy is complete, and is being kept in sync. Stop the writers, and then "
+        "press "
         "Ctrl-C or send SIGTERM to finish\n");
     while (is_told_to_finish == 0) {
       RETURN_IF_ERROR(run_round(Round::kChanged));
@@ -491,9 +492,9 @@ class RedisImport {
     return each_batch("comparing", &RedisImport::compare);
   }
 
-  // Lists the keys that exist on only one side, because Quorate may have evicted a key after it was
-  // verified. The application is stopped for the switchover at this point. To save time, the key
-  // names are only read if the key counts differ.
+  // Lists the keys that exist only in Redis or only in Quorate, which may have evicted a key after
+  // it was verified. The user's application is down for the switchover, so this must be fast: the
+  // key names are only read if the key counts differ.
   Status list_unmatched(Database& database) {
     RETURN_IF_ERROR(select(database));
     const Result<client::Answer> stats =

@@ -98,7 +98,7 @@ Status check_line(const json::object& entry) {
   if ((has_value && entry.contains("gone")) ||
       (entry.contains("ttl") && end != nullptr && !end->is_null())) {
     return Status(Code::kInvalidArgument,
-                  "give only one of 'value' and 'gone', and of 'ttl' and 'expires_at_ms'");
+                  "give only one of 'value' and 'gone', and only one of 'ttl' and 'expires_at_ms'");
   }
   return has_value || entry.contains("gone")
              ? Status::success()

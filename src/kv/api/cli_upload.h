@@ -18,8 +18,8 @@ namespace quorate::cli {
 
 class Upload {
  public:
-  // If `then` is given, in milliseconds since 1970, keys get the TTL that they had at that time.
-  // Otherwise they keep their expiry times.
+  // `then` is an optional Unix time in milliseconds. If it is set, each key gets the TTL that it
+  // had left at that time, counted from now. If not, keys keep their absolute expiry times.
   Upload(Session& session, std::string keyspace, std::optional<uint64_t> then = {});
 
   // Accepts {"key","value","expires_at_ms" or "ttl"} or {"key","gone":true}, with bytes also as

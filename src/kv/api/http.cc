@@ -290,7 +290,7 @@ constexpr Parameter kWatch[] = {
     kKeyspace,
     {"Accept", In::kHeader, "string", "text/event-stream is the same as format=events."},
     {"Last-Event-ID", In::kHeader, "string",
-     "The same as after. Browsers send it when they reconnect."}};
+     "The same as the parameter 'after'. Browsers send it when they reconnect."}};
 constexpr Parameter kTxn[] = {kFence, kFenceDomain, kKeyspace, kKeyParameter, kTimeoutParameter};
 constexpr Parameter kCommands[] = {kConsistency, kBound, kKeyspace, kKeyParameter,
                                    kTimeoutParameter};
@@ -316,7 +316,7 @@ constexpr KvRoute kKvRoutes[] = {
           "Read the raw value of a key. With Accept: application/json, the response also has its "
           "metadata. A list, set, zset, hash or stream is always returned as JSON: type, count, a "
           "page "
-          "of elements, and the cursor next if more may follow.",
+          "of elements, and the cursor 'next' if more may follow.",
       .parameters = kGet,
       .answer_example = kItem,
       .answers_raw = true,
@@ -695,8 +695,8 @@ kv::Compare read_compare(verb::FieldSource& source) {
     source.note(wrong("'is' must be =, !=, < or >"));
   } else if (given + (exists ? 1 : 0) != 1 || (exists && is)) {
     source.note(
-        wrong("a compare must have exactly one of version, created, modified, value, exists (which "
-              "takes no 'is')"));
+        wrong("a compare must have exactly one of 'version', 'created', 'modified', 'value' and "
+              "'exists'; 'exists' must not be combined with 'is'"));
   } else {
     compare.relation = static_cast<Relation>(relation - kRelations.begin());
   }
@@ -716,8 +716,8 @@ void read_ops(KvBody& body, std::string_view list, kv::Texts& texts, kv::Txn& tx
   body.list({list}, [&](verb::FieldSource& item) {
     kv::Form form(item, txn.keyspace, texts);
     if (!read_op(item.text({"op"}).value_or(""), form, ops.emplace_back())) {
-      // Report the error on the body. The item would report its other fields as unknown instead,
-      // which hides the real cause.
+      // Record the error in `body`. item.finish() would hide it behind an "unknown field" error,
+      // because the operation's other fields have not been read.
       body.note(wrong("'op' must be get, put, delete, touch, increment, append or set_range"));
     }
   });
@@ -1118,8 +1118,9 @@ Status KvRows::browse(const Asked& asked, const kv::Item& item, const Responder&
                           std::min({limit, fitting, kElementsMax})};
   if (limit == 0 || !paging.has_valid_cursor()) {
     return Status(Code::kInvalidArgument,
-                  limit == 0 ? "'limit' must be at least 1"
-                             : "'cursor' must be the 'next' of a page of this key");
+                  limit == 0
+                      ? "'limit' must be at least 1"
+                      : "'cursor' must be the value of 'next' from an earlier page of this key");
   }
   Browsing{api_, clock_, responder, asked.keyspace, options, item, paging}.ask();
   return Status::success();

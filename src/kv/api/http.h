@@ -34,7 +34,7 @@ struct KvParts {
   kv::Keyspaces& keyspaces;
   const env::Clock& clock;
   env::Timer& timer;
-  // Shared, because a request may be completed while the server is being destroyed.
+  // A shared_ptr, because a request's callback may still run while the server is being destroyed.
   std::shared_ptr<PendingRuns> pending = std::make_shared<PendingRuns>();
 };
 

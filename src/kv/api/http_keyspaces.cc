@@ -246,7 +246,7 @@ constexpr std::string_view kExample =
 constexpr RouteRow<const Rows> kKeyspaceRoutes[] = {
     {{Method::kGet, "/v1/keyspaces", "Keys and values",
       "List all keyspaces, sorted by name. The list includes the default keyspace, and the Redis "
-      "databases db1 to db15 if they have keys. Pass after to get the next page.",
+      "databases db1 to db15 if they have keys. Pass 'after' to get the next page.",
       kList, Body::kNone, "", R"({"keyspaces":[]})"},
      list},
     {{Method::kPost, "/v1/keyspaces", "Keys and values",
