@@ -332,8 +332,8 @@ uint64_t Call::random() {
 void Call::pause() {
   require(!reply.is_full(), kReplyTooLarge);
   if (session.steps > session.steps_max) {
-    // A write that exceeds its budget fails with TOOLARGE. A read cannot pause, and has a small
-    // budget. It ends with kTooLong, so that the caller runs it again where it can pause.
+    // A write that exceeds its budget fails with TOOLARGE. A read has a small budget, because it
+    // cannot yield to the event loop. It ends with kTooLong, and is retried as a write, which can.
     require(session.store == nullptr, kTooManySteps);
     end_like(Outcome::kTooLong);
   }
@@ -372,9 +372,9 @@ Key Call::find(Address at, bool with_value) {
     --lookups_to_count_;
     ++(key.found ? session.lookups.hits : session.lookups.misses);
   }
-  // A lookup does not copy the value, so the size of the value is normally not charged. A read is
-  // charged for it, because a read cannot pause and so must not return many large values. The cap
-  // of 1 MiB ensures that reading a single value never exceeds the budget.
+  // The value's size is charged to the budget in two cases: if the value was decompressed, or if
+  // the command runs as a read. A read cannot yield, so it must not return many large values. The
+  // charge is capped at 1 MiB, so that a single value never exceeds the budget.
   constexpr size_t kCountedBytesMax = 1024 * 1024;
   const bool counts_value = key.was_decompressed || (with_value && session.store == nullptr);
   const size_t bytes = counts_value ? std::min(key.value.size(), kCountedBytesMax) : 0;

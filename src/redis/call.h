@@ -257,9 +257,9 @@ class Call {
   [[nodiscard]] Key find(Address at, bool with_value = false);
   [[nodiscard]] Key find(std::string_view key, Type type);
   [[nodiscard]] Key find_string(std::string_view key) { return find(key, Type::kString); }
-  // Makes only the next `count` lookups add to keyspace_hits or keyspace_misses. By default, all
-  // lookups of a read count, and none of a write. As in Redis, a write should count the keys that
-  // it reads from, and a key that is looked up twice should count once.
+  // Sets how many of the command's next key lookups are counted in keyspace_hits or
+  // keyspace_misses. By default, a read command counts all its lookups, and a write command none.
+  // To match Redis, a write should count its source keys, and no key should be counted twice.
   void count_lookups(size_t count = SIZE_MAX) { lookups_to_count_ = count; }
   // Replaces a key of any type by a string, which must not be longer than limits::kValueBytesMax.
   // An expiry time in the past removes the key.

@@ -103,7 +103,7 @@ Collection::Collection(Call& call, Address at, Type type, Open open)
     count = head.count;
     bytes_ = head.bytes;
     fields = head.fields;
-    // Charge the copy of the head, because a command such as SUNION may open many collections.
+    // Count the copied `fields` against the budget: a command such as SUNION may open many keys.
     allocate(fields.size());
     call.maybe_yield(fields.size() / 256);
     expires = key.expires;
@@ -126,8 +126,8 @@ size_t Collection::score_bytes() const { return type_ == Type::kSortedSet ? Scor
 
 bool Collection::save() {
   const bool stays = count > 0 || type_ == Type::kStream;
-  // A new collection may have written rows and then ended up empty. Its head is written even so,
-  // because removing the key below only frees the rows that a stored head refers to.
+  // A new collection may have written element records (rows) and then ended up empty. Store its key
+  // anyway: the removal below finds the rows to free through the stored key.
   if (stays || (!found_ && id_ != 0)) {
     encode_fields();
     std::string value;

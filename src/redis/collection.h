@@ -82,8 +82,8 @@ class Rows {
     uint64_t revision_ = 0;  // at_ is only valid while the store has this revision
     std::string key_;
     size_t prefix_ = 0;
-    // The size of key_ that needs no further charge. Growth beyond it counts against the command's
-    // memory budget.
+    // key_ may grow to this size for free. Growth beyond it counts against the command's memory
+    // budget.
     size_t charged_bytes_ = 128;
     bool is_valid_ = false;
   };

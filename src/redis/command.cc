@@ -170,7 +170,7 @@ bool has_option(Arguments arguments, size_t first, std::string_view lower_word) 
 
 namespace {
 
-// Returns UINT64_MAX for an invalid offset, and for a negative one, which counts from the end.
+// Parses an offset. Returns UINT64_MAX if it is invalid or negative (relative to the string's end).
 uint64_t offset_in(std::string_view word) {
   int64_t number = 0;
   const bool is_offset = state::parse_whole(word, number) && number >= 0;

@@ -113,17 +113,17 @@ using Copied = uint64_t (*)(Arguments arguments, uint64_t size);
 [[nodiscard]] inline uint64_t all_copied(Arguments, uint64_t size) { return size; }
 // True if one of the arguments from position `first` on is this word, in any case.
 [[nodiscard]] bool has_option(Arguments arguments, size_t first, std::string_view lower_word);
-// A Copied estimate for commands such as SET, which only copy the old value if they have the option
-// GET. The options begin at argument kFirstOption.
+// Estimates how many bytes a command such as SET copies. It only copies the old value if it has the
+// option GET. The options begin at argument kFirstOption.
 template <size_t kFirstOption>
 [[nodiscard]] uint64_t copied_with_get(Arguments arguments, uint64_t size) {
   return has_option(arguments, kFirstOption, "get") ? size : 0;
 }
-// Copied estimates for SETRANGE and SETBIT, which copy the string and pad it with zeros up to the
-// offset in their second argument.
+// These estimate how many bytes SETRANGE and SETBIT copy. Both commands copy the string, and pad it
+// with zeros up to the offset in their second argument.
 [[nodiscard]] uint64_t copied_up_to_byte(Arguments arguments, uint64_t size);
 [[nodiscard]] uint64_t copied_up_to_bit(Arguments arguments, uint64_t size);
-// A Copied estimate for GETRANGE, which copies the range given by its second and third arguments.
+// Estimates how many bytes GETRANGE copies, from the range in its second and third arguments.
 [[nodiscard]] uint64_t range_copied(Arguments arguments, uint64_t size);
 
 // Describes which arguments of a command are keys, as in the reply of Redis's COMMAND.
@@ -160,14 +160,15 @@ void add_counted_keys(Arguments arguments, size_t at, uint8_t rights, KeyUses& u
 // It has no default constructor, so a row of the table that omits its level does not compile.
 class Level {
  public:
-  // Returns the highest level of the options among the arguments. It must tolerate any arguments of
-  // the right arity.
+  // Returns the format level that the newest option in `arguments` needs. The function must
+  // tolerate any arguments of the right arity.
   using OfOptions = uint8_t (*)(Arguments arguments);
 
   constexpr explicit Level(uint8_t number, OfOptions of_options = nullptr)
       : number_(number), of_options_(of_options) {}
-  // Returns this level for a command that gained options at a later level; `options` detects them.
-  // The command must parse those options with the overload of Call::is() that takes a level.
+  // Use this for a command that gained options in a later release. `options` returns the format
+  // level that a call's options need. The command must parse those options with the overload of
+  // Call::is() that takes a level.
   [[nodiscard]] constexpr Level with(OfOptions options) const { return Level(number_, options); }
 
   [[nodiscard]] constexpr uint8_t number() const { return number_; }
@@ -234,8 +235,8 @@ struct Command {
 // `active_level`, otherwise an empty string. REQUIRES: the arguments match the arity.
 [[nodiscard]] std::string level_error(const Command& command, Arguments arguments,
                                       uint8_t active_level);
-// Returns the name of the first of the encoded commands (see append_command()) that does not exist
-// at this format level.
+// Searches the encoded commands (see append_command()) for one that does not exist at this format
+// level, and returns its name.
 [[nodiscard]] std::optional<std::string> first_unknown(std::string_view commands, uint8_t level);
 [[nodiscard]] constexpr bool has_arity(int arity, Arguments arguments) {
   const auto count = static_cast<int64_t>(arguments.size());

@@ -83,8 +83,9 @@ struct ScanOptions {
 // NOVALUES is accepted for HSCAN, but the caller must check for that option itself.
 [[nodiscard]] ScanOptions scan_options(Call& call, size_t at, bool has_type);
 
-// True if the collection is small enough for Redis to store it as a listpack. Redis scans such a
-// collection in one page and paginates all others, and applications rely on both.
+// True if the collection is small enough for Redis to store it as a listpack. Redis then returns
+// all of it in one scan page, but splits larger collections into pages. Applications rely on both
+// behaviours.
 [[nodiscard]] bool is_packed(Collection& collection);
 inline constexpr size_t kPackedBytesMax = 64;
 

@@ -42,7 +42,7 @@ struct Head {
   uint64_t bytes = 0;
   std::string_view fields = {};
 };
-// Returns false if the bytes are not a valid head.
+// Parses the value that is stored under a collection's key. Returns false if it is malformed.
 [[nodiscard]] bool parse_head(std::string_view value, Head& head);
 void append_head(const Head& head, std::string& out);
 
@@ -76,7 +76,7 @@ struct Key {
   Stamp fields_expire = Stamp::never();
 };
 
-// The internal command that removes the expired fields of the hash in its argument.
+// The name of the internal command that removes the expired fields of one hash.
 inline constexpr std::string_view kExpireFieldsCommand = "_hexpired";
 
 // The latest expiry time of a key: the last second of the year 9999.

@@ -39,7 +39,8 @@ struct Condition {
   }
   // A comparison with the value reveals something about it, and so needs the read right.
   [[nodiscard]] uint8_t rights() const { return kind == Kind::kValue ? rights::kRead : 0; }
-  // Returns the error if the condition does not hold. For kValue, `key` must have its value.
+  // Returns an error if the condition does not hold. To compare values (kValue), the caller must
+  // have looked up `key` with its value.
   [[nodiscard]] Status check(const Key& key) const;
   bool operator==(const Condition&) const = default;
 };

@@ -146,9 +146,10 @@ class ResultWriter {
     return job_.text;
   }
 
-  // Writes a table that stands for a single value, such as {err = "..."} or {double = 1.5}. Returns
-  // false for any other table. Reply supports neither big numbers nor verbatim formats other than
-  // "txt", so for these we write the most similar type and patch the bytes that differ.
+  // Writes a Lua table that stands for a single value, such as {err = "..."} or {double = 1.5}.
+  // Returns false for any other table. The class Reply cannot write big numbers, or verbatim
+  // strings other than "txt". For these, write the most similar type and patch the bytes that
+  // differ.
   bool write_scalar(int table) {
     const size_t begin = reply_.out().size();
     const bool is_resp3 = reply_.protocol() == 3;

@@ -14,9 +14,9 @@ extern "C" {
 namespace quorate::redis::lua {
 namespace {
 
-// Keys in the Lua registry. The first two name the real tables of globals: for running scripts, and
-// for loading a function library. Scripts only see a read-only proxy, whose metatable is stored
-// under the third key.
+// Keys in the Lua registry. kAllGlobals names the table of globals for running scripts, and the
+// next key the table for loading a function library. Scripts only see a read-only proxy, whose
+// metatable is stored under the third key.
 constexpr char kAllGlobals[] = "globals";
 constexpr char kLoadingGlobals[] = "loading";
 constexpr char kGlobalsMetatable[] = "metatable";
@@ -110,8 +110,8 @@ int64_t length_of_first(lua_State* lua) {
   return static_cast<int>(lua_objlen(lua, 1));
 }
 
-// Guards table.insert and table.remove, which shift all elements after a position without yielding:
-// it bounds that work and charges it. A call has a position if it has kWithPosition arguments.
+// Limits and counts the work of table.insert and table.remove, which shift all elements after a
+// position without yielding. The position is optional; a call with it has kWithPosition arguments.
 template <int kWithPosition>
 void guard_shift(lua_State* lua) {
   guard_change(lua);

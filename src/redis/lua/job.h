@@ -50,7 +50,7 @@ struct Job {
 int open_globals(lua_State* lua);
 // Pops the top value and stores it in a global that is read-only for scripts.
 void set_global(lua_State* lua, const char* name);
-// Switches between the restricted globals of a loading library and the full set.
+// Selects the globals that Lua code sees: a restricted set during FUNCTION LOAD, or else all.
 void choose_globals(lua_State* lua, bool is_loading);
 
 // Each of these adds the functions of one library to the table on top of the Lua stack.

@@ -25,8 +25,8 @@ constexpr int kInstructionsPerCoroutineHook = 1;
 // A single Lua instruction may read a whole string or table, for example to compare two strings. So
 // each instruction is charged one extra tick per this many bytes of the largest allocation so far.
 constexpr size_t kBytesPerInstructionTick = 2048;
-// A Lua state that has ever made a larger allocation is not reused. Its instructions count as
-// expensive (see above), so the hook would run often and slow down later scripts.
+// A Lua state is not reused after a single allocation above this size. Later scripts would be
+// slowed down, because the hook that counts instructions runs more often after a large allocation.
 constexpr size_t kKeptBlockBytesMax = 1024 * 1024;
 // Limits FUNCTION LOAD to several tenths of a second.
 constexpr uint64_t kLoadingYieldPointsMax = 10'000;

@@ -15,8 +15,8 @@ namespace {
 // value, which each push and pop rewrites, so blocks must be small.
 constexpr size_t kBlockBytesMax = 512;
 constexpr uint64_t kBlockCountMax = 128;
-// The first stored block gets a position in the middle of the 96-bit range, and neighbours are kGap
-// apart per element. So it takes 2^63 pushes at one end to run out of positions.
+// Blocks are sorted by a 96-bit position. The first block starts in the middle of that range, and
+// each element takes up kGap positions. So it takes 2^63 pushes at one end to run out of positions.
 constexpr List::Position kFirstPosition = List::Position{1} << 95;
 constexpr List::Position kGap = List::Position{1} << 32;
 
@@ -201,9 +201,9 @@ void List::write_row(Position position, const Elements& elements) {
   }
 }
 
-// If a pop takes only some elements of a row, the others become the end block in the key's value.
-// So a row is always removed as a whole, the positions of the remaining rows still match their
-// element counts, and an index can still be found with one seek (see list.h).
+// A block that is stored as a table record (a row) is always removed as a whole. Any elements that
+// the pop leaves move into the key's own value. This keeps the rows' positions proportional to the
+// list indexes, so that LINDEX still needs only one seek (see list.h).
 void List::pop(End end, uint64_t max, const Visit& visit) {
   while (max > 0 && count > 0) {
     const Blocks block(*this, end);

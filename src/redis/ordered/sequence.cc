@@ -46,7 +46,7 @@ int64_t timeout_in_seconds(const Call& call, size_t at) {
   const std::optional<int64_t> whole = millis.whole();
   Call::require(whole.has_value() || millis < Score::of(0) || !is_redis_7_4(call),
                 "ERR timeout is out of range");
-  // Redis rounds up. Version 7.0 reports an overflow as a negative timeout.
+  // Like Redis, round up to milliseconds. Redis 7.0 reports an overflow as a negative timeout.
   return checked_timeout(whole.has_value() ? *whole + (Score::of(*whole) < millis ? 1 : 0) : -1);
 }
 

@@ -32,8 +32,8 @@ struct Span {
 }
 inline void step(Rows::Cursor& at, End from) { from == End::kFirst ? at.next() : at.previous(); }
 
-// Calls `visit` with a cursor at each row of `span`, which is counted from the end `from`. `visit`
-// may erase the current row.
+// Calls `visit` with a cursor at each row of `span`. `from` says whether the span is counted from
+// the first or the last row. `visit` may erase the current row.
 void walk(const Rows& rows, End from, Span span, const auto& visit) {
   if (span.count == 0) {
     return;

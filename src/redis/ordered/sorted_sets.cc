@@ -126,7 +126,8 @@ class Bound {
 
  private:
   int64_t index_ = 0;
-  // The smallest score or name that belongs to the upper part; nullopt for the bound "+".
+  // The bound splits the sorted set just before this score or name. It is nullopt for the bound
+  // "+".
   std::optional<std::string> cut_;
 };
 

@@ -265,8 +265,8 @@ uint64_t Stream::added_until(EntryId id) const {
 void Stream::for_each(EntryId first, EntryId last, End from,
                       const std::function<bool(const Entry&)>& visit) const {
   const bool ascends = from == End::kFirst;
-  // Returns false if the range or `visit` ends in this block. It copies the block, because `visit`
-  // may change the table.
+  // Returns false if the iteration is over: the range ends in this block, or `visit` returned
+  // false. `block` is a copy, because `visit` may change the table.
   const auto visit_block = [&](const std::string& block) {
     std::vector<Entry> entries = decode(block);
     if (!ascends) {

@@ -92,14 +92,15 @@ class Stream : public Collection {
   // kUnknown if that cannot be determined.
   [[nodiscard]] uint64_t added_until(EntryId id) const;
 
-  // Visits the entries from `first` to `last`, beginning at the end `from`, until `visit` returns
-  // false. `visit` may change consumer groups, but not the entries.
+  // Visits the entries with ids from `first` to `last`, until `visit` returns false. The order is
+  // descending if `from` is End::kLast. `visit` may change consumer groups, but not the entries.
   void for_each(EntryId first, EntryId last, End from,
                 const std::function<bool(const Entry&)>& visit) const;
   [[nodiscard]] bool has(EntryId id) const;
 
   void write_entry(const Entry& entry) const;
-  // Writes nothing, and returns false, if there is no such entry.
+  // Writes the entry with this id to the reply. Returns false, and writes nothing, if it is
+  // missing.
   bool write_entry(EntryId id) const;
   // Writes the list of the entries in a range. REQUIRES: `max` is not 0, or the range is empty.
   void write_entries(EntryId first, EntryId last, uint64_t max, End from = End::kFirst) const;
@@ -144,7 +145,7 @@ class Group {
  public:
   Group(Stream& stream, std::string_view name);
 
-  // Writes `last_id` and `read`, and creates the group if it was not found.
+  // Stores the fields `last_id` and `read`. Creates the consumer group if it does not exist.
   void save();
   void destroy();
   // Sets the consumer's seen-time to now, and with `is_active` also its active-time (see XINFO).

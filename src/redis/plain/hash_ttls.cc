@@ -31,7 +31,8 @@ Stamp field_expiry_at(const Call& call, size_t at, Time form) {
   return Stamp::from_millis(base + number * millis_of(form));
 }
 
-// As in Redis, the quoted word ends at a zero byte, and before trailing line breaks.
+// Fails with an error that quotes `word`. As in Redis, the quote is cut at the first zero byte, and
+// has no trailing line breaks.
 [[noreturn]] void fail_as_unknown(std::string_view word) {
   word = word.substr(0, std::min<size_t>(word.find('\0'), 128));
   word = word.substr(0, word.find_last_not_of("\r\n") + 1);
@@ -103,8 +104,8 @@ struct FieldOptions : FieldList {
 
 // ---- changes ------------------------------------------------------------------------------------
 
-// Gives fields of a hash one expiry time, and then saves the hash and sends the notification. A
-// time in the past deletes the fields, and never() removes their TTLs.
+// Sets the same expiry time on several fields of a hash, and then saves the hash and sends the
+// keyspace notification. A time in the past deletes the fields, and never() removes their TTLs.
 class ExpiryChange {
  public:
   ExpiryChange(Call& call, Hash& hash, Stamp expiry) : call_(call), hash_(hash), expiry_(expiry) {}

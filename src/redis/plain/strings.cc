@@ -214,7 +214,7 @@ void getrange(Call& call) {
 
 // ---- the longest common subsequence -------------------------------------------------------------
 
-// A piece of the subsequence that has no gap in either string.
+// One match of LCS: a run of bytes that is contiguous in both strings.
 struct Match {
   size_t in_a;
   size_t in_b;

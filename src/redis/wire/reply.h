@@ -56,7 +56,7 @@ class Reply {
   };
   [[nodiscard]] Mark mark() const { return {out_.size(), weight_}; }
   void return_to(Mark mark);
-  // Inserts an array header before the elements that were written since `mark`.
+  // Inserts an array header at `mark`, for the `size` elements that were written after it.
   void array_since(Mark mark, size_t size);
   // The approximate size of the reply so far, in bytes. Each error counts as a fixed size. The size
   // decides whether a command fails with TOOLARGE, so replicas on different releases must agree on
