@@ -236,12 +236,12 @@ struct AclChange {
       if (!resets_password || password.empty() || !prefixes.empty() || !channel_prefixes.empty() ||
           granted != 0 || denied != 0) {
         return wrong(
-            "the rules for an existing user must begin with reset, or be resetpass >PASSWORD");
+            "the rules for an existing user must begin with 'reset', or be 'resetpass >PASSWORD'");
       }
       return before->grants;
     }
     if (!is_on || password.empty()) {
-      return wrong("a user must be on, and must have a password");
+      return wrong("a user must be enabled with the rule 'on', and must have a password");
     }
     if (!channel_prefixes.empty() && channel_prefixes != prefixes) {
       return wrong("the channel patterns must be the same as the key patterns");

@@ -10,9 +10,9 @@
 namespace quorate::resp {
 namespace {
 
-// A pop is acknowledged to its group this long after its reply; until then the group can put the
-// element back. So a client that crashes together with its node has this much time to store the
-// element safely.
+// The node waits this long after a pop's reply before it acknowledges the pop to the Raft group. If
+// the node crashes earlier, the group puts the element back. This protects a client that crashes
+// together with the node, before it has stored the element safely.
 constexpr Duration kAckDelay = Duration::seconds(1);
 constexpr Duration kAckInterval = Duration::millis(250);
 // If an acknowledgement is this much overdue, the node's process must have been paused. Its client
@@ -103,9 +103,9 @@ void BlockedPop::on_answer(const Status& status, const kv::Ran& ran) {
                        ? redis::kWrongType
                        : "NOGROUP the consumer group this client was blocked on no longer exists");
   }
-  // As in Redis, the client keeps waiting if its key has been replaced by another type. Report the
-  // error instead if the command has several keys, since that key would make every retry fail. Do
-  // so too for BLMOVE and its relatives (kDenyOom), where the error may be about the destination.
+  // As in Redis, the client keeps waiting if its key now has another type. Two cases get the error
+  // instead: a command with several keys, whose retries would all fail on that key, and BLMOVE and
+  // its relatives (kDenyOom), where the error may be about the destination.
   if (key_was_replaced && positions_.size() == 1 && (command_.flags & redis::kDenyOom) == 0) {
     return wait(ran);
   }

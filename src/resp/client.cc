@@ -213,9 +213,9 @@ bool Client::must_wait_for_rights() {
   return scope_.is_checking();
 }
 
-// Returns true if the command must wait for the end of a CLIENT PAUSE. An empty dummy reply then
-// makes the connection retry it. Logins and administrative commands never wait, so that an operator
-// can end the pause.
+// Returns true if the command must wait for the end of a CLIENT PAUSE. The connection only retries
+// a command when a reply completes, so this reserves an empty reply that completes when the pause
+// ends. Logins and administrative commands never wait, so that an operator can end the pause.
 bool Client::must_wait_for_pause(const Row& row) {
   constexpr uint32_t kMayWrite = kWrite | kMayReplicate | kRunsLua | kCommitsMulti;
   if ((row.flags & (kNoAuth | kAdmin)) != 0 ||
@@ -694,7 +694,7 @@ void Client::on_gone() {
   if (connection_.is_closed()) {
     context_.unacked_pops.on_closed(pops_);
     stop_pushes();
-    // Send the batched commands even so: a client may disconnect without waiting for its replies.
+    // Still run the batched commands: a client may disconnect without waiting for its replies.
     (void)send_gathered();
   }
   if (give_up_) {

@@ -123,7 +123,7 @@ struct Row {
   const VerbCommand* verb = nullptr;  // set if verb_rows() has generated this row
 };
 
-// Builds the table row for a data command, which the state machine executes.
+// Builds the command table entry for a data command, which the state machine executes.
 [[nodiscard]] Row row_from(const redis::Command& command);
 
 // ---- errors -------------------------------------------------------------------------------------

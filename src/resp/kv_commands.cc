@@ -314,9 +314,9 @@ using SendBatch = void (kv::Api::*)(const Verb&, const kv::WriteOptions&, verb::
 template <class Verb>
 Taken send_batch(Client& client, const KeyedCommand& command, const Verb& batch,
                  SendBatch<Verb> send) {
-  // CLIENT TRACKING with NOLOOP must know the revisions of the client's writes, and only a kv::Run
-  // reports them. So send the batch as a Run, which must stay within one group. That is not
-  // possible under ONCE: a retry over a connection without NOLOOP would be encoded differently.
+  // CLIENT TRACKING with NOLOOP must know the revisions of the client's writes. Only a kv::Run
+  // reports them, and a Run goes to a single group. ONCE is refused, because a retry must have the
+  // same bytes, and a connection without NOLOOP would not encode the retry as a Run.
   const Tracker* const tracker = client.context().tracking.find(client.connection().id());
   if (tracker != nullptr && tracker->options().is_noloop) {
     if (Route route; !client.write_options().key.none() ||

@@ -266,9 +266,9 @@ void Pipeline::on_answer(const kv::Ran& ran) {
   note_script_calls(ran);
   const bool needs_log = ran.end == kv::Ran::End::kWrites || ran.end == kv::Ran::End::kTooLong;
   if (needs_log && ran.sizes.empty()) {
-    // The query could not run even the first command, so send the batch again as a write. If it was
-    // a long read, the leader runs it speculatively, which lets it pause without adding it to the
-    // log.
+    // The query could not run even the first command, so send the batch again as a write. A read
+    // that took too long is marked as speculative: the leader then runs it with pauses for other
+    // work, and adds nothing to the log.
     sent_.writes = true;
     sent_.has_speculative = sent_.has_speculative || ran.end == kv::Ran::End::kTooLong;
     return send();

@@ -18,9 +18,9 @@ bool is_on_keys(const Row& row) {
   return row.action.is_in_machine() || row.action.routing == Routing::kConcurrent;
 }
 
-// True if the command may follow ONCE, which is only useful for writes. After FENCE, even a read
-// counts as a write, because it records the fencing token. Commands that are not on keys, such as
-// those of locks, may not follow both prefixes.
+// True if the command accepts the prefix ONCE, which is only useful for writes. After FENCE, even a
+// read counts as a write, because it records the fencing token. Only commands on keys accept ONCE
+// and FENCE together; lock commands, for example, do not.
 bool may_follow_once(const Row& row, bool is_fenced) {
   if (is_on_keys(row)) {
     return (row.flags & (kWrite | kMayReplicate)) != 0 || is_fenced;

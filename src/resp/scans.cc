@@ -113,7 +113,7 @@ class KeyScan : public std::enable_shared_from_this<KeyScan> {
   uint64_t work_ = 0;  // since the last yield
 };
 
-// Returns the plan for all keys of the selected database.
+// Returns the parameters for a scan of all keys in the selected database.
 KeyScan::Plan plan_of(Client& client) {
   return {client.database(), client.context().kv.groups_of(client.database(), {})};
 }

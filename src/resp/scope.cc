@@ -10,7 +10,7 @@ namespace {
 
 constexpr Duration kRecheckInterval = Duration::seconds(1);
 
-// The caller before a login. It must not be null, because a null caller has all rights.
+// Returns the identity of a client that has not logged in. A null Caller would have all rights.
 const CallerRef& anonymous_caller() {
   static const CallerRef kCaller = std::make_shared<const Caller>("", std::vector<Caller::Grant>());
   return kCaller;

@@ -44,7 +44,7 @@ class Scope {
   // Calls `then` as soon as the rights are up to date, which is usually at once.
   void when_current(UniqueFunction<void()> then);
   [[nodiscard]] bool is_checking() const { return state_ == State::kChecking; }
-  // The time of the last login or recheck. The rights change only together with it.
+  // The time of the last login or recheck. While this time is unchanged, so are the user's rights.
   [[nodiscard]] Instant checked_at() const { return checked_at_; }
   // Returns the logged-in user with its rights, or null if access control is off.
   [[nodiscard]] const Caller* caller() const { return caller_.get(); }

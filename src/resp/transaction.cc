@@ -18,8 +18,8 @@ constexpr size_t kTransactionBytesMax = limits::kRequestBytesMax - 1024 * 1024;
 // The limit on commands such as INFO in one transaction (kAfterCommit). It is small because EXEC
 // starts them all at the same time.
 constexpr size_t kClusterReadsMax = 16;
-// The limit on commands without kFast that the connection runs itself, such as COMMAND DOCS. EXEC
-// runs them without yielding, and some take a millisecond.
+// The limit, per transaction, on slow commands that the connection runs itself, such as COMMAND
+// DOCS. EXEC runs them without yielding, and some take a millisecond.
 constexpr size_t kSlowCommandsMax = 128;
 
 constexpr char kTransactionsBusy[] =
@@ -29,8 +29,8 @@ constexpr char kTransactionsBusy[] =
 
 Transaction::Contents& Transaction::contents() {
   if (contents_ == nullptr) {
-    // The move leaves share_ usable: it transfers the held bytes, but both stay linked to the
-    // limit.
+    // A moved-from ByteShare still refers to its memory budget, so the next transaction can use
+    // share_ again.
     contents_ = std::make_unique<Contents>(std::move(share_));
   }
   return *contents_;

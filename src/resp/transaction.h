@@ -80,7 +80,8 @@ class Transaction {
  private:
   Contents& contents();
 
-  // Never holds any bytes. It only links each new Contents to the node-wide memory limit.
+  // Always counts zero bytes. Each new transaction gets its link to the node's memory budget from
+  // it.
   listener::ByteShare share_;
   State state_ = State::kNone;
   std::unique_ptr<Contents> contents_;  // null while nothing is queued or watched

@@ -158,9 +158,9 @@ Row row_of(const VerbCommand& command) {
   if ((verb.may_wait || verb.administers()) && verb.can_be_fenced) {
     flags |= kFencedToo;
   }
-  // Ordinary writes may overlap, and are kept in order by the hash slot of the object's name. That
-  // does not work if the group is chosen by the object's scope instead of its name, so such writes
-  // run one at a time. So do changes of settings: they take several steps, and can affect where the
+  // A connection's writes normally overlap, and are kept in order by the hash slot of the object's
+  // name. Some must run one at a time instead. Writes that are routed by scope, such as a lock
+  // domain, have no such order. Changes of settings take several steps, and can affect where the
   // next command is sent.
   const bool is_slow_write =
       !verb.is_query && (verb.is_ordered_by_scope || verb.administers() || verb.destroys());
@@ -181,9 +181,9 @@ Row row_of(const VerbCommand& command) {
           &command};
 }
 
-// True if the command's fields can be given as Redis arguments. A list of structs only can if it
-// has a keyword (Rule::word) that introduces each item. Otherwise the command must be written by
-// hand.
+// True if the command's fields can be given as Redis arguments. For that, each list of structs
+// needs a keyword (Rule::word) that introduces its items. A command with a list that lacks one
+// needs a hand-written handler.
 bool has_words(const VerbCommand& command) {
   return std::none_of(command.fields.begin(), command.fields.end(), [](const FieldInfo& field) {
     return field.type == verb::FieldType::kList && !field.items.empty() &&

@@ -62,8 +62,8 @@ void Connection::set_known(bool known) {
   parser_.set_bounds(bounds_of(shared_->options, known));
 }
 
-// A client that is not logged in gets one command at a time. The size limits for the input after an
-// AUTH depend on whether it succeeds, so that input cannot be parsed earlier.
+// Until a client has logged in, its commands run one at a time. The size limits for the input after
+// an AUTH depend on whether the AUTH succeeds, so that input cannot be parsed earlier.
 bool Connection::may_take() const {
   return (is_known_ || in_flight() == 0) && in_flight() < limits::kRespInFlightMax &&
          asked_bytes_ < kAskedBytesMax;
@@ -204,9 +204,9 @@ void Connection::replace_by_error(Reply& reply, Reply::Mark start) {
   reply.error("TOOLARGE the response would have more than 15 MiB; ask for less");
 }
 
-// Deducts a part from the size limit that all parts of a reply share. A little room always remains,
-// so that a short reply such as OK is never replaced by an error: its command may have changed
-// something.
+// The parts of a reply, such as the elements of an EXEC, share one size limit. This deducts `bytes`
+// from that limit, but always leaves room for a short part such as OK. Replacing an OK by an error
+// would hide that its command has taken effect.
 void Connection::charge_part(size_t bytes) {
   constexpr size_t kShortPartBytes = 256;
   parts_room_ = std::max(parts_room_ - std::min(parts_room_, bytes), kShortPartBytes);

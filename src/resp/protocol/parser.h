@@ -47,7 +47,8 @@ class Parser {
   Parser() : Parser(Bounds{}) {}
   explicit Parser(const Bounds& bounds) : bounds_(bounds) {}
 
-  // `input` must begin where the last command ended; after kMore, with the same bytes as before.
+  // Parses the next command. `input` must begin where the last command ended. After the outcome
+  // kMore, pass the same bytes again, followed by the new ones.
   [[nodiscard]] Outcome next(std::string_view input);
 
   // The words of the command, of which there is at least one. They point into `input` or into the

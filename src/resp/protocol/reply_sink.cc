@@ -55,8 +55,8 @@ void ReplySink::write(const verb::Printable& answer, std::string_view only, Repl
   }
 }
 
-// With `only_`, the other top-level fields are written like any field, and then cut off again here.
-// That way the functions that write a field need no special case.
+// If the reply must consist of a single field (`only_`), each other top-level field is written as
+// usual, and then removed here. That way the functions that write a field need no special case.
 void ReplySink::take_back_unwanted() {
   if (unwanted_ != kNone) {
     reply_.out().resize(unwanted_);

@@ -49,7 +49,7 @@ struct ServerOptions {
   size_t unread_bytes_max = size_t{64} * 1024 * 1024;
   // A connection that sends no command for this long is closed. Zero disables the timeout.
   Duration idle_timeout;
-  // The time from the first byte of a command until its last byte must have arrived.
+  // A command must arrive completely within this time after its first byte.
   Duration request_timeout = Duration::seconds(60);
   // A connection is closed if its client accepts none of the pending output for this long.
   Duration write_timeout = Duration::seconds(60);

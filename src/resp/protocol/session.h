@@ -32,7 +32,8 @@ class Session {
   // Called for every error reply. `command` is empty if the reply has no CallStats. `text` begins
   // with the error's code.
   virtual void on_error(std::string_view /*command*/, std::string_view /*text*/) {}
-  // True if the only command in flight waits for an event that may take long, such as a lock.
+  // True if the only command in flight is blocked, possibly for long, such as while waiting for a
+  // lock.
   [[nodiscard]] virtual bool is_waiting() const { return false; }
 };
 

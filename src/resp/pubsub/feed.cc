@@ -209,8 +209,8 @@ void Feed::end_question(GroupId group, bool is_answered) {
 
 void Feed::deliver(GroupId group, Revision after, const kv::Trailed& page) {
   const auto& followers = sources_[group].followers;
-  // A callback may rewind a follower by calling follow(). That follower is then behind `after`, so
-  // it is skipped here, and gets its changes in order from the next page.
+  // A callback may call follow() to rewind a listener to before `after`. Such a listener is skipped
+  // here, and gets its changes in order from the next page.
   const auto advance = [&](Revision to, const kv::Trailed::Entry* entry) {
     for (size_t at = 0; at < followers.size(); ++at) {
       Follower& follower = *followers[at];
@@ -242,8 +242,8 @@ void Feed::deliver(GroupId group, Revision after, const kv::Trailed& page) {
   }
 }
 
-// Calls on_gap() for the followers that have missed changes, and the callbacks of reach() whose
-// revisions have been delivered.
+// Calls on_gap() for each listener that has missed changes. Also runs each callback that was passed
+// to reach(), once its revision has been delivered.
 void Feed::report(GroupId group) {
   const auto& followers = sources_[group].followers;
   for (size_t at = 0; at < followers.size(); ++at) {

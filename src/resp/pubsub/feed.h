@@ -60,8 +60,8 @@ class Feed final : private state::AppliedListener {
     std::multimap<Revision, UniqueFunction<void()>> goals = {};
   };
   struct Source {
-    // leave() only marks a follower, and read() removes it later. So a loop by index stays valid
-    // even if a callback leaves.
+    // The listeners of this group (not Raft followers). leave() only marks an element, and read()
+    // removes it later. So a loop by index stays valid even if a callback calls leave().
     std::vector<std::unique_ptr<Follower>> followers;
     bool is_deferred = false;
     bool is_asking = false;  // a query to the leader is in flight

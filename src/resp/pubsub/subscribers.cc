@@ -100,10 +100,9 @@ const Subscriber::Topics& Subscriber::begin(State state, Kind kind, Arguments na
 Subscriber::Topics Subscriber::confirm(const Subscriptions::Revisions& revisions) {
   const bool subscribes = std::exchange(state_, State::kIdle) == State::kSubscribing;
   const std::unique_ptr<Pending> pending = std::move(pending_);
-  // The messages that arrived while the command was pending were buffered. Send those that a group
-  // published before it applied the command ahead of the confirmation, and the others after it. A
-  // topic that is being added only gets the later ones, and one that is being removed only the
-  // earlier ones.
+  // Messages were buffered while the SUBSCRIBE or UNSUBSCRIBE was pending. Keep the order of the
+  // log: first the messages published before the command, then its confirmation, then the later
+  // messages. A new subscription skips the earlier messages, and a removed one the later messages.
   const auto send_messages = [&](bool after_command) {
     for (const Buffered& message : pending->messages) {
       const bool is_after = message.revision > revisions.at(message.group);

@@ -134,7 +134,7 @@ class Subscribers {
   using Members = std::map<uint64_t, Subscriber*>;  // by the id of the connection
   struct Topic {
     Members members;
-    // The members that are not unsubscribing. This is the count that the groups store.
+    // The number of subscribers without a pending UNSUBSCRIBE. The Raft groups store this count.
     size_t staying = 0;
     std::optional<Glob> pattern;
   };

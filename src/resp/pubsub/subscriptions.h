@@ -19,7 +19,7 @@ namespace quorate::resp {
 
 class Subscriptions final : private Feed::Listener {
  public:
-  // For each group, the revision at which it has applied a batch.
+  // For each Raft group, the revision at which it has applied a batch of subscription changes.
   using Revisions = std::map<GroupId, Revision>;
   using OnMessage = UniqueFunction<void(GroupId, const kv::Change&)>;
 
@@ -38,7 +38,7 @@ class Subscriptions final : private Feed::Listener {
   // Sends a heartbeat to each group, which keeps the subscriptions alive. Call it every second.
   void renew();
   // Asks the groups to remove this node's subscriptions. Copies of `keep` are held until all groups
-  // have answered.
+  // have answered, so its deleter can serve as a completion callback.
   void forget(const std::shared_ptr<void>& keep);
 
   [[nodiscard]] size_t batches() const { return batches_.size(); }

@@ -115,9 +115,10 @@ void Tracker::invalidate_all() {
   state_ = std::max(state_, State::kPending);
 }
 
-// An invalidation waits for the replies that are in flight when it moves from fresh_ to waiting_.
-// With a single set, a steady stream of commands and changes could postpone it for ever. A blocked
-// command such as BLPOP is not waited for: no reply precedes it, and it has not read its keys yet.
+// An invalidation must not overtake a reply that may contain the old value. So the batch in
+// waiting_ is held until the replies in flight are written. Newer invalidations collect in fresh_,
+// so that steady traffic cannot delay that batch forever. A blocked command such as BLPOP delays
+// nothing: no reply precedes it, and it has not read its keys yet.
 void Tracker::flush(const Subscribers& subscribers, env::Timer& timer) {
   const auto [first, end] = connection_.open_tickets();
   while (!waiting_.empty() || !fresh_.empty()) {
@@ -163,8 +164,8 @@ void Tracker::send(Invalidations invalidations, const Subscribers& subscribers, 
     return;  // the client would mistake the message for a reply
   }
   if (target->output_bytes() > kTrackerOutputBytesMax) {
-    // The target does not read its output, so disconnect it. Do that later, because closing the
-    // connection now could destroy this Tracker.
+    // The receiver is not reading its invalidations, so disconnect it. Do that later, because
+    // closing the connection now could destroy this Tracker.
     return timer.defer([target] { target->close(); });
   }
   if (invalidations.is_all) {

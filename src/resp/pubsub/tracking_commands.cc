@@ -126,7 +126,7 @@ std::string plan_tracking(Client& client, const TrackingWords& words, Tracker::O
   const Tracker* const before = client.context().tracking.find(client.connection().id());
   options.mode = words.mode();
   options.is_noloop = words.noloop;
-  // Below this level, the answer of a write does not say which changes it has made.
+  // NOLOOP needs the revisions of the client's writes, which groups report from format level 1 on.
   if (words.noloop && client.context().active_level() < redis::kLevel1.number()) {
     return "ERR " + state::not_finalized("NOLOOP", redis::kLevel1.number());
   }
