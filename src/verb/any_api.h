@@ -130,7 +130,7 @@ constexpr auto make_verb_table(const std::variant<C...>*, const std::variant<Q..
 
 }  // namespace detail
 
-// Returns the verbs of a machine that clients may use, commands first.
+// Returns the commands, and then the queries, that clients may send to the state machine M.
 template <class M>
 [[nodiscard]] std::span<const VerbInfo> verbs_of() {
   static constexpr auto kTable = detail::make_verb_table<M>(
@@ -175,7 +175,8 @@ class AnyApi {
         name_(A::Machine::kName),
         verbs_(verbs_of<typename A::Machine>()),
         api_(std::move(api)) {
-    static_assert(std::same_as<A, ApiOf<typename A::Machine>>, "the machine has an Api of its own");
+    static_assert(std::same_as<A, ApiOf<typename A::Machine>>,
+                  "A must be the Api class that the state machine declares");
   }
 
   ServiceId service_;
@@ -184,7 +185,7 @@ class AnyApi {
   std::shared_ptr<AnyCalls> api_;
 };
 
-// Finds the typed Api of a machine in the list of all services.
+// Finds the typed Api of the state machine M in the list of all services.
 template <class M>
 [[nodiscard]] ApiOf<M>& api_of(std::span<const AnyApi> apis) {
   const auto found = std::find_if(apis.begin(), apis.end(),

@@ -133,7 +133,8 @@ class Api : public ApiBase {
                   DoneOf<V> done);
   template <class V>
   void read_from(GroupId group, const V& verb, const CallOptions& options, DoneOf<V> done);
-  // The state of a call that outlives call(). It owns a copy of the verb and all its strings.
+  // The state of a request that continues after call() has returned, such as a blocking one. It
+  // owns a copy of the command or query, including its strings.
   template <class V>
   struct Kept;
   template <class V>
@@ -314,10 +315,11 @@ template <class V, class Command>
 void Api<M>::propose_to(GroupId group, const Command& command, const CallOptions& options,
                         DoneOf<V> done) {
   if constexpr (requires { command.epoch(); }) {
-    // The command contains its routing epoch (for a queue, the number of partitions), so a retry
-    // through a node with an outdated replica has different bytes. Under the same idempotency key,
-    // the group would reject the retry permanently as a different request. With a separate key for
-    // each epoch, the group only reports that it was misrouted, and it can be sent again.
+    // Derive a separate idempotency key for each routing epoch (for a queue, the number of
+    // partitions). The epoch is part of the command, and a retry through a lagging node may carry
+    // an older one. Under the same key, the group would reject that retry permanently as a
+    // different request. Under a separate key, it only reports a routing error, which can be
+    // retried.
     const CallOptions keyed = {.timeout = options.timeout,
                                .key = options.key.in_epoch(command.epoch())};
     send_command(group, encodable<typename M::Command>(command), keyed, reader(done));

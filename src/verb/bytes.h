@@ -51,7 +51,8 @@ inline constexpr uint8_t kPositionMask = (1u << kPositionBits) - 1;
 }  // namespace verb_tag
 inline constexpr uint8_t kEveryVersion = UINT8_MAX;
 
-// Finds the lowest version of a verb that includes all fields with non-default values.
+// Finds the oldest encoding version that can hold a command or query. Newer fields do not count if
+// they have their default values.
 class VersionOf {
  public:
   template <class T>
@@ -380,7 +381,8 @@ uint8_t write_verb(const T& verb, std::string& out) {
   return to.level();
 }
 
-// Returns the format level of a verb from its tag, which holds the alternative and the version.
+// Returns the format level that an encoded command or query needs. Its tag byte holds its type (the
+// index in the variant) and its version.
 template <class... V>
 [[nodiscard]] uint8_t level_of_tag(uint8_t tag, std::type_identity<std::variant<V...>>) {
   constexpr std::array<std::array<uint8_t, 4>, sizeof...(V)> kLevels = {verb_of<V>().levels...};

@@ -74,7 +74,8 @@ struct FirstResource {
   bool is_found = false;
 };
 
-// Returns the name of the first resource of a verb, or an empty string if it has none.
+// Returns the name of the first object, such as a queue, that a command or query acts on. Returns
+// an empty string if there is none.
 template <class V>
 [[nodiscard]] std::string_view name_of(const V& verb) {
   FirstResource first;

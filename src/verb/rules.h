@@ -68,8 +68,8 @@ struct Rule {
   std::string_view word = {};     // the name in Redis commands, if it differs
   // For a boolean: the words for false and true in Redis commands, such as "refuse|drop".
   std::string_view choice = {};
-  // For a timestamp: responses also show the time until it (`left`) or since it (`age`), in a field
-  // of this name.
+  // For a timestamp: the names of extra response fields that show it relative to now. `left` names
+  // the field for the remaining time, and `age` the field for the elapsed time.
   std::string_view left = {};
   std::string_view age = {};
   // The version of the verb that added the field. In a stored record, any value above 0 marks a
@@ -124,7 +124,7 @@ struct Verb {
   bool waits = false;
 };
 
-// The names of a service. A machine with declared verbs has them as kName.
+// The names of a service. Its state machine declares them in the constant kName.
 struct ServiceName {
   std::string_view one;         // the singular, such as "queue"
   std::string_view many;        // the plural, such as "queues"; used in HTTP paths

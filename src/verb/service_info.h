@@ -23,8 +23,8 @@
 
 namespace quorate::verb {
 
-// LiveView: the data of a machine that the console updates live: the numbers of objects, and
-// incidents that operators should know about, such as a failed job.
+// LiveView: the data of a state machine that the web console updates live: the numbers of objects,
+// and incidents that operators should know about, such as a failed job.
 struct LiveView {
   // Named counts. The console adds them up over all groups.
   std::vector<std::pair<std::string_view, uint64_t>> counts = {};
@@ -79,7 +79,7 @@ struct ServiceInfo {
     return std::unique_ptr<Companion>();
   };
 
-  // Reports the metrics of a machine: the answer to its query Stats.
+  // Reports the metrics of a state machine, which are the fields of the answer to its Stats query.
   void (*report)(const Hosted& machine, Stamp now, FieldSink& sink) = [](const Hosted&, Stamp,
                                                                          FieldSink&) {};
   // Adds metrics with one series for each object, such as a job. `metrics` must be a new, empty
@@ -91,7 +91,7 @@ struct ServiceInfo {
   };
   // Like `live`, for a service whose data is in the memory of every node and not in its groups.
   LiveView (*live_in_memory)(const coherence::Front& memory) = nullptr;
-  // Lists the incidents of a machine. This is expensive.
+  // Lists the incidents in a state machine, such as failed jobs. This is expensive.
   std::vector<Incident> (*incidents)(const Hosted& machine, Stamp now) = [](const Hosted&, Stamp) {
     return std::vector<Incident>();
   };

@@ -13,8 +13,8 @@ namespace {
 // The minimum time between two queries that ask a group's leader for ready items, so that a busy
 // group is not asked after every entry.
 constexpr Duration kAskPause = Duration::millis(20);
-// The maximum time between two such queries. The leader is asked even without a notification,
-// because one may be lost.
+// The maximum time between two queries that ask a group's leader for ready items. The leader
+// notifies this node of new entries, but a notification may be lost.
 constexpr Duration kAskPauseMax = Duration::seconds(1);
 // The pause after a failed attempt, so that waits do not spin while a group has no leader.
 constexpr Duration kRetryPause = Duration::millis(100);
@@ -128,7 +128,8 @@ bool Waiters::passes_over(GroupId id) {
   return true;
 }
 
-// Polls the waits of a client until one of them starts an attempt or the client is served.
+// For a client that waits in several groups, checks each group for ready items. Stops when the
+// client has an attempt in flight, or no longer waits.
 void Waiters::poll_choice(const Choice& choice) {
   const std::vector<uint64_t> waits = choice.waits;
   for (const uint64_t id : waits) {
@@ -184,10 +185,9 @@ void Waiters::release(Waiting& waiting) {
   }
 }
 
-// For a client that does not block and can use several groups: returns true if it should try the
-// next group after this outcome. The client gets the response of the last group that it tries. The
-// first group that fails is moved to the end and tried again, because "nothing is ready" would be a
-// wrong response if that group had not been examined.
+// For a non-blocking call that can use several groups: returns true if the next group should be
+// tried. The client gets the response of the last group. The first group that fails is tried again
+// at the end, because it may have items, and "nothing is ready" would then be wrong.
 bool Waiters::goes_on(const Waiting& waiting, Outcome outcome) {
   Choice& choice = *waiting.choice;
   const bool may_go_on =
@@ -323,7 +323,8 @@ void Waiters::poll_subject(GroupId id, const std::string& subject) {
   }
 }
 
-// Returns the subjects with idle waits among the next `max`, continuing after the last call.
+// Examines the next `max` awaited objects (subjects) of the group, in round-robin order. Returns
+// those that have a blocked client with no attempt in flight.
 std::vector<std::string> Waiters::next_subjects(Group& group, size_t max) {
   std::vector<std::string> subjects;
   auto line = group.lines.lower_bound(group.next_subject);
@@ -363,9 +364,9 @@ void Waiters::poll_group(GroupId id) {
   }
 }
 
-// Starts attempts for as many idle waits of the subject as `ready` items allow. attempt() may get
-// its response at once and change any wait. So the waits are chosen first, and each is looked up
-// again before its attempt.
+// Lets blocked clients of `subject` (such as a queue) retry, until their demand covers the `ready`
+// items. attempt() may get its response at once and change any wait. So the clients are chosen
+// first, and each is looked up again before its attempt.
 void Waiters::serve(GroupId group, const std::string& subject, uint64_t ready, Index index) {
   const auto line = groups_[group].lines.find(subject);
   if (line == groups_[group].lines.end()) {
@@ -379,15 +380,15 @@ void Waiters::serve(GroupId group, const std::string& subject, uint64_t ready, I
       break;
     }
     Waiting& waiting = *waits_.at(id);
-    // A wait that pauses after two empty attempts may retry early if a new entry was applied.
+    // A client that backs off after finding nothing twice may retry early after a new log entry.
     const bool has_missed = waiting.has_failed && waiting.is_second;
     if ((waiting.has_failed && !has_missed) || waiting.index > index || !may_attempt(waiting)) {
       continue;
     }
-    // Items are ready at the very index at which this wait's attempt came back empty. That can be
-    // right: a later command in the same log entry may have added them. So a second attempt at the
-    // same index is made at once. If that is empty too, further attempts are only made after a
-    // pause, to avoid a busy loop without depending on a next entry, which may never come.
+    // The client's last attempt may have found nothing at the same log index at which items are now
+    // ready, because a later command in that log entry added them. So allow one immediate retry at
+    // the same index. If that finds nothing too, retry after a pause: retrying at once would spin,
+    // and the next log entry may never come.
     if (waiting.index < index || !waiting.is_second) {
       chosen.push_back(id);
       reserved += waiting.wait.demand;

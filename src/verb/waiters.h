@@ -71,8 +71,8 @@ class Waiters final : public Polled, private AppliedListener {
   // flight at a time. Without a deadline, the waits are attempted one after another until one has a
   // result. REQUIRES: !is_full() and !waits.empty().
   uint64_t add_any(std::vector<Wait> waits);
-  // Ends the attempt `id`, instead of end_attempt(), and replaces all waits of its client with
-  // `waits`. The client's id for give_up() stays the same.
+  // Call this instead of end_attempt() to make the client wait elsewhere. It ends the attempt `id`,
+  // and replaces all waits of that client with `waits`. The id for give_up() stays the same.
   void change(uint64_t id, std::vector<Wait> waits);
   // Reports the response to an attempt, and returns what the caller must do with it. `index` is the
   // log index of the state that the response reflects.
@@ -122,12 +122,13 @@ class Waiters final : public Polled, private AppliedListener {
     bool is_remote = false;  // this node has no replica
     bool is_asked = false;   // a query to the leader is in flight
     Instant asked_at = {};
-    // There may be thousands of subjects, so each scan checks only some of them.
+    // Clients may wait for thousands of objects (subjects), such as queues, so each scan checks
+    // only some of them.
     std::string next_subject = {};  // where the next scan begins
     size_t unseen = 0;              // subjects that were not checked since the last entry
-    // A countdown that starts after a failed attempt, which suggests that the group has no leader.
-    // Until it reaches zero, each client that can choose between groups decrements it and tries the
-    // other groups first, and only one such client at a time tries this group.
+    // A failed attempt suggests that this group has no leader, and starts this countdown. While it
+    // is above zero, clients that can also use other groups try those first, and each such client
+    // decrements it. Only one of them at a time may try this group.
     uint32_t passes = 0;
     size_t attempts = 0;  // number of attempts in flight
   };

@@ -68,8 +68,8 @@ void WatchLoop::begin(Watch& watch) {
   resume_all(watch);
 }
 
-// The watch is not removed here. take_turn() removes it later, after its client has sent any large
-// event that is still in progress.
+// Only marks the watch as ended. A large event may be partly written to the connection, so
+// take_turn() removes the watch later, after the rest of that event has been sent.
 void WatchLoop::end(Watch& watch, const Status& status) {
   if (std::exchange(watch.phase_, Watch::Phase::kOver) != Watch::Phase::kOver) {
     resume(watch, 0);
@@ -186,9 +186,9 @@ void WatchLoop::poll(Instant now) {
   }
 }
 
-// The periodic check: removes disconnected clients, verifies rights, sends heartbeats, and makes
-// all watches look for changes. The last is needed because some situations cause no event: a
-// snapshot begins to replace a replica, or a client stops reading in the middle of a large event.
+// The periodic check: removes disconnected clients, verifies rights, sends heartbeats, and resumes
+// all watches. Resuming covers the cases in which nothing wakes a watch: a replica begins to
+// install a snapshot, or a client stops reading in the middle of a large event.
 void WatchLoop::check_all() {
   check_at_ = now_ + kWatchCheckInterval;
   const bool is_heartbeat = now_ >= heartbeat_at_;

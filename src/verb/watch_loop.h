@@ -46,16 +46,16 @@ class WatchClient {
   virtual ~WatchClient() = default;
   [[nodiscard]] virtual bool has_left() const = 0;
   [[nodiscard]] virtual bool has_room() const = 0;
-  // Arranges for `wake` to be called once, when the client can take more output again. Returns
-  // false if the client cannot announce that, for example because the cause is that the server is
-  // short of memory. The loop then retries after a pause.
+  // Arranges for `wake` to be called once, when the connection has room for more output. Returns
+  // false if no such notification is possible, for example if the whole server is short of memory.
+  // The WatchLoop then retries after a pause.
   [[nodiscard]] virtual bool notify_on_room(UniqueFunction<void()> /*wake*/) { return false; }
   // Returns the current identity of the client. A null Caller has all rights.
   [[nodiscard]] virtual Result<const Caller*> caller(Instant /*now*/) {
     return static_cast<const Caller*>(nullptr);
   }
-  // Returns true while the client is sending a large event in pieces. It gets no further changes
-  // until that is done.
+  // Returns true while a large event is only partly written to the connection. The unwritten rest
+  // is the backlog. The watch delivers no further changes until the backlog is sent.
   [[nodiscard]] virtual bool has_backlog() const { return false; }
   // Sends at most `bytes_max` bytes of the backlog, and returns how many it has sent.
   virtual size_t send_backlog(size_t /*bytes_max*/, Instant /*now*/) { return 0; }
@@ -75,8 +75,7 @@ class Watch : public std::enable_shared_from_this<Watch> {
   // null if this node cannot read a replica of the group.
   [[nodiscard]] virtual bool has_changes(size_t place, const LocalRead& here) const = 0;
   // Sends some of the group's changes to the client, or asks the leader for them. Returns the time
-  // at which it wants to be called again, or Instant::never() to wait for an event such as a new
-  // entry.
+  // for the next call, or Instant::never() to wait for an event such as a new log entry.
   [[nodiscard]] virtual Instant advance(size_t place, const LocalRead& here, Instant now) = 0;
 
  protected:
@@ -115,7 +114,7 @@ class WatchLoop final : public Polled, private AppliedListener {
   uint64_t add(std::shared_ptr<Watch> watch);
   // Starts the watch. From now on, it is asked for changes and its client gets heartbeats.
   void begin(Watch& watch);
-  // Makes the next poll() check the watch's group number `place` for changes.
+  // Makes the next poll() check one group for changes. `place` is its index in the watch's groups.
   void resume(Watch& watch, size_t place);
   // Returns false, and ends the watch, if its client has lost the rights for it. A watch must call
   // this before it sends changes that came from another node.

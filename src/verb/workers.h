@@ -76,14 +76,14 @@ class RenewedLeases {
   std::map<std::string_view, Duration> silences_;
 };
 
-// Implements Hosted::due_step() for a machine with workers. If the only deadlines that have passed
-// are leases that heartbeats have renewed, no log entry is needed, and the result is a pause.
-// Otherwise it is `command`, with the list of the renewed workers. Applying it removes every due
-// worker that is not on the list. So if not all due items were examined here, `command.through` is
-// lowered to the last deadline that was.
+// Implements Hosted::due_step() for a state machine with workers. If the only passed deadlines are
+// leases that heartbeats have renewed, it returns a time to wait, and nothing is logged. If
+// anything else is due, it returns `command`, with the list of the renewed workers.
 //
-// `lease_of(item)` returns the lease duration if the item is a worker's deadline, and otherwise
-// nothing.
+// Applying the command removes every unlisted worker whose lease ends by `command.through`. So if
+// this function stops early, it lowers `through` to the last deadline that it has examined.
+//
+// `lease_of(item)` returns the lease duration, or nothing if the item is not a worker's deadline.
 template <class Command, class RunDue, class LeaseOf>
 [[nodiscard]] DueStep step_beside_workers(const Due& due, RunDue command, ServiceId service,
                                           const Heard& heard, LeaseOf lease_of) {
