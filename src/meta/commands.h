@@ -58,8 +58,8 @@ struct AddNode {
   }
 };
 
-// Sent by a joining node once it appears in its own copy of the meta state, which proves that it
-// has caught up. The node is then assigned its share of replicas.
+// A joining node sends this once its own replica of the meta group lists it as a node, which proves
+// that the replica has caught up. The node is then assigned its share of the data replicas.
 struct ActivateNode {
   NodeId node;
 

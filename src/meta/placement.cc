@@ -125,8 +125,9 @@ class ReplicaSpread {
     return static_cast<int64_t>(load_[node]) - static_cast<int64_t>(quota_[node]);
   }
 
-  // True if the zone and host limits allow `node` to replace `giver` in the group. The two may be
-  // equal. A `giver` of nodes_ means that no replica is replaced.
+  // True if the zone and host limits allow the group's replica on `giver` to move to `node`, which
+  // may be the same node. To test adding a replica instead, pass the invalid index nodes_ as
+  // `giver`.
   [[nodiscard]] bool admits(size_t group, size_t node, size_t giver) const {
     if (!domains_.restricts()) {
       return true;
@@ -216,8 +217,8 @@ class ReplicaSpread {
     }
   }
 
-  // Called if no node below its quota can join this group. Makes room on a node that can, by moving
-  // one of that node's replicas elsewhere, and returns the node.
+  // Called if every node that could take a replica of this group is at its quota. Moves another
+  // group's replica off one of those nodes, and returns that node.
   size_t make_room(size_t group) {
     std::vector<size_t> outside;
     for (size_t node = 0; node < nodes_; ++node) {
@@ -252,8 +253,9 @@ class ReplicaSpread {
     }
   }
 
-  // Returns the member of the group that is furthest above its quota among those that `taker` may
-  // replace, or nodes_ if there is none.
+  // Chooses the member of the group that should give its replica to the node `taker`. Among those
+  // that `taker` may replace, it is the one furthest above its quota. Returns nodes_ if there is
+  // none.
   [[nodiscard]] size_t fullest(size_t group, size_t taker) const {
     size_t found = nodes_;
     for (const NodeId replica : groups_[group]) {
@@ -504,8 +506,8 @@ class LeaderSpread {
   PairCounts could_;  // for each pair (a, b), the number of groups that a leads and b could lead
 };
 
-// Returns the largest odd number of voters, unless a smaller one is better at keeping a majority
-// when a zone or host is lost.
+// Returns how many voters the meta group should have. Normally that is the largest possible odd
+// number. A smaller one is chosen if it is better at surviving the loss of a zone or host.
 size_t count_meta_voters(const std::vector<Candidate>& nodes, uint32_t voters_max) {
   const auto survives = [&nodes](size_t voters) {
     const Domains domains(nodes, voters);

@@ -89,8 +89,7 @@ class Domains {
 
   [[nodiscard]] size_t in_zone_max() const { return in_zone_max_; }
   [[nodiscard]] size_t on_host_max() const { return on_host_max_; }
-  // Returns false if the limits rule nothing out, because every choice of distinct nodes satisfies
-  // them.
+  // Returns true if the zone and host limits forbid some combination of distinct nodes.
   [[nodiscard]] bool restricts() const { return restricts_; }
   // Returns true if `node` can be added to a group with these `members` without exceeding a limit.
   // `node` must not be among the members.

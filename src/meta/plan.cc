@@ -298,8 +298,8 @@ ReplicaWork replica_work(const Map& map, NodeId self, const std::vector<LocalRep
     // A node never destroys its replica of the meta group here, because it gets the cluster map
     // from that replica.
     if (!needed && here && group.id != kMetaGroup && !reported.term.none() &&
-        // If the replica has a newer configuration than the report, it may have been added back
-        // since.
+        // Keep a replica whose Raft configuration is newer than the leader's last report: this node
+        // may have been added to the group again.
         (at->config_index <= reported.config_index || MUTANT(destroys_members))) {
       work.destroy.push_back(group.id);
     }

@@ -308,9 +308,10 @@ void State::adopt(const State& restored, bool only_users) {
       ++(is_object ? objects_ : principals_);
     }
   }
-  // A point-in-time restore cuts each group's log by the clock of its own leader. So a data group
-  // may have keys of an object that the restored catalogue does not contain yet. Skip some ids, so
-  // that no new object gets that object's id and inherits its keys.
+  // A point-in-time restore may stop at slightly different moments in different groups, because
+  // their leaders' clocks differ. So a data group may have keys of an object that is missing from
+  // the restored catalogue. Skip some ids, so that no new object gets that id and inherits the
+  // keys.
   constexpr uint64_t kIdsSkipped = 100;
   if (!only_users) {
     object_id_last_ = std::max(object_id_last_, restored.object_id_last_ + kIdsSkipped);

@@ -317,7 +317,7 @@ Answer Topology::apply(const SetNodeDead& command, Stamp at) {
   }
   node.dead = command.dead;
   node.changed_at = at;
-  // An evicted node was dead, so this change means that it is alive again. Cancel its eviction.
+  // Only a dead node is evicted, so this node has just come back to life. Cancel its eviction.
   if (node.evicted) {
     set_state(node, NodeState::kActive, at);
   }
