@@ -47,8 +47,8 @@ class Sweep {
     return few;
   }
 
-  // Returns the pause between two calls of next() at which all `connections` are checked once per
-  // `interval`.
+  // Returns how long to pause between calls of next(), so that each of the `connections` is checked
+  // once per `interval`.
   [[nodiscard]] static Duration pause(Duration interval, size_t connections) {
     const size_t sweeps =
         (connections + limits::kConnectionsSweptAtOnce - 1) / limits::kConnectionsSweptAtOnce;
@@ -66,9 +66,9 @@ class Connections : public std::enable_shared_from_this<Connections> {
     size_t connections_max;
     size_t input_bytes_max;   // for the buffered requests of all connections together
     size_t output_bytes_max;  // for the unsent responses of all connections together
-    // Two limits per connection, at which it starts no further requests. The first is for the
-    // estimated size of the responses that are being produced. The second also counts the responses
-    // that the client has not read.
+    // A connection starts no further requests while it is at one of these limits. answer_bytes_max
+    // limits the estimated size of the responses that are being produced. unread_bytes_max also
+    // counts the responses that the client has not read.
     size_t answer_bytes_max;
     size_t unread_bytes_max;
     Duration handshake_timeout;

@@ -14,7 +14,8 @@
 namespace quorate::listener {
 
 struct Credentials {
-  // The user of Redis's "AUTH secret". Its secret may be a token or its password.
+  // The user that Redis's one-argument AUTH logs in as. The argument is a token or this user's
+  // password.
   static constexpr std::string_view kDefaultUser = "default";
 
   std::string user;  // empty: `secret` is a token

@@ -75,7 +75,7 @@ class Listener {
  public:
   using Accepted = UniqueFunction<void(std::unique_ptr<Stream>)>;
 
-  // Binds at once, so that it fails if the port is in use. `loop` must outlive it.
+  // Binds the port at once, and fails if it is in use. `loop` must outlive the Listener.
   [[nodiscard]] static Result<std::unique_ptr<Listener>> open(boost::asio::io_context& loop,
                                                               const ListenOptions& options,
                                                               Accepted accepted);

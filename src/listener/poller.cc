@@ -107,7 +107,7 @@ void Poller::serve() {
   const size_t end = std::min(events_done_ + kClientsAtOnce, events_count_);
   while (events_done_ < end) {
     const epoll_event& event = events_[events_done_++];
-    // The callback of an earlier client may have closed this one.
+    // A callback for an earlier event may have closed this event's connection.
     if (Watched* const watched = find(event.data.u64)) {
       watched->on_ready(event.events);
     }

@@ -72,8 +72,8 @@ class Poller : public std::enable_shared_from_this<Poller> {
     size_t ended_done = 0;
     size_t again_done = 0;
   };
-  // A slot for one watched object. Slots are reused, so a Token also contains the slot's count of
-  // uses. A late event for an earlier object in the slot has another count, and is ignored.
+  // A slot for one watched object. Slots are reused, so `uses` is a generation number, which each
+  // Token includes. A late event for an earlier object has an old generation, and is ignored.
   struct Place {
     Watched* watched = nullptr;
     uint32_t uses = 0;

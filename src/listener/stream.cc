@@ -86,8 +86,8 @@ class TlsStream final : public Stream {
       done(error ? error : asio::error::operation_aborted);
       return;
     }
-    // This uses the system call directly, because Asio would need the socket in non-blocking mode.
-    // If there is no byte yet, the handshake waits for it or notices the end.
+    // Call recv() directly, because Asio would need the socket in non-blocking mode. If no byte has
+    // arrived, assume TLS: the handshake then waits for input, or fails if the peer has closed.
     (void)::recv(socket().native_handle(), &first, 1, MSG_PEEK | MSG_DONTWAIT);
     if (first != kHandshakeRecord) {
       clear_ = true;

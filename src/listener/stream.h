@@ -41,8 +41,8 @@ class Stream {
   // Tells the peer that no more data follows; reading continues.
   virtual void finish_writing() = 0;
   virtual void close() = 0;
-  // True if the peer has closed its side, even if input is still unread. This lets an owner that
-  // does not read at present detect that its client has left.
+  // True if the peer has closed its side, even if input is still unread. A connection that has
+  // paused reading uses this to detect that its client has disconnected.
   [[nodiscard]] virtual bool peer_left() = 0;
   // An upper bound of the written bytes that the peer's machine has not acknowledged.
   [[nodiscard]] virtual size_t unacknowledged() = 0;
