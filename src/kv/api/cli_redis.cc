@@ -476,8 +476,7 @@ class RedisImport {
     print_failures();
     session_.io().error(
         "quorate: the copy is complete, and is being kept in sync. Stop the writers, and then "
-        "press "
-        "Ctrl-C or send SIGTERM to finish\n");
+        "press Ctrl-C or send SIGTERM to finish\n");
     while (is_told_to_finish == 0) {
       RETURN_IF_ERROR(run_round(Round::kChanged));
       std::this_thread::sleep_for(std::chrono::milliseconds(20));
