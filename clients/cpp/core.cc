@@ -245,7 +245,7 @@ void Core::probe(Request& wait) {
   append_command({"PING"}, ping->bytes);
   ping->node = wait.node;
   ping->deadline = now() + kWaitSilenceMax;
-  // Only a reply to the first attempt shows that the blocked call's node is alive, because a retry
+  // Only the first attempt of the ping tests the node at which the call is blocked, because a retry
   // of the ping may go to another node.
   ping->done = [&tries = ping->tries, link = wait.link](const Parsed& reply) {
     if (reply.ok() && tries == 0) {
@@ -294,8 +294,8 @@ void Core::on_reply(const RequestRef& request, Parsed reply) {
     return request->stream->on_event(std::move(*reply));
   }
   // An address that the cluster advertises may, from this machine, lead to another program. So a
-  // sticky Core discovers further nodes only if TLS verifies them, or if it has no credentials that
-  // it could leak.
+  // client that stays with one node, such as a lock session, discovers further nodes only if TLS
+  // verifies them, or if it has no credentials that it could leak.
   if (reply.ok() && slots_due_ == Time::max() && (options_.tls || settings_.greetings == 0)) {
     slots_due_ = now() + kNodesFirst;
   }
@@ -330,7 +330,7 @@ void Core::on_lost(Link&, std::vector<RequestRef> requests, const Status& why, b
       retry(request, why);
     }
   }
-  // A lost connection suggests a failover, so the slot map is refreshed at the next sweep.
+  // A lost connection suggests a failover, so the slot map is refreshed at the next periodic check.
   slots_due_ = router_.stays() ? slots_due_ : Time();
 }
 

@@ -109,11 +109,11 @@ class Link : public std::enable_shared_from_this<Link> {
   void flush();
   // Closes the connection and drops all requests without notifying the owner.
   void close();
-  // Resumes reading after a stream had no room.
+  // Resumes reading from the socket after backpressure from a watch has paused it.
   void resume();
   // Fails the connection if the node has been silent for too long.
   void check(Time time);
-  // Restarts the silence timer, because the node has responded on another connection.
+  // Restarts the read timeout, because the node has responded on another connection.
   void note_alive();
   [[nodiscard]] Time rests_until() const { return rests_until_; }
 
@@ -171,7 +171,8 @@ class Link : public std::enable_shared_from_this<Link> {
   bool is_resting_ = false;  // reading is paused because a stream has no room
   ReplyParser parser_;
   Time heard_;  // when the node last responded, or when the wait for it began
-  // The smallest silence limit of all requests since the link was last idle.
+  // The connection is dropped if the node sends nothing for this long. This is the smallest such
+  // timeout of all requests since the connection was last idle.
   std::chrono::nanoseconds silence_max_{};
   Time rests_until_;
 };

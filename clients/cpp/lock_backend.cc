@@ -152,7 +152,7 @@ Owner owner_of(const lock::OwnerDetails& details) {
   return now;
 }
 
-// The Acquire names no lease, because the session has already opened its owner with one.
+// The command needs no lease, because the session set the lease when it created the lock owner.
 lock::Acquire acquire_of(const Claim& claim, const lock::OwnerRef& who) {
   lock::Acquire acquire{.who = who, .wait = claim.wait, .ticket = lock::Ticket(claim.ticket)};
   for (const Item& item : claim.items) {

@@ -103,12 +103,12 @@ class Backend {
   // out the outcome with resolve_claim().
   using IsOver = std::function<bool()>;
   [[nodiscard]] virtual Result<uint64_t> acquire(Claim& claim, const IsOver& is_over) = 0;
-  // Cancels a claim whose outcome is unknown. Returns the token if the lock had already been
+  // Cancels a lock request whose outcome is unknown. Returns the token if the lock had already been
   // granted, and otherwise 0.
   [[nodiscard]] virtual Result<uint64_t> resolve_claim(const Claim& claim) = 0;
   [[nodiscard]] virtual Result<uint64_t> downgrade(const std::string& name) = 0;
   // Releases a lock. Safe to retry for the whole lease: if the cluster has forgotten the
-  // idempotency key, the owner's holds show whether the release was applied.
+  // idempotency key, the owner's hold count shows whether the release was applied.
   [[nodiscard]] Status give_back(const Return& what);
 
   // info(), list() and break_lock() work like those of LockSession.
@@ -120,18 +120,18 @@ class Backend {
 
  protected:
   [[nodiscard]] virtual Status send_back(const Return& what) = 0;
-  // The outcome of a claim. fate_of() derives it from the owner's state, for use when the cluster
-  // has forgotten the claim's idempotency key.
+  // The outcome of a lock request. If the cluster has forgotten the request's idempotency key,
+  // fate_of() derives the outcome from the locks that the owner holds and waits for.
   struct Fate {
     uint64_t token = 0;   // 0: it was not granted
     uint64_t ticket = 0;  // the pending wait; 0 if none
   };
   [[nodiscard]] Result<Fate> fate_of(const Claim& claim, Asker asker);
-  // Recovers a claim whose idempotency key the cluster has forgotten. Returns the token if it was
-  // granted. Otherwise returns 0 and gives the claim a new key, the remaining time and the ticket
-  // of its wait. Sending it again then continues that wait, returns a grant that has happened
-  // since, or begins a new wait. Fails with kTimeout after `end`, or with kUnknownOutcome if no
-  // node responds until then.
+  // Recovers a lock request after the cluster has forgotten its idempotency key. Returns the
+  // fencing token if the lock was granted. If not, returns 0 and prepares `claim` to be sent again:
+  // it gets a new key, the remaining wait time, and the ticket (id) of its wait, if any. With the
+  // ticket, the cluster continues that wait or reports its grant. Fails with kTimeout after `end`,
+  // or with kUnknownOutcome if no node responds until then.
   [[nodiscard]] Result<uint64_t> resume(Claim& claim, client::LeaseClock::time_point end,
                                         const IsOver& is_over);
 };
@@ -150,7 +150,7 @@ namespace lock = service::lock;
 [[nodiscard]] LockInfo lock_info_of(const lock::LockDetails& details);
 [[nodiscard]] std::vector<LockState> states_of(const lock::LockPage& page);
 [[nodiscard]] Owner owner_of(const lock::OwnerDetails& details);
-// These build the command for a claim. It contains views into `claim` and `who`.
+// These build the command for a lock request. The command contains views into `claim` and `who`.
 [[nodiscard]] lock::Acquire acquire_of(const Claim& claim, const lock::OwnerRef& who);
 [[nodiscard]] lock::Upgrade upgrade_of(const Claim& claim, const lock::OwnerRef& who);
 
@@ -232,8 +232,8 @@ class VerbBackend : public Backend {
     using T = std::invoke_result_t<Take, const typename V::Answer&>;
     return static_cast<Self&>(*this).template call<T>(verb, asker, once, take);
   }
-  // Finds out the state of a claim by repeating it with the same idempotency key. `background`
-  // makes the call return at once, with either the grant or the ticket of the wait.
+  // Finds out the state of a lock request by repeating it with the same idempotency key.
+  // `background` makes the call return at once, with either the grant or the ticket of the wait.
   Result<Fate> ask_again(const Claim& claim) {
     const auto fate_in = [](const lock::Acquired& said) {
       return said.granted ? Fate{.token = said.token.value()} : Fate{.ticket = said.ticket.value()};

@@ -17,9 +17,9 @@ Grants::Grant Grants::add(const std::vector<std::string>& names, uint64_t count,
     grant->locks.push_back({name, found == own.end() ? token : found->second});
   }
   const std::lock_guard guard(mutex_);
-  // A larger token shows that the earlier grants of a lock were lost, but only if it is that lock's
-  // own token. If several locks were acquired, `token` is just the largest of their tokens, so the
-  // check needs the individual ones in `own`.
+  // If the fencing token of a lock has grown, the session's earlier grants of that lock were lost.
+  // This check needs the token of each lock. With several locks, `token` is only the largest, so
+  // the check is skipped unless `own` has the individual tokens.
   if (names.size() == 1 || !own.empty()) {
     for (const Held::Grant::Lock& lock : grant->locks) {
       mark_older(lock);
@@ -203,12 +203,13 @@ Result<std::unique_ptr<LockSession>> LockSession::State::open(std::unique_ptr<St
   return std::unique_ptr<LockSession>(new LockSession(std::move(state)));
 }
 
-// Opens the owner. If the caller chose its name, it may already exist, so its lease is looked up
-// first: opening it again must not shorten the lease of another session.
+// Creates the lock owner. An owner whose name the caller chose may already exist. Its lease is
+// looked up first, so that this session does not shorten the lease of another session.
 Status LockSession::State::begin() {
-  const Status taken(Code::kAlreadyExists,
-                     "another session uses the name '" + options.owner +
-                         "', or used it and its lease has not expired; see join");
+  const Status taken(
+      Code::kAlreadyExists,
+      "another session uses the name '" + options.owner +
+          "', or used it and its lease has not expired; set the option 'join' to share the name");
   Duration lease = options.lease;
   if (is_named) {
     const Result<Duration> theirs = backend->lease();
@@ -311,8 +312,8 @@ bool LockSession::State::pay() {
   return false;
 }
 
-// Pending releases are completed first. One that arrived late could otherwise release the lock that
-// this call acquires.
+// Pending releases are completed first, so that a delayed release cannot free the lock that this
+// call acquires.
 Result<uint64_t> LockSession::State::acquire_claim(locks::Claim claim) {
   const Clock::time_point end = Clock::now() + nanos(claim.wait);
   bool is_settled = pay();
@@ -409,10 +410,10 @@ Result<uint64_t> LockSession::downgrade(const std::string& name) {
   return state_->backend->downgrade(name);
 }
 
-// For several locks, the cluster returns only the largest token. A lock that the owner already held
-// keeps its smaller one, so the real tokens are looked up. A write with the larger token would
-// cause later writes under the earlier Held to be rejected. If the lookup fails, the largest token
-// is used.
+// Records a grant. If several locks were acquired, the cluster returns only their largest fencing
+// token, but a lock that the owner already held keeps its older, smaller token. Using the largest
+// token for that lock would fence off writes that still use the older token. So the token of each
+// lock is looked up; only if that fails is the largest used for all.
 Held LockSession::hold(const std::vector<std::string>& names, uint64_t count, uint64_t token) {
   Held held;
   held.session_ = this;

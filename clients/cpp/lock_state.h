@@ -54,8 +54,8 @@ class Grants {
   // Returns true if any lock of the grant was lost.
   [[nodiscard]] bool is_broken(const Grant& grant) const;
 
-  // Between these two calls, a larger token of the lock does not count as a loss, because the
-  // upgrade may have been granted before its response arrives.
+  // A larger fencing token normally means that the lock was lost. Between these two calls it does
+  // not, because an upgrade raises the token before its response arrives.
   void begin_upgrade(const std::string& name);
   void end_upgrade();
   // Sets the new token in all grants of the lock.
@@ -120,7 +120,7 @@ struct LockSession::State {
 
   [[nodiscard]] static Result<std::unique_ptr<LockSession>> open(std::unique_ptr<State> state);
   [[nodiscard]] Status begin();
-  // Stops the keeper thread. on_lost is not called afterwards.
+  // Stops the thread that renews the lease. on_lost is not called afterwards.
   void stop();
   void keep();
   // Returns true if a lock of this session was force-released since the last call. `broken` is the
@@ -129,8 +129,8 @@ struct LockSession::State {
   // The tokens of all locks that the owner holds.
   using Tokens = std::map<std::string, uint64_t>;  // by name
   [[nodiscard]] Result<Tokens> tokens(locks::Asker asker);
-  // Tries the pending releases. If some remain, wakes the keeper thread to retry them, and returns
-  // false.
+  // Sends the pending lock releases. If some remain, returns false and wakes the lease renewal
+  // thread to retry them.
   [[nodiscard]] bool pay();
   // Acquires or upgrades the locks of the claim, and returns the token.
   [[nodiscard]] Result<uint64_t> acquire_claim(locks::Claim claim);

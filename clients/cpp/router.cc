@@ -68,8 +68,8 @@ bool Router::learn(const Reply& slots) {
   // any.
   leaders_.resize(kSlots, static_cast<uint16_t>(kNodesMax));
   for (const Reply& range : slots.items) {
-    // Item 2 is the leader, and the others follow. A sticky router also learns the followers,
-    // because it may fail over to any node.
+    // Item 2 is the leader, and the others follow. A router that stays with one node (`stays_`)
+    // also records the followers, because it may fail over to any node.
     for (size_t at = 2; at < (stays_ ? range.items.size() : 3); ++at) {
       const Reply& node = range.items[at];
       if (!is_node(node) || node.items[0].text.empty() || nodes_.size() >= kNodesMax) {

@@ -36,13 +36,13 @@ class Router {
   bool learn(const Reply& slots);
   // Returns the leader of the slot for the first attempt, and the nodes in turn for retries.
   [[nodiscard]] size_t pick(int slot, int tries);
-  // Reports a failed attempt at this node, so that a sticky router moves on. It tries all
-  // configured nodes again before each discovered one, because discovered addresses may be
-  // unreachable from this machine.
+  // Reports a failed attempt at this node, so that a router that stays with one node picks another.
+  // The router tries all configured nodes again before each discovered one, because discovered
+  // addresses may be unreachable from this machine.
   void leave(size_t node);
   [[nodiscard]] bool stays() const { return stays_; }
-  // Returns true if the router is sticky and the node was discovered, not configured. Such a node
-  // is used only after the configured ones have failed.
+  // Returns true if all calls go to one node at a time (stays()), and `node` was discovered instead
+  // of configured. Such a node is used only after the configured nodes have failed.
   [[nodiscard]] bool is_spare(size_t node) const { return stays_ && node >= seeds_; }
 
  private:

@@ -58,8 +58,9 @@ class Sink final : public kv::Watches::Sink {
   }
 
   [[nodiscard]] bool has_left() const override { return watch_->has_left(); }
-  // The queue calls on_room() only if its "full" flag is set, and takes_more() clears that flag. So
-  // on_room() is called here; otherwise the wake-up from notify_on_room() would be lost.
+  // takes_more() may clear the "full" flag of the watch's queue, after which the queue no longer
+  // calls on_room(). So on_room() is called here, to deliver the wake-up that notify_on_room() has
+  // requested.
   [[nodiscard]] bool has_room() const override {
     const bool has_room = watch_->takes_more();
     if (has_room) {

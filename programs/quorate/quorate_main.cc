@@ -210,7 +210,7 @@ std::vector<Topic> node_topics() {
            {},
            {{"verify", "verify its hash chain"}},
            {{"--after", "chain hash of the preceding log"},
-            {"--with", "a chain hash that it must contain"}}},
+            {"--with", "a chain hash that the log must contain"}}},
           {"bench",
            "run benchmarks on this machine",
            run_client<run_bench>,

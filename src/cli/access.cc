@@ -252,7 +252,7 @@ Exit show_self(Session& session) {
 constexpr Flag kScopeFlag = {"--keyspace", "NAME",
                              "limit the grants to this keyspace, which AUTH selects; '*': all"};
 constexpr Flag kDenyFlag = {"--deny", "CATEGORY,...",
-                            "dangerous: withhold FLUSHALL, KEYS and similar commands"};
+                            "'dangerous' forbids FLUSHALL, KEYS and similar commands"};
 
 Flag grant_flag() {
   static const std::string kText =

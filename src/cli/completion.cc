@@ -22,7 +22,7 @@ std::string shell_quoted(std::string_view text) {
 
 using Items = std::vector<CompletionItem>;
 
-// The items that may follow a word; the same for both shells.
+// Returns the completions that may follow `word`. They are the same for bash and zsh.
 Items words_of(const CompletionWord& word) {
   Items items = word.words;
   for (const Command& command : word.commands) {

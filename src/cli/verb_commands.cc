@@ -226,7 +226,7 @@ std::string fill(std::string_view form, const json::object& answer) {
 // Formats the fields of the answer as a table, in which "lease_left_ms": 4200 becomes "lease left
 // 4200 ms". Timestamps are omitted, because another field has the time until then.
 std::string list_fields(const json::object& answer) {
-  // A larger number of milliseconds is taken to be a timestamp: as Unix time, this one is in 2001.
+  // A larger number of milliseconds is treated as a timestamp. As Unix time, this limit is in 2001.
   constexpr uint64_t kLongestSpan = 1'000'000'000'000;
   std::vector<std::vector<std::string>> rows;
   for (const auto& field : answer) {

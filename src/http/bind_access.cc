@@ -74,7 +74,7 @@ Result<uint8_t> read_denied(const json::object& object) {
   const json::value* const list = object.if_contains("deny");
   const std::optional<uint8_t> bits = list == nullptr ? uint8_t{0} : bits_of(*list, kCategories);
   if (!bits.has_value()) {
-    return wrong("'deny' must be a list of categories: dangerous");
+    return wrong("'deny' must be a list of categories; the only category is 'dangerous'");
   }
   return *bits;
 }

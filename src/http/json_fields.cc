@@ -237,8 +237,8 @@ void JsonSink::text(const Field& field, std::string_view value) {
   if (is_example() && !field.rule.example.empty()) {
     name(field);
     json_.raw(field.rule.example);
-    // A name chosen by a user, such as that of a message header, may itself end in "_base64". A
-    // client would decode its value, so encode the value and add the suffix once more.
+    // A name chosen by a user, such as that of a message header, may itself end in "_base64".
+    // Clients strip that suffix and decode the value, so encode it and add a second suffix.
   } else if (field.name.ends_with("_base64")) {
     json_.field(std::string(field.name) + "_base64", std::string_view(base64_encode(value)));
   } else if (!field.name.empty()) {

@@ -148,9 +148,9 @@ node::Options node_options(const Config& config) {
   node::Options options;
   options.id = NodeId(config.node);
   options.initial = initial_nodes(config);
-  // Nodes on the loopback interface do not wait for an existing cluster. They are for experiments
-  // and should start without delay, and such a cluster would probably lose all its directories at
-  // once.
+  // Before a single node creates a cluster, it waits for peers to connect, in case it is a member
+  // that has lost its data. Nodes on the loopback interface skip this delay: they are for
+  // experiments, where all data directories are usually deleted together.
   if (!config.raft_advertise.value_or(config.raft_listen).is_loopback()) {
     options.lone_founder_listens = kLoneFounderListens;
   }

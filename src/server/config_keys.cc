@@ -150,7 +150,7 @@ Status name(Config& config, const Values& values) {
                  " letters, digits, '-', '_' and '.'");
   }
   if (values[0] == "any") {
-    return wrong("must not be 'any', which has a meaning for 'quorate cluster leaders'");
+    return wrong("must not be 'any', which is a keyword of 'quorate cluster leaders'");
   }
   return text<field>(config, values);
 }
@@ -332,8 +332,8 @@ constexpr ConfigKey kKeys[] = {
      "Address of a port that acts as a Redis Sentinel. Default: none.",
      optional_address<&Config::sentinel_listen>},
     {"sentinel.advertise", "address", "",
-     "Address at which clients reach that port. Default: sentinel.listen or, if that is every "
-     "interface, the host of resp.advertise.",
+     "Address at which clients reach the Sentinel port. Default: sentinel.listen or, if that is "
+     "every interface, the host of resp.advertise.",
      optional_address<&Config::sentinel_advertise>},
     {"sentinel.names", "list", "mymaster", "The master names that the Sentinel port reports.",
      set_sentinel_names, true},

@@ -128,7 +128,7 @@ Result<Declarations::User> read_user(const std::string& name, const SectionKeys&
   const std::vector<std::string> denied =
       keys.contains("deny") ? keys.at("deny").values : std::vector<std::string>();
   if (std::ranges::count(denied, "dangerous") != std::ssize(denied)) {
-    return invalid("'deny' must be a list of categories: dangerous");
+    return invalid("'deny' must be a list of categories; the only category is 'dangerous'");
   }
   const std::string scope = keys.contains("keyspace") ? keys.at("keyspace").values[0] : "";
   // An empty keyspace probably comes from an unset variable in a template. Reject it, because it

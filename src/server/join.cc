@@ -158,10 +158,9 @@ Result<Membership> join_cluster(Config& config, const Log& log) {
     if (added.code() != Code::kAlreadyExists) {
       return added;
     }
-    // The cluster already has a member with this number or address, but the status did not show
-    // this node. If the responding node is not ready, its list of members may be outdated, for
-    // example because it lost its data together with this one. That member may then be this node
-    // itself, so try again.
+    // A member with this number or address exists, although the cluster status did not list this
+    // node. If the status came from a node that is not ready, it may have been outdated, and the
+    // member may be this node itself. Only in that case is the join retried.
     if (has(*cluster, "ready", true) || attempt == kJoinAttemptsMax) {
       return added.saying(
           added.message() +

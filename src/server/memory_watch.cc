@@ -36,10 +36,11 @@ constexpr Duration kConfirmationLifetime = Duration::seconds(1);
 constexpr Duration kLimitSpreadTime = Duration::millis(500);
 constexpr Duration kEvictionLogInterval = Duration::seconds(60);
 
-// The name of the catalogue object that holds the limit as a decimal number.
+// The name under which the meta group stores the memory limit, as a decimal number.
 constexpr char kLimitObject[] = "maxmemory";
 
-// Returns the command that stores the limit, given the result of looking for its object.
+// Returns the command that stores the memory limit in the meta group. `found` is the result of
+// looking up the stored limit.
 Result<meta::Command> limit_command(const meta::Answer& found, uint64_t bytes) {
   if (found.status().code() == Code::kNotFound) {
     return meta::Command(

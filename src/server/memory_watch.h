@@ -99,8 +99,8 @@ class MemoryWatch {
   uint64_t bytes_max_ = 0;
   Usage usage_;
   node::Node::ServiceSet refused_;
-  // The groups with a Shrink in flight. Callbacks hold a weak pointer, which shows whether this
-  // object still exists.
+  // The groups with an eviction command (kv::Shrink) in flight. Callbacks hold a weak pointer,
+  // which shows whether this object still exists.
   const std::shared_ptr<std::set<GroupId>> shrinking_ = std::make_shared<std::set<GroupId>>();
   uint64_t evicted_keys_logged_ = 0;
   uint64_t used_peak_ = 0;

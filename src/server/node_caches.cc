@@ -89,7 +89,7 @@ void collect_cache(const coherence::Front& front, Metrics& metrics) {
             "Values that only this node has, and that are not saved yet.", sum.modified);
   set_gauge(metrics, "quorate_cache_exclusive_entries", "Values that only this node has cached.",
             sum.exclusive);
-  set_gauge(metrics, "quorate_cache_shared_entries", "Values that other nodes may have, too.",
+  set_gauge(metrics, "quorate_cache_shared_entries", "Values that other nodes may also cache.",
             sum.shared);
   set_gauge(metrics, "quorate_cache_invalid_entries",
             "Invalid values that wait for a lease or for removal.",
@@ -105,7 +105,7 @@ void collect_cache(const coherence::Front& front, Metrics& metrics) {
               "Messages to and from the leaders of cached keys: reads, invalidations, responses.",
               sum.messages);
   set_counter(metrics, "quorate_cache_lost_writes_total",
-              "Writes that write_back had not saved when another node became the leader.",
+              "Write-back values that were still unsaved when another node became the leader.",
               stats.lost_writes);
   set_counter(metrics, "quorate_cache_writes_delayed_total",
               "Writes that waited for another node to drop a value.", stats.home.delayed);

@@ -53,7 +53,7 @@ void collect_long_work(const node::Counters& node, Metrics& metrics) {
               "Times that a long command or a speculative execution yielded to other groups.",
               node.pauses);
   set_counter(metrics, "quorate_node_repeated_total",
-              "Forwarded commands that were repeated, exactly once, after a failure.",
+              "Forwarded commands that were retried with deduplication after a failure.",
               node.repeated);
 }
 

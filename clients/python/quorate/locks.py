@@ -173,7 +173,7 @@ class LockSession:
         up first, because opening it again would change its lease."""
         lease_ms = milliseconds(self.lease)
         taken = AlreadyExists(f"another session uses the name {self.owner!r}, or used it and its "
-                              "lease has not expired; see join")
+                              "lease has not expired; set the option 'join' to share the name")
         if named:
             try:
                 theirs = self._get(self._owner_path(""))["lease_ms"]

@@ -23,8 +23,8 @@ struct Archived {
   std::string name = {};  // the name under which the cluster retains its log for this archive
   uint64_t timeline = 0;
   uint64_t gap_ms = 0;  // when the archiver last found a gap
-  // The indexes are those of the last archived entries. The time is that of the last mark (a
-  // position that all groups have reached), so the indexes may be ahead of it.
+  // The index of the last archived entry of each group, and the time up to which the logs of all
+  // groups are archived. Some of these entries may be newer than that time.
   Position reached = {};
   std::vector<uint64_t> stamps = {};  // timestamps of the entries at `reached`; zero if unknown
 };

@@ -214,7 +214,7 @@ constexpr Flag kCreateFlags[] = {
 constexpr Flag kFollowFlags[] = {
     {"--once", "", "exit when the archive is up to date"},
     {"--base-every", "TIME", "how often to start a new base backup (24h)"},
-    {"--keep", "TIME", "remove what is not needed to restore the last TIME"}};
+    {"--keep", "TIME", "retention period, such as 7d; older data is deleted"}};
 constexpr Flag kRestoreFlags[] = {
     {"--at", "TIME|REVISION", "restore an archive to this point in time (the newest)"},
     {"--keyspace", "NAME", "restore only this keyspace"},

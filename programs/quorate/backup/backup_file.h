@@ -36,7 +36,8 @@ struct FileHeader {
   };
   std::string cluster = {};
   uint64_t partitions = 0;  // of the default keyspace
-  // In an archive, the files without a gap between them share this number.
+  // Identifies a series of archive files with a continuous log. It changes when log entries are
+  // lost.
   uint64_t timeline = 0;
   Position position = {};
   std::vector<Snapshot> snapshots = {};  // by group

@@ -566,7 +566,8 @@ Status Copier::copy_scripts(Rebuilt& group, const kv::Keyspace& keyspace) {
   const std::string prefix = redis::meta_rows_prefix(keyspace.id.value());
   const std::string settings = prefix + static_cast<char>(redis::MetaRows::kSettings);
   const std::string scripts = prefix + static_cast<char>(redis::MetaRows::kScripts) + 's';
-  // A stored script begins with an age, which is 0 if it came from SCRIPT LOAD (redis/scripts.cc).
+  // The record of a script begins with 8 bytes that order it for eviction. They are zero if the
+  // script came from SCRIPT LOAD (redis/scripts.cc).
   const std::string no_age(sizeof(uint64_t), '\0');
   KeyspacePeer target(session_, keyspace.name);
   for (auto at = keys.table().at_or_after(prefix); at.valid() && at.key().starts_with(prefix);
@@ -752,7 +753,7 @@ Status copy_into_cluster(Session& session, const Plan& plan, const CopyOptions& 
                          Progress& progress, Restored& restored) {
   const Status status = Copier(session, plan, options, progress, restored).run();
   if (exit_of(status.code()) == Exit::kUnavailable) {
-    // That exit code means that nothing was done, but some keys may have been written.
+    // "Unavailable" would tell the user that nothing was done, but some keys may have been written.
     return Status(Code::kUnknownOutcome, "the restore is incomplete: " + status.message());
   }
   return status;

@@ -303,7 +303,8 @@ Status Plan::stop_at_revisions(const RestorePoint& point, const std::string& key
   return Status::success();
 }
 
-// Returns the time at which the group reaches the revision, or zero if its snapshot has it.
+// Returns the time of the log entry at which the group reaches the revision `wanted`, or zero if
+// the group's snapshot is already at that revision.
 Result<uint64_t> Plan::find_revision(uint32_t group, uint64_t wanted, Progress& progress) {
   const std::string name =
       "revision " + std::to_string(wanted) + " of group " + std::to_string(group);

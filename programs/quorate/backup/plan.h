@@ -67,7 +67,7 @@ class Plan {
   // The number of groups, including the meta group.
   [[nodiscard]] uint32_t groups() const { return static_cast<uint32_t>(groups_.size()); }
   [[nodiscard]] uint64_t as_of_ms() const { return limit_ms_.value_or(end_.at_ms); }
-  // False if the restore point consists of revisions, and has none for this group.
+  // Returns false if --at gives revisions instead of a time, but no revision for this group.
   [[nodiscard]] bool is_exact(uint32_t group) const {
     return revisions_.empty() || revisions_.contains(group);
   }

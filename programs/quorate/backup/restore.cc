@@ -28,8 +28,8 @@ class Installer {
   Installer(Session& session, Progress& progress) : session_(session), progress_(progress) {
     progress_.on_progress = [this] { keep_alive(); };
   }
-  // Tells the groups to discard their uncommitted images. If that request fails, they discard them
-  // after a timeout.
+  // Tells the groups to discard any state that was uploaded but not committed. If that request
+  // fails, they discard the state after a timeout.
   ~Installer() {
     progress_.on_progress = nullptr;
     for (const auto& [group, sent] : groups_) {
@@ -67,9 +67,10 @@ class Installer {
     return Status::success();
   }
 
-  // Activates the images. It first sends an empty piece to every group, which fails if clients have
-  // written to that group meanwhile; no group has been changed at that point. The meta group is
-  // committed last, because its state makes the keyspaces visible.
+  // Makes each group switch to the state that was uploaded to it. It first sends an empty chunk to
+  // every group, which fails if clients have written to that group meanwhile; no group has been
+  // changed at that point. The meta group is committed last, because its state makes the keyspaces
+  // visible.
   Status commit() {
     for (const auto& [group, sent] : groups_) {
       RETURN_IF_ERROR(load_piece(group, {}, false));
@@ -120,8 +121,8 @@ class Installer {
     }
     return status;
   }
-  // Sends an empty piece to each group now and then, so that its staged image does not time out.
-  // Errors are ignored, because the group's next real request reports them.
+  // Periodically sends an empty chunk to each group, so that the upload of its state does not time
+  // out. Errors are ignored, because the group's next real request reports them.
   void keep_alive() {
     const auto now = std::chrono::steady_clock::now();
     if (now - kept_alive_at_ >= std::chrono::nanoseconds(state::kRestoreTimeout.nanos() / 10)) {
@@ -196,12 +197,12 @@ void remove_principals(Rebuilt& group) {
   }
 }
 
-// Counts the keys of a group whose image has been sent. The cluster removes expired keys and fields
-// at once, so the same background commands are applied here first.
+// Counts the keys of a group whose state has been uploaded. The cluster removes expired keys and
+// fields at once, so the same background commands are applied here first.
 void count_keys(Rebuilt& group, Progress& progress, Restored& restored) {
   const auto& keys = group.service<kv::State>(state::ServiceId::kKv);
-  // Use a whole millisecond, at which due_command() returns expiry commands before cleanup
-  // commands. A cleanup may leave the digest unchanged, which would end the loop too early.
+  // `now` must be a whole millisecond, because due_command() then returns expiry commands before
+  // cleanup commands. A cleanup may leave the digest unchanged, which would end the loop too early.
   const Stamp now =
       Stamp::from_millis(std::max(group.stamp.millis() + 1, static_cast<int64_t>(now_millis())));
   for (std::string previous; keys.next_due() <= now;) {
@@ -222,7 +223,8 @@ void count_keys(Rebuilt& group, Progress& progress, Restored& restored) {
   restored.keys += keys.usage().keys;
 }
 
-// Installs the images of all groups. Fails with kAlreadyExists if the cluster is not empty.
+// Installs the complete state (image) of each group. Fails with kAlreadyExists if the cluster is
+// not empty.
 Status install_all(Session& session, const Plan& plan, const CopyOptions& options,
                    Progress& progress, Restored& restored) {
   Installer installer(session, progress);
@@ -289,7 +291,8 @@ Status check_empty(Session& session, const std::string& keyspace) {
   return get_number(object_of(there), "keys") == 0 ? Status::success() : not_empty("the keyspace");
 }
 
-// Returns why the images of the backup's groups cannot be used, or an empty string if they can.
+// Returns why the backup must be restored key by key, or an empty string if the state of each group
+// can be installed as a whole.
 std::string why_copied(const FileHeader& backup, const CopyOptions& options) {
   if (backup.position.indexes.size() != options.target_groups + 1 ||
       backup.partitions != options.target_partitions) {

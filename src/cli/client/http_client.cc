@@ -348,7 +348,7 @@ Result<Answer> HttpClient::call(const Call& call) {
     if (!state_->pause(call, deadline, was_told && !maybe_done) || is_over(call)) {
       return unknown_if(maybe_done, last);
     }
-    // The cluster may refuse a retry that has an age, so omit it if no attempt has had an effect.
+    // The cluster rejects old retries, so send the age only if an attempt may have had an effect.
     if (maybe_done || call.waits || call.age > Duration()) {
       set_age(call.age, first, sent);
     }

@@ -32,8 +32,8 @@ struct Given {
 };
 using Kind = Given::Kind;
 
-// Builds the tree of Given from a struct. With `is_example`, each list gets one item with default
-// values, from which drop_defaults() learns the defaults of items.
+// Converts a request struct to a tree of `Given` values. With `is_example`, each list gets one item
+// with default values, from which drop_defaults() learns the defaults of items.
 class GivenSink final : public verb::FieldSink {
  public:
   static Given collect(const verb::Printable& fields, bool is_example) {
@@ -116,8 +116,8 @@ Given given_of(const Fields& fields, const Texts& more = {}) {
   drop_defaults(given, defaults);
   for (const auto& [name, text] : more) {
     std::erase_if(given.parts, [&name = name](const Given& field) { return field.name == name; });
-    // The fence parameters are not fields of the verb, so they have no rule of their own. kInQuery
-    // puts them into the query string.
+    // `fence` and `fence_domain` are not declared as fields of the request, so they have no Rule
+    // that says where to send them. kInQuery puts them into the query string.
     const auto known = std::ranges::find(defaults.parts, name, &Given::name);
     const verb::Rule* const other = name.starts_with("fence") ? &kInQuery : &verb::kAnyValue;
     given.parts.push_back(
@@ -440,8 +440,8 @@ std::optional<Stamp> AnswerInput::stamp(std::string_view name, const verb::Rule&
     return find(key) == nullptr ? std::nullopt : std::optional(Stamp::never());
   }
   const Stamp stamp = Stamp::from_millis(static_cast<int64_t>(*millis));
-  // Derive the node's clock from the timestamp and its age. An age of zero says nothing about the
-  // clock, because a timestamp in the future has that age too.
+  // Compute the node's current time as the timestamp plus its reported age. An age of zero is
+  // unusable, because the node also reports zero for a timestamp in the future.
   const std::optional<Duration> age = rule.age.empty() ? std::nullopt : duration(rule.age);
   if (age && *age > Duration()) {
     body_.now = stamp + *age;

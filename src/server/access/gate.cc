@@ -17,9 +17,9 @@ constexpr size_t kRememberedMax = 10'000;
 constexpr size_t kChecksMax = 2'048;
 constexpr size_t kChecksPerAddress = 1'024;
 constexpr size_t kChecksPerUser = 256;
-// If the queue is full, a wrong password is refused at once, while the right one would be accepted
-// from the cache. An attacker could thus test guesses without the slow hash. So after a refusal,
-// the logins of that user from that address bypass the cache for this long.
+// If the queue of password checks is full, a wrong password is refused at once, while the right one
+// would be accepted from the cache. An attacker could thus test guesses without the slow hash. So
+// after a refusal, the logins of that user from that address bypass the cache for this long.
 constexpr Duration kUncachedAfterRefusal = Duration::seconds(1);
 
 // A dummy hash for unknown users, so that the response time does not reveal which users exist.

@@ -192,7 +192,7 @@ constexpr http::Parameter kLogParameters[] = {
     kOfNode,
     kOfSurvivor,
     {"after", In::kQuery, "integer", "The index of the last entry that the client has."},
-    {"through", In::kQuery, "integer", "The index of the last entry that it wants."},
+    {"through", In::kQuery, "integer", "The index of the last entry to return."},
     {"stamp", In::kQuery, "integer", "The timestamp that the entry at `after` must have."}};
 constexpr http::Parameter kArchiveParameters[] = {
     {"archive", In::kPath, "string", "The name of the archive."}};

@@ -529,8 +529,8 @@ void Backups::find_revision(GroupId group, UniqueFunction<void(Result<Revision>)
 }
 
 void Backups::restore(GroupId group, const state::RestoreStep& step, uint8_t level, Done done) {
-  // A restore may exceed the memory limit by the node's reserve. Otherwise a cache that was at the
-  // limit when it was backed up could not be restored.
+  // A restore may exceed the memory limit by a margin (the node's reserve), so that a backup of a
+  // cache that was at the limit can still be restored.
   if (!step.bytes.empty() && parts_.node.is_short_of_memory(state::ServiceId::kKv) &&
       !parts_.node.has_memory_reserve()) {
     return done(Status(Code::kQuotaExceeded,

@@ -160,7 +160,7 @@ void put_latency(const std::string& path, const Histogram& latency, Values& valu
   values[path + "p99"] = micros(990'000);
 }
 
-// The role of a node in the groups of one cell.
+// One cell of the console's grid: a node's role in one Raft group, or in several adjacent groups.
 struct Cell {
   size_t groups = 0;
   size_t led = 0;

@@ -16,8 +16,9 @@ using Weight = Event::Weight;
 // A group is reported only if it has no leader for this long. That is enough for several elections,
 // so a normal failover is not reported as an outage.
 constexpr Duration kLeaderlessGrace = Duration::seconds(2);
-// When this node sees another one die or return, it assumes after this time that the leader of the
-// meta group has recorded the event. Such changes are also ignored for this long after startup.
+// The time that the meta group's leader is given to record that a node has died or returned. After
+// it, other nodes assume that the event was recorded. Such changes are also ignored for this long
+// after startup.
 constexpr Duration kOthersRecord = Duration::seconds(5);
 constexpr Duration kBehind = Duration::seconds(1);
 

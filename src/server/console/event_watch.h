@@ -34,8 +34,8 @@ class EventWatch {
     const http::ClusterStatus& status;
     const std::map<NodeId, Duration>& lags;  // only nodes that are behind
     const Totals& incidents;                 // of groups that this node leads
-    // Lists the incidents of a Place. This is expensive, so it is called only when the total has
-    // changed.
+    // Lists the incidents, such as deadlocks, of one service in one group. This is expensive, so it
+    // is called only when their entry in Totals has changed.
     UniqueFunction<std::vector<verb::Incident>(Place)> list_incidents;
     Instant now;
   };

@@ -34,8 +34,9 @@ class Live {
   [[nodiscard]] bool is_watched() const { return !streams_.empty(); }
   // Adds the two routes to `router`.
   void bind(http::Router& router);
-  // Sends an update to all open streams. Call this after the board has changed. `changes` has the
-  // new and changed values, and `gone` the paths of the values that no longer exist.
+  // Sends an update to all open streams. Call this after the published data (Board) has changed.
+  // `changes` has the new and changed values, and `gone` the paths of the values that no longer
+  // exist.
   void publish(const Values& changes, const std::vector<std::string>& gone,
                const std::vector<Event>& new_events);
 

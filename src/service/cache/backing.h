@@ -25,7 +25,7 @@ namespace quorate::service::cache {
 
 class Backing {
  public:
-  // The views are valid until the call returns.
+  // The arguments of one load() or save(). The string views are valid until that call returns.
   struct Access {
     const Region& region;
     GroupId group = {};

@@ -40,8 +40,8 @@ kv::Lifetime lifetime_of(Duration ttl, const Region& region) {
   return chosen == Duration() ? kv::Lifetime() : kv::Lifetime::lasting(chosen);
 }
 
-// The version of a value is the revision of its last write. The key's own version would not do,
-// because it starts at 1 again after the key has expired or was deleted.
+// The version of a value is the revision of its last write. The key-value store's per-key version
+// counter is unsuitable, because it starts at 1 again after the key has expired or was deleted.
 Entry entry_of(std::string_view key, const kv::Item& item) {
   return item.value == kLoadingMark || item.is_collection()
              ? Entry{.key = key}
@@ -260,7 +260,7 @@ uint64_t Caches::load(const Load& verb, const CallOptions& options, Done<Load> d
               options.caller == nullptr ? nullptr : std::make_unique<Caller>(*options.caller),
               std::move(done)});
   // No state machine signals that another client has stored the value. A waiting load therefore
-  // polls, and `group` is only given because Waiters needs one.
+  // polls, and `group` is only given because waiters_.add() requires it.
   return waiters_.add({.group = keys_.group_of(verb.key),
                        .subject = std::string(verb.key),
                        .until = options.until,
@@ -521,7 +521,7 @@ coherence::WriteId write_id_of(const V& verb, const CallOptions& options) {
   }
   std::string bytes;
   write_verb<Command>(verb, bytes);
-  // name() is the key without its age, which differs between retries.
+  // An idempotency key includes its age, which differs between retries. name() omits the age.
   return {.key = CommandKey::of(options.key.name()),
           .fingerprint = hash64(bytes, 0),
           .age = state::age_of(options.key)};

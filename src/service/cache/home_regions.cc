@@ -31,8 +31,9 @@ Status outcome_of_load(const Status& status) {
   return status.code() == Code::kPreconditionFailed ? recoded(status, Code::kUnavailable) : status;
 }
 
-// Returns true if a write must stop after asking for its claim on the key: the request failed, its
-// condition did not hold, or it repeats a write that was already applied.
+// A write first asks the group leader to lock its key. Returns true if the write ends with that
+// response: the request failed, the write's condition did not hold, or the write is a retry that
+// was already applied.
 bool is_over(const Status& status, const HomeAnswer& answer) {
   return !status.ok() || !answer.is_done || answer.state == Known::kRepeated;
 }
@@ -149,9 +150,10 @@ void HomeRegions::load(const PlaceRef& place, int overtaken, Done done) {
       });
 }
 
-// Caches a value that the backing store already has in the leader's memory, and so releases this
-// node's lock (claim) on the key. If the leader rejects the value, the call still succeeds, unless
-// the region's settings have changed: readers may then no longer use this store.
+// Puts a value into the group leader's memory after it was read from or written to the backing
+// store. This also releases this node's lock (`claim`) on the key. If the leader rejects the value,
+// the call still succeeds, because readers find the value in the store. The exception is a change
+// of the region's settings, after which readers may no longer use this store.
 void HomeRegions::keep(const PlaceRef& place, const Write& write, uint64_t claim, Done done) {
   ask(place,
       {.verb = Step::kPut,
@@ -190,7 +192,8 @@ void HomeRegions::write(const PlaceRef& place, const Write& write, Done done) {
     // Read first, because only the backing store may know whether the key has a value.
     get(place, [this, place, write = write, done = std::move(done)](
                    const Status& status, const HomeAnswer& found, const Origin& origin) mutable {
-      // A retry must reach the leader, because its first attempt may have removed the value.
+      // A retry goes to the leader even if the key has no value now, because the first attempt may
+      // have removed the value.
       if (!status.ok() || (found.state != Known::kValue && write.once.age == Duration())) {
         done(status, {.is_done = status.ok()}, origin);
       } else {
@@ -268,7 +271,7 @@ void HomeRegions::create_claimed(const PlaceRef& place, const Write& write, Done
 }
 
 void HomeRegions::save(const PlaceRef& place, const Write& write, Done done) {
-  // Fail early if the store is unreachable. The claim below makes all nodes drop their cached
+  // Fail early if the store is unreachable. Locking the key below makes all nodes drop their cached
   // copies, which would be wasted.
   if (const Status status = backing_of(place->region)->ready(place->region); !status.ok()) {
     done(status, {}, Origin{place->group, {}, {}, {}});
@@ -312,8 +315,9 @@ void HomeRegions::save_claimed(const PlaceRef& place, const Write& write, uint64
                  ++write.overtaken;
                  return save_again(place, write, claim, std::move(done));
                }
-               // After kUnavailable the store is unchanged, so the leader restores the old value.
-               // Otherwise it forgets the key, and the next read loads it.
+               // After kUnavailable the backing store is unchanged, so the leader restores its
+               // cached value. After any other outcome, the leader drops the key, and the next read
+               // loads it from the store.
                const bool is_unchanged = status.code() == Code::kUnavailable;
                end_claim(place, is_unchanged ? Step::kRestore : Step::kRemove, claim,
                          status.ok() ? write.once : coherence::WriteId());
@@ -323,9 +327,9 @@ void HomeRegions::save_claimed(const PlaceRef& place, const Write& write, uint64
              });
 }
 
-// Called when the store has rejected the fencing number of a write. If this node still has its
-// claim on the key, it gets a new number and retries. Otherwise a later access has superseded the
-// write.
+// Called when the backing store has rejected the fencing number of a write. If this node still
+// holds its lock (`claim`) on the key, the write is retried with a new number. If the lock is lost,
+// a later access has superseded the write.
 void HomeRegions::save_again(const PlaceRef& place, const Write& write, uint64_t claim, Done done) {
   ask(place,
       {.verb = Step::kSeize,

@@ -12,7 +12,7 @@ namespace {
 using coherence::Keepable;
 using coherence::TouchedLines;
 
-// Adds the keys that a command may write to.
+// Collects the keys that a command may write, so that their cached values can be invalidated.
 class TouchedKeys {
  public:
   explicit TouchedKeys(TouchedLines& out) : out_(out) {}
@@ -99,7 +99,7 @@ std::optional<Keepable> keepable(const Hosted& machine, std::string_view bytes, 
     return std::nullopt;
   }
   const Stamp expires = state->get_more({get->keyspace, get->key, false}, now).expires;
-  // A timestamp has a larger range than a Duration: a key may expire in the year 9999.
+  // Subtract plain integers: a key may expire in the year 9999, which would overflow a Duration.
   const int64_t left = expires.micros() - now.micros();
   const bool is_forever = left >= Keepable::kForever.micros();
   return Keepable{line_of(get->keyspace, get->key),

@@ -30,7 +30,8 @@ class Moves {
   Moves& operator=(const Moves&) = delete;
 
   void open(const Region& region, Done done);
-  // Saves the region's unsaved values and then closes it. With `force`, they are discarded instead.
+  // Saves the region's write-back values, and then tells all groups that its values are no longer
+  // kept in the leaders' memory. With `force`, unsaved values are discarded.
   void close(const Region& region, bool force, Done done);
 
  private:

@@ -45,8 +45,8 @@ bool is_same_server(std::string_view left, std::string_view right) {
          (one->host == other->host && one->port == other->port && one->database == other->database);
 }
 
-// Validates a change of settings. The backing store of an existing region must not change, because
-// groups identify where the values are by the id of the settings, which stays the same.
+// Validates a change of settings. The backing store of an existing region must not change: groups
+// detect stale settings only by their id, and an update keeps that id.
 Status check_backing(const Configure& wishes, const Settings& before, bool is_new) {
   if (before.is_leaving) {
     return Status(Code::kPreconditionFailed,
@@ -162,8 +162,8 @@ void Regions::find(std::string_view name, Found found) {
     if (!status.ok()) {
       return found(status, {});
     }
-    // The local catalogue may lag. If it has no settings for the region, or they are being removed,
-    // or a group has rejected them, ask the meta group's leader.
+    // The local replica of the meta group may lag. If it has no settings for the region, or they
+    // are being removed, or a group has rejected them, ask the meta group's leader.
     const Region region = here(text, keyspace);
     if (region.object != 0 && !region.settings.is_leaving && !doubted_.contains(keyspace)) {
       keep(region);

@@ -144,7 +144,8 @@ class Regions {
   kv::Keyspaces& keyspaces_;
   Moves& moves_;
   meta::Api meta_;
-  // A cache of regions by name. It is cleared when the local catalogue moves past index known_at_.
+  // A cache of regions by name. It is cleared when the local replica of the meta group applies an
+  // entry after known_at_.
   std::unordered_map<std::string, Region, Hash, std::equal_to<>> known_;
   Index known_at_;
   std::set<kv::KeyspaceId> doubted_;  // regions whose settings a group has rejected as stale

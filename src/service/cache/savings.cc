@@ -106,8 +106,9 @@ void Savings::note(const Unsaved& write, const Status& status) {
   front_->store().saved(write, is_refused ? Saving::kRefused : Saving::kFailed, status.message());
 }
 
-// Saves a write of a group that this node no longer leads. The new leader waits for one lease
-// before it accesses the store. After that, the store's fence rejects this write, and it is lost.
+// Saves a write-back value of a group that this node no longer leads. This must succeed within one
+// lease period. After that, the new leader may access the backing store, which then rejects this
+// node's older fencing number, and the value is lost.
 void Savings::save_orphan(const Unsaved& write, int tries_left) {
   regions_.find_since(
       write.region_name, write.epoch,

@@ -179,9 +179,9 @@ void Api::leave_ended(const Kept& waiting) {
        });
 }
 
-// Release needs the token of each hold, so the owner's holds are queried first: a lock that the
-// owner held before was only re-entered, and kept its older token. A hold with a token larger than
-// `granted` comes from a later acquire and is not released.
+// A release needs the fencing token of each lock, so the owner's locks are queried first: a lock
+// that the owner already held has kept its older token. A lock whose token is larger than `granted`
+// comes from a later acquire and is not released.
 void Api::give_back(const Kept& waiting, Token granted, std::string_view after) {
   if (waiting->takes.empty()) {
     return;

@@ -88,7 +88,8 @@ class Api final : public verb::Api<State>, private AppliedListener {
   // The calls that wait for locks in one group. A call is added once the group has queued its
   // request.
   struct GroupWaits {
-    // Call ids by ticket. Retries with the same idempotency key share a ticket.
+    // Maps the ticket (id) of each wait to the calls that wait for it. There may be several calls,
+    // because retries with the same idempotency key share a ticket.
     std::multimap<Ticket, uint64_t> ids;
     std::vector<uint64_t> unseen;  // ids of the calls whose state must be read at the next check
     uint64_t wake_count = 0;       // State::wake_count() at the last check

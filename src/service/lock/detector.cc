@@ -128,7 +128,7 @@ std::vector<std::pair<std::string_view, Knot::Link>> Knot::links_of(
   return links;
 }
 
-// A breadth-first search over the stuck owners.
+// A breadth-first search over the deadlocked owners.
 std::vector<Knot::Link> Knot::cycle_through(std::string_view owner,
                                             const std::set<std::string>& stuck) const {
   const std::string start(owner);
@@ -196,7 +196,8 @@ std::string text_of(const std::vector<Knot::Link>& cycle) {
 
 namespace {
 
-// The maximum number of waits that start one search. The rest start the next search.
+// The maximum number of waits that one deadlock search starts from. Further waits are left for the
+// next search.
 constexpr size_t kOriginsMax = 256;
 // The maximum number of owners that one search queries. The confirming query may name all of these
 // plus the owners that started the search, and must stay within kLockGraphOwnersMax.
@@ -307,7 +308,8 @@ void Detector::watch(GroupId group, const State& state, Instant now) {
     watched.young.emplace_back(now + options_.first_check, ticket);
     watched.seen = ticket;
   }
-  // A wait has ended, which may have uncovered a cycle. Search the older waits again soon.
+  // A wait has ended, which changes the wait-for graph and may reveal a cycle. So the waits that
+  // were already checked for deadlocks are checked again soon.
   if (std::exchange(watched.wake_count, state.wake_count()) != state.wake_count()) {
     for (auto& [due, ticket] : watched.old) {
       due = std::min(due, now + options_.quick_recheck);
@@ -522,10 +524,10 @@ void Detector::resolve() {
       stuck = knot.stuck();
       cycle = knot.cycle_through(origin.owner, stuck);
     }
-    // The first pass found this owner stuck, but the second confirmed no cycle through it. An
-    // unrelated change between the passes may have hidden the cycle, or the owner may wait behind a
-    // cycle that another search resolves. Search again at once, unless this search was incomplete,
-    // because the next one would be incomplete too.
+    // The owner looked deadlocked, but reading the waits again confirmed no cycle through it. A
+    // change between the two reads may have hidden the cycle, or the owner may wait behind a cycle
+    // that another search resolves. Search again at once, unless this search was incomplete,
+    // because the next search would be incomplete too.
     if (!search->is_cut && counts_.found == found_before && seemed.contains(origin.owner)) {
       search_again(origin);
     }

@@ -138,9 +138,9 @@ class Knot {
 class Detector final : public Companion, private AppliedListener {
  public:
   struct Options {
-    // The delay from the start of a wait to its first search.
+    // How long a lock request waits before it is first checked for a deadlock.
     Duration first_check = Duration::millis(20);
-    // The interval between searches while the wait lasts.
+    // The interval between further deadlock checks while the request still waits.
     Duration recheck = Duration::millis(500);
     // The delay of the next search after another wait in the group has ended.
     Duration quick_recheck = Duration::millis(40);

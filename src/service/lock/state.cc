@@ -159,8 +159,8 @@ void State::find_asked(const Acquire& command) {
   }
 }
 
-// Creates the locks in asked_ that do not exist yet.
-// REQUIRES: the command will hold or wait for all of them.
+// Creates the requested locks that do not exist yet. REQUIRES: the command's owner will hold or
+// wait for all of them.
 void State::make_asked(const Acquire& command) {
   for (size_t n = 0; n < asked_.size(); ++n) {
     if (asked_[n] == nullptr) {
@@ -219,8 +219,8 @@ bool State::is_free(const Acquire& command, const Owner* owner) const {
                     });
 }
 
-// A lock that the owner already holds keeps its token. The result carries the largest token of all
-// items, which Release accepts for each of them.
+// Grants all locks of the request. A lock that the owner already holds keeps its fencing token. The
+// result has only the largest token, with which the client can release any of these locks.
 Answer State::grant(Owner& owner, const Acquire& command, Stamp at) {
   const Token fresh = numbers_.last_token.next();
   Token token;
@@ -505,8 +505,8 @@ bool State::is_waited_with(const Owner& owner, const Lock& lock) {
                      [&](const WaitItem& item) { return item.lock == &lock; });
 }
 
-// Adds the item to the owner's holds and returns the token of the hold. A new hold gets `token`; an
-// existing hold keeps its token. REQUIRES: the item can be granted.
+// Makes the owner a holder of the requested lock, and returns the fencing token. A new holder gets
+// `token`; an owner that already holds the lock keeps its token. REQUIRES: the lock can be granted.
 Token State::hold(Owner& owner, const WaitItem& item, Token token, Stamp at) {
   Lock& lock = *item.lock;
   const auto [place, is_new] = lock.holds.try_emplace(owner.number);
@@ -686,8 +686,8 @@ void State::grant_waiters(Lock& lock, Stamp at) {
     if (is_granted) {
       grant_wait(owner, at);
     } else if (!is_shared) {
-      // A blocked writer or semaphore waiter blocks the rest of the queue. A blocked reader does
-      // not, because it may be waiting for another lock.
+      // If a request for an exclusive lock or for permits must wait, so must all requests behind
+      // it. This does not hold for a shared request, which may only be waiting for another lock.
       return;
     }
   }
@@ -858,10 +858,10 @@ std::string State::due_command(Stamp now) const {
 }
 
 // Called on the leader to decide whether to propose ExpireDue. Heartbeats are not logged, so the
-// stored lease of a live owner looks expired, and its timer stays at the front of due_. Such timers
-// are skipped until there are kHeardPerStep of them; then one command extends all these leases.
-// `through` stops at the last timer visited, because the command would expire any live owner that
-// it does not list.
+// stored lease of a live owner may look expired. The command lists such owners to extend their
+// leases. To save log entries, they alone cause a command only once there are kHeardPerStep.
+// `through` must not pass the last timer examined here, because the command would then expire live
+// owners that it does not list.
 DueStep State::due_step(Stamp now, const Heard& heard) const {
   constexpr size_t kHeardPerStep = 64;
   ExpireDue command{.through = now, .limit = limits::kExpireItemsMax};
@@ -1109,7 +1109,8 @@ Answer State::answer(const Stats&) const {
                .deadlocks_resolved = numbers_.deadlocks};
 }
 
-// This only reports the leases. The leader records the heartbeats separately, using subjects().
+// Reports the lease of each owner without changing it. The leader notes the heartbeats in its
+// memory, outside the state machine (see subjects()).
 Answer State::answer(const Heartbeat& query, Stamp now) const {
   Alive alive;
   for (const OwnerRef& who : query.owners) {
@@ -1211,8 +1212,8 @@ void State::restore_begin() {
   waiting_.clear();
   waiting_names_.clear();
   ended_.clear();
-  // ended_ is empty now, so a changed count makes ended_since() return false, and callers recheck
-  // all their waits.
+  // The list of ended waits was just cleared. Changing the counter makes ended_since() return
+  // false, so that its callers check all their waits again.
   ++wake_count_;
   numbers_ = {};
 }

@@ -81,7 +81,7 @@ inline constexpr size_t kInlineBytesMax = 64;
 // The immutable part of a message.
 struct Stored {
   uint64_t priority = 0;
-  // If the body is stored outside the table, unset until the body is loaded.
+  // For a large message, this is stored with the body and stays unset until the body is loaded.
   Stamp produced_at = {};
   Stamp expires_at = Stamp::never();
   std::string_view key = {};
@@ -91,7 +91,7 @@ struct Stored {
   [[nodiscard]] size_t body_bytes() const { return body.size() + spilled.bytes; }
 };
 
-// Encodes what the Spill stores for a message with a long body: its timestamp and the body.
+// Encodes the timestamp and body of a large message, which are stored outside the table (Spill).
 [[nodiscard]] std::string encode_spilled(const Stored& message);
 void decode_spilled(std::string_view bytes, Stored& message);
 

@@ -194,9 +194,9 @@ bool Spread<Api>::try_route(Checked<V> checked, const CallOptions& options, Done
     const bool asks_first =
         Api::template kIsQuery<V> && may_spread && !MUTANT(queue_queries_trust_the_copy);
     if (!partitions.has_value() || asks_first) {
-      // A blocked consumer must be able to cancel its wait, which ask() does not support. So the
-      // call is sent as if the queue had one partition. If it has more, the group rejects the call,
-      // and change() moves the wait to all partitions.
+      // ask() looks up the number of partitions, but cannot be cancelled, which a blocking consume
+      // requires. So the call is sent as if the queue had one partition. If it has more, the group
+      // rejects the call, and change() moves the wait to all partitions.
       if constexpr (std::same_as<V, Consume>) {
         return false;
       } else {

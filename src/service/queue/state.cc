@@ -825,9 +825,9 @@ std::optional<Course> State::course_by(const Queue* queue, const Receipt& receip
 
 // ---- fencing tokens of locks, and sequence numbers of writers -----------------------------------
 
-// Checks that there is room for a fence mark, the record of a lock's largest token, which is kept
-// for days. Marks may exceed the size limit by an eighth, so that consumers with a new lock can
-// still drain a full queue. Beyond that, only an ack may add a mark, because it frees a message.
+// Checks that there is room to store a lock's largest fencing token (a "mark"). For marks, the
+// table may exceed its size limit by an eighth, so that consumers with a new lock can still drain a
+// full queue. Beyond that, only an ack may add a mark, because it frees a message.
 Status State::check_mark(const Queue* queue, const Fenced& command) const {
   if (table_.bytes() <= bytes_max_ + bytes_max_ / 8) {
     return Status::success();
@@ -860,7 +860,7 @@ Status State::pass_fence(const Queue& queue, const Fence& fence, Stamp at) {
   return Status::success();
 }
 
-// Returns the last sequence number of a writer, and the time until which it is remembered.
+// Returns the last sequence number that a producer has sent, and when that record expires.
 FenceMark State::mark_of_writer(const Queue& queue, std::string_view writer, Stamp at) const {
   const auto record = table_.find(key_of(Kind::kWriter, queue.record.number, writer));
   FenceMark mark = record.has_value() ? mark_of(*record) : FenceMark();
@@ -1176,7 +1176,7 @@ namespace {
 // An upper bound for the size of an entry including its body.
 constexpr size_t kImageEntryBytesMax = 2 * limits::kValueBytesMax;
 
-// The first entry of a piece of a table snapshot, or the trailer of the snapshot.
+// Describes the next item in the bytes of a snapshot: a table entry or the snapshot's trailer.
 struct ImageEntry {
   size_t bytes = 0;  // encoded size; 0 if the entry is incomplete or malformed
   Spilled body = {};
@@ -1280,7 +1280,7 @@ Status State::restore_piece(std::string_view piece) {
     if (!is_known && left.size() <= kImageEntryBytesMax) {
       break;  // the entry continues in the next piece
     }
-    // If the data is too long for any entry, it is passed on so that the table rejects it.
+    // Bytes that cannot be a valid entry are passed on too, so that the table reports the error.
     status = restore_entry(is_known ? left.substr(0, entry.bytes) : left, entry.body,
                            rest.substr(0, entry.body.bytes));
     left = is_known ? rest.substr(entry.body.bytes) : std::string_view();

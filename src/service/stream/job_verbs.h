@@ -224,7 +224,7 @@ struct GetState {
                                      "bytes, or the location of its file.",
                                  .rights = rights::kRead,
                                  .http = "GET /v1/jobs/{job...}/state"};
-  static constexpr Rule kSavepoint = {.text = "Which savepoint (the newest checkpoint).",
+  static constexpr Rule kSavepoint = {.text = "Savepoint number (default: the newest checkpoint).",
                                       .example = "3"};
   std::string_view job = {};
   std::string_view pool = kDefaultPool;

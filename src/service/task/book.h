@@ -128,8 +128,8 @@ struct Run {
   bool stands = false;  // true while the run is in the scheduling queue (Pool::order)
   bool is_touched = false;
 
-  // stand_in_line() adds a waiting task to `lines`, and leave_line() removes it. No method of Run
-  // changes the table, so views into the table stay valid.
+  // stand_in_line() adds a task to the run's queues of waiting tasks (`lines`), and leave_line()
+  // removes it. No method of Run changes the table, so views into the table stay valid.
   void stand_in_line(const Task& task, Shape& shape);
   void leave_line(const Task& task, Shape& shape);
   // stand() adds the run to the scheduling queue (Pool::order), and stand_down() removes it. The
@@ -330,7 +330,7 @@ class Book {
   [[nodiscard]] const Totals& totals() const { return totals_; }
   [[nodiscard]] size_t workers() const { return workers_; }
   [[nodiscard]] uint64_t wake_count() const { return wake_count_; }
-  // Returns all derived state as text, so that two books can be compared.
+  // Returns all derived state as text, so that two Book objects can be compared.
   [[nodiscard]] std::string describe() const;
   void check_invariants() const;
   [[nodiscard]] size_t memory_bytes() const;

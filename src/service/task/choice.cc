@@ -17,15 +17,15 @@ namespace {
 constexpr Duration kBatchDurationMax = Duration::seconds(1);
 // The duration limit of a batch is at least this long, to amortize the start of its process.
 constexpr Duration kBatchLeast = Duration::millis(20);
-// The duration limit of a batch is the run's remaining work divided by this many batches per
-// processor. Batches thus get shorter towards the end of a run.
+// The target number of batches per processor for the remaining work of a run. Batches thus get
+// shorter towards the end of the run.
 constexpr uint64_t kShares = 4;
 // The maximum number of tasks of unknown duration in one batch. It is low because they may be slow.
 constexpr uint64_t kUnknownMax = 64;
 // A random 64-bit number is below this threshold with probability 1/16. In that case the scheduler
 // picks a random run, regardless of priority, so that no run starves.
 constexpr uint64_t kRandomPickThreshold = UINT64_MAX / 16;
-// A batch takes its tasks from at most this many positions after its first task.
+// A batch is filled from at most this many tasks that follow its first task in the run.
 constexpr uint64_t kNeighboursMax = 256;
 // The maximum size of the tasks of one batch. A response ends with the batch that exceeds
 // kScanBytesMax, and must still fit into a frame between two nodes.

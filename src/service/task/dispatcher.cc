@@ -200,7 +200,7 @@ Fate Dispatcher::report(std::string_view pool, const TaskResult& result,
     return Fate::kUnknown;
   }
   end_stopping(result.attempt, context);
-  // end_stopping() may have deleted a dropped run.
+  // If a client has dropped the run, end_stopping() may just have deleted the Run object.
   Run* const run = book_.find_run(result.attempt.run);
   if (run == nullptr || !has_task(*run, result.attempt.task)) {
     return Fate::kUnknown;

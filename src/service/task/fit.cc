@@ -109,8 +109,8 @@ std::string room_text(const Pool& pool, const Needs& needs) {
                                    : "no worker has enough free slots (" + size_text(needs) + ")";
 }
 
-// Truncates the text, because a task may have 64 labels and slots with long names, and a page may
-// have thousands of tasks.
+// Truncates the text, because a task may have 64 labels and resources with long names, and a page
+// may have thousands of tasks.
 Holdup holdup_of(std::string why, bool is_stuck) {
   constexpr size_t kBytesMax = 300;
   if (why.size() > kBytesMax) {

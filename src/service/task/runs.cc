@@ -116,8 +116,8 @@ Answer Runs::run(const Submit& command, const ApplyContext& context) {
   return Submitted{first, command.tasks.size() - known, known};
 }
 
-// Checks that the tasks of the command can be added, except the first `known`, which the run has
-// already.
+// Checks that the command's tasks can be added to the run. `known` is the number of leading tasks
+// that the run already has; they are skipped.
 Status Runs::check_tasks(const Run* run, const Submit& command, uint64_t first,
                          size_t known) const {
   const uint64_t added = command.tasks.size() - known;

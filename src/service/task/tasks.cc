@@ -152,9 +152,9 @@ void Tasks::wait_or_block(Run& run, const Task& task, Shape& shape) {
     return;
   }
   ++run.record->counts.blocked;
-  // A task that can never run (a required dependency failed) is still registered with its other
-  // dependencies. The number of dependents is limited, so a replica that restored a snapshot must
-  // count the same number as one that saw the dependency fail later.
+  // Register the task with its unfinished dependencies even if another dependency has failed and
+  // the task can never run. Dependents count towards a limit, so a replica that restores a snapshot
+  // must count as many as a replica that registered the task before the failure.
   for (const auto& [other, needs_success] : others) {
     run.followers[other].push_back({task.number, needs_success});
   }
@@ -408,9 +408,9 @@ bool Tasks::resume(Run& run, const Attempt& attempt, const Worker& worker,
   next.changed = run.next_sequence(context);
   next.until = result_deadline(task.spec, next.last.started_at);
   next.last.verdict = Verdict::kNone;
-  // A worker that was lost has registered again, so its lease numbers have restarted. The attempt
-  // gets a current number. With its old, larger one, the worker's cursor in the query Next would
-  // jump ahead and skip new leases.
+  // The worker has registered again, which restarted the numbering of its leases. Renumber this
+  // lease too: the worker fetches the leases after the largest number that it has seen, so the old,
+  // larger number would make it skip new leases.
   next.last.lease = worker.record->leases;
   change(run, task, next);
   return true;

@@ -231,7 +231,7 @@ const Command kCommands[] = {
     {"cas", "REGION KEY [VALUE|-]", "Store a value if the key still has the given version.",
      "Example:\n  quorate cache cas default user-8 bob --version 0", kCasFlags, 2, 3, cas},
     {"store", "REGION KEY [VALUE|-]",
-     "Store a loaded value, unless the key has changed since load.",
+     "Store a loaded value, unless the key has changed since 'cache load'.",
      "Example:\n  quorate cache store default user-7 ada --load 17", kStoreFlags, 2, 3, store},
     {"load", "REGION KEY", "Print the value; on a miss, print a load token and exit with code 1.",
      "Other clients that load the same key wait until you store a value with 'quorate cache "

@@ -99,7 +99,7 @@ const Command kCommands[] = {
      "Examples:\n  quorate lock ls\n  quorate lock ls backups/ --json", kDomainOnly, 0, 1,
      lock_list},
     {"info", "NAME", "Show who holds a lock and who waits for it.",
-     "The exit code is 1 if nobody does. Example:\n  quorate lock info backups/nightly",
+     "The exit code is 1 if the lock is not in use. Example:\n  quorate lock info backups/nightly",
      kDomainOnly, 1, 1, lock_info},
     {"owner", "OWNER", "Show what an owner holds and waits for.",
      "Example:\n  quorate lock owner ci-42", kDomainOnly, 1, 1, lock_owner},

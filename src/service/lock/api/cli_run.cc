@@ -197,15 +197,15 @@ class Claim {
   // The strings that `items` point to must outlive the Claim.
   Claim(const Session& session, const std::string& owner, LockItems items);
 
-  // Records which locks and permits the owner held before this claim, so that fate_of() can tell
-  // whether the claim has added to them.
+  // Records which locks and permits the owner holds before the acquire is sent. If the response is
+  // lost, fate_of() compares with these counts to tell whether the acquire was granted.
   void note_held(const service::lock::OwnerDetails& owner);
-  // Returns the token, or the error. REQUIRES: the owner is open.
+  // Returns the fencing token. REQUIRES: the owner has been created in the cluster.
   [[nodiscard]] Result<uint64_t> acquire(Duration wait, const IsOver& is_over);
   // Cancels the wait, or releases what was granted. Another thread may call this during acquire(),
   // which then sends no further requests. Each request of this function ends within `timeout`.
   void withdraw(Duration timeout);
-  // Undoes the claim: releases one re-entrant hold of each lock, or the permits that were taken.
+  // Undoes acquire(): releases one re-entrant hold of each lock, or the permits that were taken.
   // Returns false if the owner had already lost one of the locks.
   bool release(client::HttpClient& http) const;
 
@@ -225,8 +225,8 @@ class Claim {
                                          client::Call how = client::with_key()) const {
     return client::ask(http, verb, std::move(how), domain_of(session_));
   }
-  // Infers the outcome of a request whose idempotency key has expired, by comparing the owner's
-  // current locks with held_.
+  // Finds out whether the locks were granted, after the cluster has forgotten the request's
+  // idempotency key. It compares the locks that the owner holds now with those it held before.
   [[nodiscard]] Result<Fate> fate_of(client::HttpClient& http, const IsOver& is_over) const;
   // Repeats a request with its idempotency key to learn its outcome, without waiting for the grant.
   // A queued request stays queued.
@@ -383,8 +383,8 @@ class Keeper {
  public:
   using Clock = client::LeaseClock;
 
-  // `renewal` is the request that renews the lease. REQUIRES: the owner was opened by a call that
-  // began at `since`.
+  // `renewal` is the request that renews the lease. REQUIRES: the owner was created or renewed by a
+  // call that began at `since`.
   Keeper(client::Options options, client::Call renewal, Duration lease, Clock::time_point since);
   ~Keeper();
   Keeper(const Keeper&) = delete;
@@ -569,8 +569,8 @@ Result<Plan> plan_of(const Session& session) {
   return plan;
 }
 
-// Opens the owner. An owner named with --owner may be in use by another process, so its lease is
-// never shortened.
+// Creates or renews the owner of the locks. An owner named with --owner may be in use by another
+// process, so its lease is never shortened.
 Status open_owner(Session& session, Plan& plan) {
   Duration lease = plan.lease;
   if (plan.is_named) {
@@ -620,7 +620,7 @@ void tell_whom_it_waits_for(Session& session, const Plan& plan) {
   }
 }
 
-// The result of acquiring the locks. The keeper renews the owner's lease from then on.
+// The result of acquiring the locks. The thread in `keeper` renews the owner's lease from then on.
 struct Taken {
   std::unique_ptr<Keeper> keeper;
   Result<uint64_t> answer;  // the token
@@ -658,7 +658,7 @@ void warn_of_itself(Session& session, const Plan& plan) {
   }
 }
 
-// True if the owner is among the holders of all its locks.
+// Returns true if the owner still holds every lock named in `plan`.
 Result<bool> are_held(client::HttpClient& http, const Plan& plan, const client::Texts& domain) {
   for (const std::string& name : plan.names) {
     const auto lock = client::ask(http, lock::Info{.name = name}, {.idempotent = true}, domain);
@@ -722,8 +722,9 @@ Exit run_command_under(Session& session, const Signals& signals, const Plan& pla
   return static_cast<Exit>(child.code());
 }
 
-// Handles a failed acquire. If the outcome is unknown and the owner is shared (--owner), the wait
-// is cancelled. Otherwise the owner might get the lock later, with no command to use or release it.
+// Handles a failed acquire. An owner named with --owner may outlive this process, because other
+// processes can use the same name. If the acquire may still be waiting, it is cancelled, so that
+// this owner does not get the lock later with no command to release it.
 Exit end_without(Session& session, const Plan& plan, const Taken& taken) {
   const Code code = taken.answer.status().code();
   if (plan.is_named && (code == Code::kUnavailable || code == Code::kUnknownOutcome)) {

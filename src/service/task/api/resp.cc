@@ -17,8 +17,8 @@ namespace {
 
 namespace task = service::task;
 
-// With a minimum of 1, the field counts as required, and so becomes a positional argument after the
-// name. The payload may still be empty.
+// `.min = 1` only marks the payload as required, which makes it a positional argument after the
+// task's name. The payload may still be empty.
 constexpr verb::Rule kPayloadWord = {.min = 1, .text = "Input for the worker."};
 
 // One task and its run: the fields of task::Submit that a Redis command can express.
