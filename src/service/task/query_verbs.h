@@ -181,6 +181,8 @@ struct Events {
   bool operator==(const Events&) const = default;
 };
 
+// Several pools may have a worker of the same name. The next page begins after a name, so a page
+// exceeds its limit rather than end between such workers.
 struct Workers {
   using Answer = WorkerPage;
   static constexpr Verb kVerb = {.name = "workers",
@@ -202,12 +204,17 @@ struct Workers {
     io("limit", self.limit, kLimitOfPage);
   }
   [[nodiscard]] WorkerPage merge(const std::vector<WorkerPage>& pages) const {
-    return merge_pages(
-        pages, &WorkerPage::workers,
-        [](const WorkerView& a, const WorkerView& b) {
+    WorkerPage all =
+        merge_pages(pages, &WorkerPage::workers, [](const WorkerView& a, const WorkerView& b) {
           return std::pair(a.name, a.pool) < std::pair(b.name, b.pool);
-        },
-        page_of(limit));
+        });
+    size_t size = std::min<size_t>(all.workers.size(), page_of(limit));
+    while (size < all.workers.size() && all.workers[size].name == all.workers[size - 1].name) {
+      ++size;
+    }
+    all.more = all.more || size < all.workers.size();
+    all.workers.resize(size);
+    return all;
   }
   bool operator==(const Workers&) const = default;
 };

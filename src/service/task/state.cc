@@ -474,7 +474,7 @@ Answer answer(const Book& book, const Workers& query) {
   });
   WorkerPage page;
   for (const Worker* const worker : all) {
-    if (page.workers.size() == page_of(query.limit)) {
+    if (page.workers.size() >= page_of(query.limit) && page.workers.back().name != worker->name) {
       page.more = true;
       break;
     }

@@ -311,5 +311,13 @@ TEST(task_verbs, the_longest_texts_and_lists_fit_their_records) {
   state.check_invariants();
 }
 
+TEST(task_verbs, a_page_does_not_end_between_workers_of_the_same_name) {
+  const WorkerPage page = Workers{.limit = 1}.merge(
+      {{.workers = {{.name = "a", .pool = "p"}}},
+       {.workers = {{.name = "a", .pool = "q"}, {.name = "b", .pool = "q"}}}});
+  EXPECT_EQ(page.workers.size(), 2u);
+  EXPECT_TRUE(page.more);
+}
+
 }  // namespace
 }  // namespace quorate::service::task
