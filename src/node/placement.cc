@@ -46,8 +46,28 @@ bool is_as_wanted(const meta::Group& wanted, const raft::Node& raft) {
          wanted.reported.term == raft.term() && wanted.reported.config_index == raft.config_index();
 }
 
-bool is_balanced(const meta::Group& wanted, NodeId leader) {
-  return wanted.preferred.none() || wanted.preferred == leader;
+// Returns the node that should lead the group, or zero for any. The map names none for the meta
+// group, whose leadership only moves if a live voter is in a better zone than the current `leader`.
+NodeId preferred_leader(const meta::Map& map, const meta::Group& wanted, NodeId leader) {
+  const meta::Node* best = map.node(leader);
+  if (wanted.id != meta::kMetaGroup || best == nullptr) {
+    return wanted.preferred;
+  }
+  const auto rank = [&map](const meta::Node* node) {
+    return std::ranges::find(map.settings.leader_zones, node->site.zone);
+  };
+  for (const NodeId id : wanted.wanted) {
+    const meta::Node* const voter = map.node(id);
+    if (voter != nullptr && !voter->dead && rank(voter) < rank(best)) {
+      best = voter;
+    }
+  }
+  return best->id == leader ? NodeId() : best->id;
+}
+
+bool is_balanced(const meta::Map& map, const meta::Group& wanted, NodeId leader) {
+  const NodeId preferred = preferred_leader(map, wanted, leader);
+  return preferred.none() || preferred == leader;
 }
 
 static_assert(static_cast<int>(meta::MemberKind::kVoter) ==
@@ -191,7 +211,7 @@ void Placement::adopt(const meta::Map& map) {
     if (!is_as_wanted(group, node_.group(group.id)->raft())) {
       restless_.insert(group.id);
     }
-    if (!is_balanced(group, node_.id())) {
+    if (!is_balanced(map, group, node_.id())) {
       unbalanced_.insert(group.id);
     }
   }
@@ -330,10 +350,10 @@ bool Placement::attend(const meta::Group& wanted, bool may_balance) {
     led.seen_at = now_;
   }
   led.reason = step.reason;
-  execute_step(step, group, led);
-  if (!is_balanced(wanted, node_.id())) {
+  if (!is_balanced(*map(), wanted, node_.id())) {
     unbalanced_.insert(wanted.id);
   }
+  execute_step(step, group, led);
   const bool told = reports_.empty() || reports_.back().group != wanted.id;
   if (was_seen && step.reason == meta::Reason::kAsWanted && told) {
     restless_.erase(wanted.id);
@@ -358,7 +378,7 @@ void Placement::balance(const meta::Map& map) {
     at = at == unbalanced_.end() ? unbalanced_.begin() : at;
     const GroupId id = *at;
     const meta::Group* const wanted = map.group(id);
-    if (wanted == nullptr || !leads(id) || is_balanced(*wanted, node_.id())) {
+    if (wanted == nullptr || !leads(id) || is_balanced(map, *wanted, node_.id())) {
       at = unbalanced_.erase(at);
       continue;
     }
@@ -369,13 +389,15 @@ void Placement::balance(const meta::Map& map) {
     // with a slow disk gives its leaderships away (replicas.cc), so they do not move back and
     // forth.
     constexpr int64_t kSlowerFactor = 2;
-    const NodeReport report = node_.peers().report_of(wanted->preferred);
-    if (arriving_.contains(wanted->preferred) || report.is_behind ||
+    meta::Group target = *wanted;
+    target.preferred = preferred_leader(map, *wanted, node_.id());
+    const NodeReport report = node_.peers().report_of(target.preferred);
+    if (arriving_.contains(target.preferred) || report.is_behind ||
         report.is_slower_than(node_.peers().report_of(node_.id()), kSlowerFactor)) {
       continue;
     }
     if (const auto led = led_.find(id); led == led_.end() || now_ >= led->second.balance_at) {
-      moves += attend(*wanted, true) ? 1 : 0;
+      moves += attend(target, true) ? 1 : 0;
     }
   }
 }

@@ -89,11 +89,13 @@ def test_leaders_move_to_the_first_preferred_zone_that_is_alive(directory):
         cluster.start()
         prefer("c,b")
         wait_for_status(cluster, led_by(3))
+        wait_for_status(cluster, lambda status: status["groups"][0]["leader"] == 3)
         wait_for_line(cluster, cluster.nodes[1], "leaders prefer c, then b")
         mistyped = cluster.nodes[1].client(30).insist("POST", "/cluster/leaders", '{"zones":["d"]}')
         assert b"no node is in the zone 'd'" in mistyped.body, mistyped
         cluster.nodes[3].kill()
         wait_for_status(cluster, led_by(2))
+        wait_for_status(cluster, lambda status: status["groups"][0]["leader"] == 2)
         cluster.nodes[3].start()
         prefer("any")
         wait_for_status(cluster, led_by(1, 2, 3))
