@@ -120,6 +120,8 @@ AclRules rules_in(const meta::Principal& user, const std::string& keyspace) {
   }
   rules.commands = all_rights == 0                      ? "-@all"
                    : (all_rights & rights::kAdmin) != 0 ? "+@all"
+                   : (all_rights & rights::kWrite) == 0 ? "-@all +@read"
+                   : (all_rights & rights::kRead) == 0  ? "-@all +@write"
                                                         : "+@all -@admin";
   rules.commands += (denied & rights::kDangerous) != 0 ? " -@dangerous" : "";
   return rules;

@@ -203,6 +203,14 @@ Result<Declarations> read_declarations(const Config& config) {
                               : invalid("the section appears twice");
     if (!status.ok()) {
       add_problem(section.origin, "[" + section.name + "]: " + status.message());
+    } else if (const SectionKeys& keys = sections[section.name]; keys.contains("keyspace")) {
+      const std::string& home = keys.at("keyspace").values[0];
+      if (home != "*" && home != kv::kDefaultKeyspace &&
+          std::ranges::count(file.sections, "keyspace." + home, &Setting::name) == 0) {
+        add_problem(keys.at("keyspace").origin,
+                    "[" + section.name + "]: the keyspace is not declared; correct its name, or " +
+                        "add the section [keyspace." + home + "], which may be empty");
+      }
     }
   }
   if (!problems.empty()) {

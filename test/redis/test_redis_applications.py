@@ -252,6 +252,8 @@ def test_the_declarations_of_the_guide_need_no_commands_and_follow_the_file(tmp_
     ('[user.a]\npassword = unquoted\ngrants = []', "in quotes"),
     ('[user.a]\npassword = "long enough"\ngrants = ["boss"]', "not a role"),
     ('[user.a]\npassword = "long enough"\ngrants = ["admin"]\nkeyspace = ""', "must not be empty"),
+    ('[keyspace.jobs]\n[user.a]\npassword = "long enough"\ngrants = ["writer"]\nkeyspace = "job"',
+     "the keyspace is not declared"),
     ('[user.a]\npassword_file = "/etc/passwd"\ngrants = []', "accessible to all users")])
 def test_a_wrong_declaration_stops_the_start(tmp_path, text, error):
     flags = ["--declarations", private(tmp_path / "file", text), "--data", tmp_path / "data",
@@ -399,6 +401,12 @@ def test_a_new_user_can_log_in_at_once(log_in, node):
     link = log_in("root", f"acl setuser new{node} on >password-1 ~* +@all", node=node)
     assert link.ask(f"auth new{node} password-1") == "OK"
     log_in("root", f"acl deluser new{node}")
+
+
+@pytest.mark.parametrize("right, keys", [("read", "%R~a*"), ("write", "%W~a*")])
+def test_acl_list_shows_only_the_commands_that_a_user_may_run(log_in, right, keys):
+    root = log_in("root", "kv.use jobs", f"acl setuser {right} on >password-1 ~a* +@{right}")
+    assert f"user {right} on {keys} &a* -@all +@{right}" in root.ask("acl list")
 
 
 def test_acl_commands_manage_users_or_refuse(shared, log_in):
