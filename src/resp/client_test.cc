@@ -41,7 +41,8 @@ TEST(resp, the_row_of_a_command_says_how_it_is_routed) {
   EXPECT_EQ(routing({"script"}), Routing::kContainer);
   EXPECT_EQ(routing({"script", "load"}), Routing::kEveryGroup);
   EXPECT_EQ(routing({"function", "kill"}), Routing::kStopScript);
-  EXPECT_EQ(routing({"client", "kill"}), Routing::kImmediate);
+  EXPECT_EQ(routing({"client", "id"}), Routing::kImmediate);
+  EXPECT_EQ(routing({"client", "kill"}), Routing::kExclusive);
   EXPECT_EQ(routing({"keys"}), Routing::kExclusive);
   EXPECT_EQ(routing({"kv.put"}), Routing::kConcurrent);
   EXPECT_EQ(routing({"once"}), Routing::kPrefix);

@@ -1,9 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 // The commands about connections: PING, AUTH, HELLO, SELECT, CLIENT and a few others. Only CLIENT
-// LIST includes the clients of other nodes.
+// LIST, KILL and UNBLOCK reach the clients of other nodes.
 #include <algorithm>
 #include <optional>
 
+#include "base/codec.h"
 #include "base/limits.h"
 #include "resp/families.h"
 #include "resp/place.h"
@@ -357,7 +358,7 @@ bool has_type(Connection& connection, std::optional<std::string_view> type) {
          is_word(*type, !client_of(connection).subscriber().topics().empty() ? "pubsub" : "normal");
 }
 
-// ---- CLIENT KILL --------------------------------------------------------------------------------
+// ---- CLIENT KILL and UNBLOCK --------------------------------------------------------------------
 
 struct KillFilter {
   std::optional<uint64_t> id;
@@ -367,6 +368,14 @@ struct KillFilter {
   std::optional<std::string_view> type;
   std::optional<Instant> connected_by;  // from MAXAGE
   bool skip_me = true;
+  NodeId other_node;  // set if `id` names a client of another node
+  // Set for CLIENT UNBLOCK: the error for the blocked command, or an empty text for a timeout.
+  std::optional<const char*> unblock_with;
+
+  void set_id(Context& context, int64_t given) {
+    other_node = localize_client_id(context, given);
+    id = static_cast<uint64_t>(given);
+  }
 
   [[nodiscard]] bool takes(Connection& connection) const {
     return has_type(connection, type) && (!id || *id == connection.id()) &&
@@ -377,21 +386,17 @@ struct KillFilter {
   }
 };
 
-std::string parse_filter(Client& client, Arguments words, KillFilter& filter) {
+std::string parse_filter(Context& context, Arguments words, KillFilter& filter) {
+  int64_t id = 0;
   for (size_t at = 0; at < words.size(); at += 2) {
     if (at + 1 == words.size()) {
       return kSyntaxError;
     }
     const std::string_view value = words[at + 1];
-    int64_t id = 0;
     if (is_word(words[at], "id")) {
       if (!parse_integer(value, id) || id < 1) {
         return "ERR client-id should be greater than 0";
       }
-      if (std::string error = localize_client_id(client, id); !error.empty()) {
-        return error;
-      }
-      filter.id = static_cast<uint64_t>(id);
     } else if (is_word(words[at], "addr")) {
       filter.address = value;
     } else if (is_word(words[at], "laddr")) {
@@ -412,32 +417,146 @@ std::string parse_filter(Client& client, Arguments words, KillFilter& filter) {
         return "ERR maxage should be greater than 0";
       }
       filter.connected_by =
-          client.context().clock.now() - Duration::seconds(std::min<int64_t>(seconds, INT32_MAX));
+          context.clock.now() - Duration::seconds(std::min<int64_t>(seconds, INT32_MAX));
     } else if (is_word(words[at], "skipme") && (is_word(value, "yes") || is_word(value, "no"))) {
       filter.skip_me = is_word(value, "yes");
     } else {
       return kSyntaxError;
     }
   }
+  if (id != 0) {
+    filter.set_id(context, id);
+  }
   return {};
 }
 
-// The caller's own connection is closed after the reply, and the others at once.
-int64_t kill(Client& client, const KillFilter& filter) {
-  int64_t killed = 0;
-  for (const std::shared_ptr<Connection>& each : client.context().server.all()) {
-    const bool is_me = each.get() == &client.connection();
-    if (!filter.takes(*each) || (is_me && filter.skip_me)) {
+std::string parse_unblock(Context& context, Arguments arguments, KillFilter& filter) {
+  const std::string_view reason = arguments.size() == 4 ? arguments[3] : "timeout";
+  int64_t id = 0;
+  if (arguments.size() > 4) {
+    return kSyntaxError;
+  }
+  if (!is_word(reason, "timeout") && !is_word(reason, "error")) {
+    return "ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR";
+  }
+  if (!parse_integer(arguments[2], id)) {
+    return kNotAnInteger;
+  }
+  filter.set_id(context, id);
+  filter.unblock_with =
+      is_word(reason, "error") ? "UNBLOCKED client unblocked via CLIENT UNBLOCK" : "";
+  return {};
+}
+
+// Parses a whole CLIENT KILL or CLIENT UNBLOCK. Returns an error text, or an empty string.
+std::string parse_interrupt(Context& context, Arguments arguments, KillFilter& filter) {
+  if (is_word(arguments[1], "unblock")) {
+    return parse_unblock(context, arguments, filter);
+  }
+  if (arguments.size() == 3) {  // the old syntax: CLIENT KILL address
+    filter.address = arguments[2];
+    filter.skip_me = false;
+    return {};
+  }
+  std::string error = parse_filter(context, arguments.subspan(2), filter);
+  // Without access control, "default" is the only user. With it, this node cannot check that the
+  // user exists, so an unknown user just matches no connection.
+  if (error.empty() && context.gate == nullptr && filter.user.value_or("default") != "default") {
+    return "ERR No such user '" + std::string(*filter.user) + "'";
+  }
+  return error;
+}
+
+// Closes or unblocks the matching connections of this process, and counts them. The connection of
+// the `caller` is closed after the reply, and the others at once.
+uint64_t interrupt_locally(Context& context, const KillFilter& filter, const Connection* caller) {
+  uint64_t count = 0;
+  for (const std::shared_ptr<Connection>& each : context.server.all()) {
+    const bool is_me = each.get() == caller;
+    if (!filter.takes(*each) || (is_me && filter.skip_me) ||
+        (filter.unblock_with && !client_of(*each).is_blocked())) {
       continue;
     }
-    ++killed;
-    if (is_me) {
+    ++count;
+    if (filter.unblock_with) {
+      client_of(*each).unblock(*filter.unblock_with);
+    } else if (is_me) {
       each->end();
     } else {
       each->close();
     }
   }
-  return killed;
+  return count;
+}
+
+// Returns the other nodes whose clients the filter covers. The processes of a machine share the
+// Redis port and look like one server, so a filter without an id covers all of them.
+std::vector<NodeId> nodes_to_interrupt(Client& client, const KillFilter& filter) {
+  std::vector<NodeId> nodes;
+  if (!filter.other_node.none()) {
+    nodes.push_back(filter.other_node);
+  } else if (!filter.id && client.connection().id() >= kIdsPerNode) {
+    const auto machine = [](NodeId node) { return node.value() % limits::kProcessNumberStep; };
+    const ClusterView view = client.context().topology.view();
+    for (const NodeView& node : view.nodes) {
+      if (node.id != view.self && machine(node.id) == machine(view.self)) {
+        nodes.push_back(node.id);
+      }
+    }
+  }
+  return nodes;
+}
+
+// Sums up the counts of all nodes for the reply.
+struct InterruptReply {
+  Place place;
+  bool has_old_syntax;
+  size_t awaited;
+  uint64_t total = 0;
+  bool is_confirmed = true;
+
+  void add(std::optional<uint64_t> count) {
+    total += count.value_or(0);
+    is_confirmed = is_confirmed && count.has_value();
+    if (--awaited > 0) {
+      return;
+    }
+    if (!is_confirmed) {
+      place.fail("UNKNOWN another node has not confirmed the command; repeat it");
+    } else if (!has_old_syntax) {
+      place.finish([this](Reply& reply) { reply.integer(static_cast<int64_t>(total)); });
+    } else if (total == 0) {
+      place.fail("ERR No such client");
+    } else {
+      place.finish([](Reply& reply) { reply.ok(); });
+    }
+  }
+};
+
+void start_client_interrupt(Client& client, Arguments arguments, Ticket ticket) {
+  // A forwarded command is copied for each process, and a sensible filter is far shorter.
+  constexpr size_t kForwardedBytesMax = 64 * 1024;
+  Context& context = client.context();
+  const Place place = place_of(client, ticket);
+  KillFilter filter;
+  if (const std::string error = parse_interrupt(context, arguments, filter); !error.empty()) {
+    return place.fail(error);
+  }
+  const std::vector<NodeId> nodes = nodes_to_interrupt(client, filter);
+  std::string command;
+  for (const std::string_view word : nodes.empty() ? Arguments() : arguments) {
+    Writer(command).bytes(word);
+  }
+  if (command.size() > kForwardedBytesMax) {
+    return place.fail("ERR the filters must not be longer than 64 KiB");
+  }
+  const auto reply = std::make_shared<InterruptReply>(
+      InterruptReply{place, arguments.size() == 3 && !filter.unblock_with, nodes.size() + 1});
+  for (const NodeId node : nodes) {
+    context.topology.interrupt_clients(
+        node, command, [reply](std::optional<uint64_t> count) { reply->add(count); });
+  }
+  reply->add(interrupt_locally(context, filter, &client.connection()));
 }
 
 // ---- CLIENT LIST --------------------------------------------------------------------------------
@@ -517,69 +636,6 @@ void run_client_info(Client& client, Arguments, Reply& reply) {
   reply.verbatim(described(client.connection(), client.context().clock.now()));
 }
 
-// Several node processes on one machine may share the Redis port, and then look like one server to
-// a client. But each process can only close its own connections. In that case, a filter that could
-// match clients of the other processes gives an error instead of an incomplete count.
-void run_client_kill(Client& client, Arguments arguments, Reply& reply) {
-  constexpr char kOtherProcesses[] =
-      "ERR this port is shared by several processes, and CLIENT KILL cannot reach the clients of "
-      "the others; use CLIENT KILL ID";
-  const bool shares_port = client.connection().id() >= kIdsPerNode;
-  KillFilter filter;
-  if (arguments.size() == 3) {  // the old syntax: CLIENT KILL address
-    filter.address = arguments[2];
-    filter.skip_me = false;
-    if (kill(client, filter) == 0) {
-      return reply.error(shares_port ? kOtherProcesses : "ERR No such client");
-    }
-    return reply.ok();
-  }
-  if (const std::string error = parse_filter(client, arguments.subspan(2), filter);
-      !error.empty()) {
-    reply.error(error);
-    return;
-  }
-  // Without access control, "default" is the only user. With it, this node cannot check that the
-  // user exists, so an unknown user just matches no connection.
-  if (client.context().gate == nullptr && filter.user.value_or("default") != "default") {
-    reply.error("ERR No such user '" + std::string(*filter.user) + "'");
-    return;
-  }
-  if (!shares_port || filter.id.has_value()) {
-    return reply.integer(kill(client, filter));
-  }
-  // An address identifies a single client. If this process had it, no other process can have one.
-  if (filter.address.has_value() && kill(client, filter) == 1) {
-    return reply.integer(1);
-  }
-  reply.error(kOtherProcesses);
-}
-
-void run_client_unblock(Client& client, Arguments arguments, Reply& reply) {
-  const std::string_view reason = arguments.size() == 4 ? arguments[3] : "timeout";
-  int64_t id = 0;
-  if (arguments.size() > 4) {
-    return reply.error(kSyntaxError);
-  }
-  if (!is_word(reason, "timeout") && !is_word(reason, "error")) {
-    return reply.error("ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR");
-  }
-  if (!parse_integer(arguments[2], id)) {
-    return reply.error(kNotAnInteger);
-  }
-  if (const std::string error = localize_client_id(client, id); !error.empty()) {
-    return reply.error(error);
-  }
-  for (const std::shared_ptr<Connection>& each : client.context().server.all()) {
-    if (each->id() == static_cast<uint64_t>(id) && client_of(*each).is_blocked()) {
-      client_of(*each).unblock(
-          is_word(reason, "error") ? "UNBLOCKED client unblocked via CLIENT UNBLOCK" : "");
-      return reply.integer(1);
-    }
-  }
-  reply.integer(0);
-}
-
 // ---- rows ---------------------------------------------------------------------------------------
 
 constexpr uint32_t kAnyAlone = kAnyTime | kNoMulti;
@@ -598,8 +654,8 @@ constexpr Row kClientRows[] = {
      "Lists the connections of all nodes.", start_client_list},
     {"info", 2, kAnyTime, 0, 0, 0, "connection", "6.2.0", "Describes this connection.",
      run_client_info},
-    {"kill", -3, kAnyTime | kAdmin, 0, 0, 0, "connection", "2.4.0", "Closes connections.",
-     run_client_kill},
+    {"kill", -3, kAnyTime | kAdmin | kAfterCommit, 0, 0, 0, "connection", "2.4.0",
+     "Closes connections.", start_client_interrupt},
     {"no-evict", 3, kAnyTime | kAdmin, 0, 0, 0, "connection", "7.0.0",
      "Accepted for compatibility. Only sets a flag in CLIENT LIST.", run_client_no_evict},
     {"no-touch", 3, kAnyTime, 0, 0, 0, "connection", "7.2.0",
@@ -612,8 +668,8 @@ constexpr Row kClientRows[] = {
      start_client_unpause},
     {"getredir", 2, kAnyTime, 0, 0, 0, "connection", "6.0.0",
      "Returns the id of the connection that receives the invalidations.", run_client_getredir},
-    {"unblock", -3, kAnyTime | kAdmin, 0, 0, 0, "connection", "5.0.0",
-     "Unblocks a connection that waits in a blocking command.", run_client_unblock},
+    {"unblock", -3, kAnyTime | kAdmin | kAfterCommit, 0, 0, 0, "connection", "5.0.0",
+     "Unblocks a connection that waits in a blocking command.", start_client_interrupt},
     {"tracking", -3, kAnyAlone, 0, 0, 0, "connection", "6.0.0",
      "Turns invalidations for client-side caching on or off.", start_client_tracking},
     {"trackinginfo", 2, kAnyTime, 0, 0, 0, "connection", "6.2.0",
@@ -643,20 +699,34 @@ constexpr Row kConnectionCommands[] = {
 
 }  // namespace
 
-std::string localize_client_id(Client& client, int64_t& id) {
-  const uint64_t node = id < 0 ? 0 : static_cast<uint64_t>(id) / kIdsPerNode;
-  if (node == 0 || node == client.connection().id() / kIdsPerNode) {
+NodeId localize_client_id(Context& context, int64_t& id) {
+  const uint64_t number = id < 0 ? 0 : static_cast<uint64_t>(id) / kIdsPerNode;
+  if (number == 0) {
     return {};
   }
-  const ClusterView view = client.context().topology.view();
-  if (node == view.self.value()) {
+  const NodeId node(static_cast<uint32_t>(number));
+  const ClusterView view = context.topology.view();
+  if (node != view.self) {
+    return view.node(node) == nullptr ? NodeId() : node;
+  }
+  // The ids of local connections contain the node only if several processes share the port.
+  if (const auto& all = context.server.all(); !all.empty() && all.front()->id() < kIdsPerNode) {
     id %= static_cast<int64_t>(kIdsPerNode);
-  } else if (std::ranges::any_of(
-                 view.nodes, [node](const NodeView& each) { return each.id.value() == node; })) {
-    return "ERR that client is connected to node " + std::to_string(node) +
-           ", and this connection is to node " + std::to_string(view.self.value());
   }
   return {};
+}
+
+std::optional<uint64_t> interrupt_for_peer(Context& context, std::string_view command) {
+  std::vector<std::string_view> words;
+  Reader reader(command);
+  while (reader.ok() && !reader.done()) {
+    words.push_back(reader.bytes());
+  }
+  KillFilter filter;
+  if (!reader.ok() || words.size() < 3 || !parse_interrupt(context, words, filter).empty()) {
+    return std::nullopt;
+  }
+  return interrupt_locally(context, filter, nullptr);
 }
 
 std::string clients_for_peer(Context& context) {

@@ -57,9 +57,13 @@ void run_help(Client& client, Arguments arguments, Reply& reply);
 // the id of this node (see kIdsPerNode), so that CLIENT KILL on the other node cannot mistake it
 // for one of its own clients.
 [[nodiscard]] std::string clients_for_peer(Context& context);
-// Converts an id from any node's CLIENT LIST to the id of a connection of this process. Returns an
-// error text if the client is connected to another node, otherwise an empty string.
-[[nodiscard]] std::string localize_client_id(Client& client, int64_t& id);
+// Runs a CLIENT KILL or CLIENT UNBLOCK that another node has forwarded. Returns the number of
+// affected clients, or nothing if the command is invalid.
+[[nodiscard]] std::optional<uint64_t> interrupt_for_peer(Context& context,
+                                                         std::string_view command);
+// Converts an id from any node's CLIENT LIST to the id of a connection of this process. If the
+// client is connected to another node, it returns that node instead, and otherwise zero.
+[[nodiscard]] NodeId localize_client_id(Context& context, int64_t& id);
 
 // ---- diagnostics.cc -----------------------------------------------------------------------------
 void start_client_pause(Client& client, Arguments arguments, Ticket ticket);

@@ -5,6 +5,7 @@
 
 #include <algorithm>
 #include <cstdint>
+#include <optional>
 #include <string>
 #include <string_view>
 #include <vector>
@@ -77,6 +78,11 @@ class Topology {
   // Calls ClientPause::set() on the other live nodes. `done` gets false if one has not confirmed.
   virtual void pause_others(Duration, bool /*holds_reads*/, UniqueFunction<void(bool)> done) {
     done(true);
+  }
+  // Calls interrupt_for_peer() on another node. `done` gets no count if that has not confirmed it.
+  virtual void interrupt_clients(NodeId, std::string_view /*command*/,
+                                 UniqueFunction<void(std::optional<uint64_t> count)> done) {
+    done(std::nullopt);
   }
 };
 

@@ -10,6 +10,7 @@
 #include "base/hash.h"
 #include "base/text.h"
 #include "http/json.h"
+#include "resp/families.h"
 #include "server/config.h"
 #include "server/console/sample.h"
 
@@ -53,6 +54,16 @@ std::string slowest_as_json(resp::SlowLog& log) {
   }
   json.end_array();
   return text;
+}
+
+std::string answer_interrupt(resp::Context& context, std::string_view command) {
+  std::string response;
+  if (const std::optional<uint64_t> count = resp::interrupt_for_peer(context, command)) {
+    Writer writer(response);
+    writer.u8(kAsksForInterrupt);
+    writer.varint(*count);
+  }
+  return response;
 }
 
 }  // namespace
@@ -185,6 +196,18 @@ void RespTopology::pause_others(Duration time, bool holds_reads, UniqueFunction<
   });
 }
 
+void RespTopology::interrupt_clients(NodeId node, std::string_view command,
+                                     UniqueFunction<void(std::optional<uint64_t>)> done) {
+  node_.requests().ask(node, std::string(1, static_cast<char>(kAsksForInterrupt)).append(command),
+                       Duration::seconds(5),
+                       [done = std::move(done)](const Status&, std::string_view response) mutable {
+                         Reader reader(response);
+                         const bool is_kind = reader.u8() == kAsksForInterrupt;
+                         const uint64_t count = reader.varint();
+                         done(is_kind && reader.done() ? std::optional(count) : std::nullopt);
+                       });
+}
+
 std::string RespTopology::answer(resp::Frontend& frontend, std::string_view question) const {
   Reader reader(question);
   switch (reader.u8()) {
@@ -192,6 +215,7 @@ std::string RespTopology::answer(resp::Frontend& frontend, std::string_view ques
     case kAsksForCursor: return frontend.find_cursor(reader.u64());
     case kAsksForSentinel: return sentinel_;
     case kAsksForSlowLog: return slowest_as_json(frontend.context().slow_log);
+    case kAsksForInterrupt: return answer_interrupt(frontend.context(), question.substr(1));
     default: break;
   }
   const uint64_t millis = reader.varint();

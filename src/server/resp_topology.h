@@ -32,6 +32,8 @@ class RespTopology final : public resp::Topology {
   void ask_for_cursor(uint64_t cursor, UniqueFunction<void(std::string_view)> done) override;
   void ask_for_sentinels(UniqueFunction<void(std::vector<resp::NodeView>)> done) override;
   void pause_others(Duration time, bool holds_reads, UniqueFunction<void(bool)> done) override;
+  void interrupt_clients(NodeId node, std::string_view command,
+                         UniqueFunction<void(std::optional<uint64_t>)> done) override;
 
  private:
   struct Response {

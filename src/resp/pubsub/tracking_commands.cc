@@ -108,8 +108,10 @@ std::string add_prefixes(Arguments added, Tracker::Options& options) {
 // Finds the connection that REDIRECT names, and stores it in `options`. It must belong to the same
 // user, because invalidations reveal key names. Returns an error text, or an empty string.
 std::string find_target(Client& client, int64_t id, Tracker::Options& options) {
-  if (std::string error = localize_client_id(client, id); !error.empty()) {
-    return error;
+  if (const NodeId node = localize_client_id(client.context(), id); !node.none()) {
+    return "ERR that client is connected to node " + std::to_string(node.value()) +
+           ", and invalidations cannot be redirected to another node or process; use RESP3 "
+           "(HELLO 3) without REDIRECT";
   }
   const auto user = [](Client& it) { return it.caller() == nullptr ? "" : it.caller()->name(); };
   for (const std::shared_ptr<Connection>& each : client.context().server.all()) {

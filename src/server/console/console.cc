@@ -142,6 +142,7 @@ std::string Console::answer(std::string_view question) const {
   if (question.starts_with(static_cast<char>(kAsksForClients)) ||
       question.starts_with(static_cast<char>(kAsksForCursor)) ||
       question.starts_with(static_cast<char>(kAsksForSentinel)) ||
+      question.starts_with(static_cast<char>(kAsksForInterrupt)) ||
       question.starts_with(static_cast<char>(kAsksForPause))) {
     return redis_ ? redis_(question) : "";
   }

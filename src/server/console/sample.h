@@ -65,6 +65,8 @@ inline constexpr uint8_t kAsksForSentinel = 8;  // returns the address of the Se
 inline constexpr uint8_t kAsksForPause = 9;
 inline constexpr uint8_t kAsksForBackup = 10;   // server/backup/backups.h
 inline constexpr uint8_t kAsksForSlowLog = 11;  // returns a JSON array
+// CLIENT KILL or UNBLOCK: its words (bytes each). Returns this kind and the count (varint).
+inline constexpr uint8_t kAsksForInterrupt = 12;
 // Kind 4 is kAsksForCache (server/node_caches.h).
 
 struct SampleQuestion {
