@@ -130,6 +130,9 @@ class Admin {
   virtual ~Admin() = default;
 
   [[nodiscard]] virtual ClusterStatus status() = 0;
+  // Like status(), but asks the other nodes whether they are still ready. Their periodic reports do
+  // not show a node that has just been stopped.
+  virtual void confirm_status(UniqueFunction<void(const ClusterStatus&)> done) { done(status()); }
   // Returns true if this node can serve linearizable requests for its groups; otherwise `why` has
   // the reason.
   [[nodiscard]] virtual bool ready(std::string& why) = 0;

@@ -107,7 +107,9 @@ void write_status(const ClusterStatus& status, JsonWriter& json) {
 }
 
 Status get_status(Admin& admin, const Request&, const Responder& responder) {
-  send_object(responder, [&](JsonWriter& json) { write_status(admin.status(), json); });
+  admin.confirm_status([responder](const ClusterStatus& status) {
+    send_object(responder, [&](JsonWriter& json) { write_status(status, json); });
+  });
   return Status::success();
 }
 

@@ -430,9 +430,7 @@ bool names_node(X509* certificate, NodeId node) {
                              nullptr) == 1;
   };
   // The processes of one machine (nodes 7, 1007, 2007, ...) all use the certificate of the first.
-  return names(node.value()) ||
-         (node.value() / limits::kProcessNumberStep < limits::kProcessesMax &&
-          names(node.value() % limits::kProcessNumberStep));
+  return names(node.value()) || names(node.value() % limits::kProcessNumberStep);
 }
 
 }  // namespace

@@ -77,6 +77,13 @@ constexpr Duration kBlockedMax = Duration::seconds(10);
 // The node becomes unready if one flush of the log takes this long: the disk is frozen or failing.
 constexpr Duration kDiskHangs = Duration::seconds(3);
 constexpr Duration kTransferTimeout = Duration::seconds(2);
+// The time that a peer has to confirm its readiness, in addition to the round trip. Clients that
+// discover the nodes wait only a second for the status.
+constexpr Duration kConfirmTimeout = Duration::millis(500);
+// A node that joins has a new data directory, just like one that has lost its data. That is only
+// worth a warning if the cluster map has not arrived after this time.
+constexpr Duration kJoinGrace = Duration::seconds(10);
+constexpr char kNoResponse[] = "it does not respond";
 
 std::string name_of(raft::Role role) {
   switch (role) {
@@ -320,6 +327,39 @@ http::ClusterStatus NodeAdmin::status() {
   return status;
 }
 
+void NodeAdmin::confirm_status(UniqueFunction<void(const http::ClusterStatus&)> done) {
+  struct Confirmation {
+    http::ClusterStatus status;
+    UniqueFunction<void(const http::ClusterStatus&)> done;
+    size_t awaited = 1;
+
+    void count_down() {
+      if (--awaited == 0) {
+        find_must_run(status);
+        done(status);
+      }
+    }
+  };
+  const auto all = std::make_shared<Confirmation>(Confirmation{status(), std::move(done)});
+  for (http::NodeStatus& node : all->status.nodes) {
+    if (!node.ready || node.id == parts_.node.id()) {
+      continue;
+    }
+    ++all->awaited;
+    // A peer only counts as ready if the view has its sample.
+    const SampleQuestion without_events{view_->of(node.id)->started, UINT64_MAX};
+    parts_.node.requests().ask(node.id, encode(without_events),
+                               kConfirmTimeout + node.round_trip.value_or(Duration()),
+                               [all, &node](const Status&, std::string_view bytes) {
+                                 const Result<NodeSample> sample = decode_sample(bytes);
+                                 node.ready_why = sample.ok() ? sample->unready : kNoResponse;
+                                 node.ready = node.ready_why.empty();
+                                 all->count_down();
+                               });
+  }
+  all->count_down();
+}
+
 // Adds a warning for each long-running command in the cluster. Every node reports its own long
 // commands, because only the node to which a client is connected can name that client.
 void NodeAdmin::add_long_commands(http::ClusterStatus& status) const {
@@ -379,7 +419,7 @@ bool NodeAdmin::all_ready(std::string& why) {
   if (!ready(why)) {
     return false;
   }
-  for (const NodeId sibling : siblings_of(parts_.config)) {
+  for (const NodeId sibling : siblings_of(parts_.config, map())) {
     const meta::Node* const known = map()->node(sibling);
     if (known == nullptr || known->state != meta::NodeState::kRemoved) {
       why = unready(sibling, Instant());
@@ -394,7 +434,7 @@ bool NodeAdmin::all_ready(std::string& why) {
 
 std::string NodeAdmin::unready(NodeId peer, Instant since) const {
   const NodeSample* const said = view_ == nullptr ? nullptr : view_->of(peer, since);
-  return !parts_.node.peers().is_alive(peer) ? "it does not respond"
+  return !parts_.node.peers().is_alive(peer) ? kNoResponse
          : said == nullptr                   ? "it has not reported yet"
                                              : said->unready;
 }
@@ -486,7 +526,9 @@ bool NodeAdmin::serves(std::string& why) {
   const meta::Map* known = map();
   if (known == nullptr) {  // without the map, requests that name an object fail
     const node::Group* const catalogue = parts_.node.group(meta::kMetaGroup);
-    if (catalogue != nullptr && catalogue->raft().suspect()) {
+    const bool is_joining =
+        !parts_.config.cluster_join.empty() && parts_.clock.now() - begun_ < kJoinGrace;
+    if (catalogue != nullptr && catalogue->raft().suspect() && !is_joining) {
       why =
           "the data directory of this node is new, but the cluster already exists: the node waits "
           "for a majority of the nodes that still have their data. Do not delete their directories";
@@ -824,7 +866,7 @@ const Metrics& NodeAdmin::metrics() {
 // Writes the metrics of all server processes of this machine. A process that does not respond is
 // left out, as if Prometheus had failed to scrape it.
 void NodeAdmin::write_all_metrics(UniqueFunction<void(std::string)> done) {
-  std::vector<NodeId> siblings = siblings_of(parts_.config);
+  std::vector<NodeId> siblings = siblings_of(parts_.config, map());
   std::erase_if(siblings, [this](NodeId node) { return !parts_.node.peers().is_alive(node); });
   if (parts_.config.processes == 1) {
     return Admin::write_all_metrics(std::move(done));

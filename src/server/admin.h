@@ -84,6 +84,7 @@ class NodeAdmin final : public http::Admin {
   explicit NodeAdmin(const Parts& parts);
 
   [[nodiscard]] http::ClusterStatus status() override;
+  void confirm_status(UniqueFunction<void(const http::ClusterStatus&)> done) override;
   [[nodiscard]] bool ready(std::string& why) override;
   [[nodiscard]] const Metrics& metrics() override;
   [[nodiscard]] bool all_ready(std::string& why) override;

@@ -517,6 +517,16 @@ void Assembly::watch() {
   if (!stopping_) {  // stop() has already logged the shutdown
     tell_ready(ready, why);
   }
+  // A removed process exits only after some seconds. It leaves the shared ports at once, so that
+  // clients and health checks reach the other processes of the machine.
+  if (config_.processes > 1 && !stopping_ && placement_->removed()) {
+    http_->drain([] {});
+    for (resp::Frontend* const frontend : {resp_.get(), sentinel_.get()}) {
+      if (frontend != nullptr) {
+        frontend->server().drain([] {});
+      }
+    }
+  }
   if (options_.ends_by_itself && !stopping_ && placement_->dismissed()) {
     note_removal(config_, log_);
     stop(Others::kStopToo);

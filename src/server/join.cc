@@ -66,6 +66,25 @@ const json::value* own_row(const json::object& status, const Config& config) {
   return nullptr;
 }
 
+// Returns the newest node id of an additional process, or the next one if that was removed. The
+// user cannot choose a new id, because it is derived from that of the machine's first process.
+uint32_t usable_process_id(const json::object& status, const Config& config) {
+  uint32_t usable = config.node;
+  const json::value* const nodes = status.if_contains("nodes");
+  if (nodes == nullptr || !nodes->is_array()) {
+    return usable;
+  }
+  for (const json::value& node : nodes->get_array()) {
+    const json::value* const id = node.is_object() ? node.get_object().if_contains("id") : nullptr;
+    if (id != nullptr && id->is_int64() &&
+        id->get_int64() % kRejoinStep == config.node % kRejoinStep) {
+      const uint32_t step = has(node, "state", "removed") ? kRejoinStep : 0;
+      usable = std::max(usable, static_cast<uint32_t>(id->get_int64()) + step);
+    }
+  }
+  return usable;
+}
+
 Result<json::object> learn(const client::Answer& answer, Config& config) {
   const Status odd(Code::kInternal, answer.node + " returned an invalid cluster status");
   boost::system::error_code error;
@@ -123,10 +142,10 @@ Status announce(client::HttpClient& client, const Config& config) {
 
 }  // namespace
 
-Result<Membership> join_cluster(Config& config, const Log& log) {
+Status join_cluster(Config& config, const Log& log) {
   std::error_code ignored;
   if (config.cluster_join.empty() || std::filesystem::exists(config.data + "/wal", ignored)) {
-    return Membership::kMember;
+    return Status::success();
   }
   client::Options options = client_options(config);
   options.on_retry = [&log, said = false](const Status& last, Duration) mutable {
@@ -142,18 +161,16 @@ Result<Membership> join_cluster(Config& config, const Log& log) {
     RETURN_IF_ERROR(status);
     const Result<json::object> cluster = learn(*status, config);
     RETURN_IF_ERROR(cluster);
+    if (is_additional_process(config)) {
+      renumber_process(config, usable_process_id(*cluster, config));
+    }
     const json::value* const row = own_row(*cluster, config);
     if (row != nullptr && !has(*row, "state", "removed")) {
-      return Membership::kMember;
-    }
-    // A removed node normally needs a new number. But the number of a machine's additional process
-    // is derived from the first one's, so the user cannot change it. That process stays removed.
-    if (row != nullptr && is_additional_process(config)) {
-      return Membership::kRemoved;
+      return Status::success();
     }
     const Status added = announce(client, config);
     if (added.ok()) {
-      return Membership::kMember;
+      return Status::success();
     }
     if (added.code() != Code::kAlreadyExists) {
       return added;

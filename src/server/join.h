@@ -10,12 +10,9 @@
 
 namespace quorate::server {
 
-// The result of join_cluster(). kRemoved only occurs with `processes` above 1: the cluster has
-// removed this process, which is not the machine's first, so it should exit without an error.
-enum class Membership { kMember, kRemoved };
-
 // Blocks until the node is registered, and fills in the cluster's id and number of groups. It is
-// idempotent, and does nothing if the data directory already has a log.
-[[nodiscard]] Result<Membership> join_cluster(Config& config, const Log& log);
+// idempotent, and does nothing if the data directory already has a log. An additional process of a
+// machine gets a new node id if the cluster has removed its previous one.
+[[nodiscard]] Status join_cluster(Config& config, const Log& log);
 
 }  // namespace quorate::server

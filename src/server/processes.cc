@@ -13,7 +13,7 @@
 #include <optional>
 #include <sstream>
 
-#include "base/limits.h"
+#include "base/text.h"
 #include "listener/listener.h"
 #include "os/clock.h"
 #include "server/commands.h"
@@ -31,6 +31,23 @@ std::string removal_mark(const Config& process) { return process.data + "/remove
 bool exists(const std::string& path) {
   std::error_code ignored;
   return std::filesystem::exists(path, ignored);
+}
+
+// Returns the highest N among the directories process-N of this process, which is `process` unless
+// it has joined again after a removal.
+uint32_t newest_directory(const Config& machine, uint32_t process) {
+  constexpr std::string_view kPrefix = "process-";
+  uint32_t newest = process;
+  std::error_code ignored;
+  for (const auto& entry : std::filesystem::directory_iterator(machine.data, ignored)) {
+    const std::string name = entry.path().filename();
+    if (uint32_t number = 0; name.starts_with(kPrefix) &&
+                             read_whole(name.substr(kPrefix.size()), number) &&
+                             number % limits::kProcessesMax == process) {
+      newest = std::max(newest, number);
+    }
+  }
+  return newest;
 }
 
 // With SO_REUSEPORT, the processes would silently share their ports with another server, so check
@@ -60,9 +77,12 @@ class Supervisor {
     for (uint32_t process = 0; process < children_.size(); ++process) {
       if (const Config config = config_of_process(machine_, process);
           exists(removal_mark(config))) {
-        log_.info("process",
-                  {{"node", config.node},
-                   {"what", "the node was removed from the cluster, so it is not started"}});
+        const std::string advice =
+            process == 0 ? "" : "; to run it as a new node, delete " + config.data + " and restart";
+        log_.info(
+            "process",
+            {{"node", config.node},
+             {"what", "the node was removed from the cluster, so it is not started" + advice}});
         children_[process].start_at.reset();
       }
     }
@@ -175,8 +195,9 @@ Config config_of_process(const Config& machine, uint32_t process) {
   if (process == 0) {
     return config;
   }
-  config.node += process * limits::kProcessNumberStep;
-  config.data += "/process-" + std::to_string(process);
+  const uint32_t number = newest_directory(machine, process);
+  config.node += number * limits::kProcessNumberStep;
+  config.data += "/process-" + std::to_string(number);
   config.raft_listen.port += static_cast<uint16_t>(process);
   if (config.raft_advertise.has_value()) {
     config.raft_advertise->port += static_cast<uint16_t>(process);
@@ -188,17 +209,31 @@ Config config_of_process(const Config& machine, uint32_t process) {
   return config;
 }
 
+void renumber_process(Config& process, uint32_t node) {
+  process.node = node;
+  process.data.erase(process.data.rfind('-') + 1);
+  process.data += std::to_string(node / limits::kProcessNumberStep);
+}
+
 bool is_additional_process(const Config& process) {
   return process.processes > 1 && process.node >= limits::kProcessNumberStep;
 }
 
-std::vector<NodeId> siblings_of(const Config& process) {
+std::vector<NodeId> siblings_of(const Config& process, const meta::Map* map) {
   std::vector<NodeId> siblings;
   for (uint32_t at = 0; process.processes > 1 && at < process.processes; ++at) {
-    siblings.emplace_back(process.node % limits::kProcessNumberStep +
-                          at * limits::kProcessNumberStep);
+    const uint32_t first_id =
+        process.node % limits::kProcessNumberStep + at * limits::kProcessNumberStep;
+    if (first_id == process.node % kRejoinStep) {
+      continue;
+    }
+    NodeId& sibling = siblings.emplace_back(first_id);
+    for (size_t i = 0; map != nullptr && i < map->nodes.size(); ++i) {
+      if (map->nodes[i].id.value() % kRejoinStep == first_id) {
+        sibling = std::max(sibling, map->nodes[i].id);
+      }
+    }
   }
-  std::erase(siblings, NodeId(process.node));
   return siblings;
 }
 

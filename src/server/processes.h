@@ -8,6 +8,9 @@
 //
 // Each process is an ordinary node. They share a host name, so a group has at most one replica
 // among them.
+//
+// Node ids are never reused. So if node 1002 was removed and its directory deleted, that process
+// joins again as node 1002 + kRejoinStep, at the same port and with data/process-65.
 #pragma once
 
 #include <functional>
@@ -16,17 +19,23 @@
 #include <vector>
 
 #include "base/ids.h"
+#include "base/limits.h"
+#include "meta/types.h"
 #include "server/config.h"
 #include "server/log.h"
 
 namespace quorate::server {
 
+inline constexpr uint32_t kRejoinStep = limits::kProcessesMax * limits::kProcessNumberStep;
+
 // Derives the configuration of one process from that of the machine. `process` counts from 0.
 [[nodiscard]] Config config_of_process(const Config& machine, uint32_t process);
+// Sets the node id of an additional process, and the data directory that belongs to that id.
+void renumber_process(Config& process, uint32_t node);
 // True for every process of a machine but the first.
 [[nodiscard]] bool is_additional_process(const Config& process);
-// Returns the node ids of the other processes of the same machine.
-[[nodiscard]] std::vector<NodeId> siblings_of(const Config& process);
+// Returns the node ids of the other processes of the same machine. `map` may be null.
+[[nodiscard]] std::vector<NodeId> siblings_of(const Config& process, const meta::Map* map);
 
 // Logs that the node was removed from its cluster. If the machine has several processes, it also
 // leaves a file in the data directory, so that the supervisor does not start this one again.

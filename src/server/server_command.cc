@@ -137,7 +137,8 @@ Log::Sink sink_of(const Config& config) {
   if (config.processes == 1) {
     return standard_error_sink();
   }
-  return [sink = standard_error_sink(), node = config.node](std::string_view line) {
+  // The node id is captured by reference, because joining may change it.
+  return [sink = standard_error_sink(), &node = config.node](std::string_view line) {
     sink(std::string(line.substr(0, line.size() - 1)) + " process=" + std::to_string(node) + "\n");
   };
 }
@@ -170,14 +171,9 @@ int run(Config config, const std::vector<std::string>& doubts) {
   for (const std::string& doubt : doubts) {
     log.warning("config", {{"what", doubt}});
   }
-  const Result<Membership> joined = join_cluster(config, log);
-  if (!joined.ok()) {
-    log.error("failed", {{"why", "cannot join: " + joined.status().to_string()}});
-    return exit_code_of(joined.status());
-  }
-  if (*joined == Membership::kRemoved) {
-    note_removal(config, log);
-    return kExitStopped;
+  if (const Status joined = join_cluster(config, log); !joined.ok()) {
+    log.error("failed", {{"why", "cannot join: " + joined.to_string()}});
+    return exit_code_of(joined);
   }
   Result<std::unique_ptr<Assembly>> opened =
       Assembly::open(config, log, {.ends_by_itself = true, .owns_heap = true});

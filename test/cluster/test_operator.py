@@ -2,6 +2,7 @@
 """An operator can rely on what a node reports."""
 import concurrent.futures
 import json
+import os
 import re
 import shutil
 import signal
@@ -63,6 +64,19 @@ def test_the_status_says_who_may_stop_and_the_log_who_has_died(cluster):
                            capture_output=True, text=True, check=False).stdout
     assert "MAY STOP" in shown and "node 3 is not ready: it does not respond" in shown
     cluster.wait(lambda: "" if " peer node=3 " in one.log_text() else "the log has no line for it")
+
+
+def test_no_other_node_may_stop_right_after_one_was_stopped(cluster):
+    def may_stop():
+        return [node["id"] for node in cluster.nodes[1].status()["nodes"] if node["may_stop"]]
+
+    three = cluster.nodes[3].process
+    cluster.wait(lambda: "" if may_stop() == [1, 2, 3] else "not all nodes may stop")
+    three.send_signal(signal.SIGSTOP)
+    os.waitid(os.P_PID, three.pid, os.WSTOPPED)
+    said = may_stop()
+    three.send_signal(signal.SIGCONT)
+    assert 1 not in said and 2 not in said
 
 
 def test_sighup_loads_a_new_certificate_and_keeps_the_old_one_if_that_is_bad(directory, tmp_path):

@@ -132,16 +132,72 @@ def test_clients_need_not_know_which_process_they_reach(directory):
             with redis.Redis(port=node.resp, socket_timeout=60) as client:
                 ids.append(client.client_id())
         assert len(set(ids)) == len(ids) and {each // 10**10 for each in ids} == {1, 1001}
-        with redis.Redis(port=node.resp, socket_timeout=60,
-                         single_connection_client=True) as client:
-            other = next(each for each in ids if each // 10**10 != client.client_id() // 10**10)
-            for words in (("KILL", "ID", other), ("UNBLOCK", other), ("KILL", "TYPE", "normal"),
-                          ("KILL", "ADDR", "127.0.0.1:1"), ("TRACKING", "ON", "REDIRECT", other)):
-                with pytest.raises(redis.ResponseError, match="to node|several processes"):
-                    client.execute_command("CLIENT", *words)
 
 
-def test_there_are_fewer_processes_only_after_one_was_removed(directory):
+def ask(connection, *words):
+    connection.send_command(*words)
+    return connection.read_response()
+
+
+def connect_to_process(node, number):
+    """Returns a connection that the process with this node number has accepted, and its id."""
+    for _ in range(200):
+        connection = redis.Connection(port=node.resp, socket_timeout=60)
+        if (client_id := ask(connection, "CLIENT", "ID")) // 10**10 == number:
+            return connection, client_id
+        ask(connection, "QUIT")
+        connection.disconnect()
+    pytest.fail(f"process {number} accepts no connection")
+
+
+def test_client_kill_and_unblock_reach_the_other_processes(directory):
+    with Cluster(directory, count=1, settings={"processes": 2}) as cluster:
+        node = cluster.nodes[1]
+        node.start()
+        cluster.wait(lambda: "" if node.ready() else "it is not ready")
+        admin, _ = connect_to_process(node, 1)
+        for form, reply in (("ID {id}", 1), ("ADDR {address}", 1), ("{address}", b"OK")):
+            other, other_id = connect_to_process(node, 1001)
+            address = re.search(r" addr=(\S+)", ask(other, "CLIENT", "INFO").decode())[1]
+            words = form.format(id=other_id, address=address).split()
+            assert ask(admin, "CLIENT", "KILL", *words) == reply
+            with pytest.raises(redis.ConnectionError):
+                other.read_response()
+        assert ask(admin, "CLIENT", "KILL", "ID", other_id) == 0
+        with pytest.raises(redis.ResponseError, match="No such client"):
+            ask(admin, "CLIENT", "KILL", address)
+
+        other, other_id = connect_to_process(node, 1001)
+        subscribers = [connect_to_process(node, number)[0] for number in (1, 1001, 1001)]
+        for subscriber in subscribers:
+            subscriber.send_command("SUBSCRIBE", "channel")
+            assert subscriber.can_read(60)
+        assert ask(admin, "CLIENT", "KILL", "USER", "default", "TYPE", "pubsub") == 3
+
+        assert ask(admin, "CLIENT", "UNBLOCK", other_id) == 0
+        other.send_command("BLPOP", "list", 0)
+        cluster.wait(lambda: "" if ask(admin, "CLIENT", "UNBLOCK", other_id, "ERROR") == 1
+                     else "the client is not blocked")
+        with pytest.raises(redis.ResponseError, match="UNBLOCKED"):
+            other.read_response()
+        with pytest.raises(redis.ResponseError, match="to node 1001.*use RESP3"):
+            ask(admin, "CLIENT", "TRACKING", "ON", "REDIRECT", other_id)
+
+        os.kill(int(re.search(r" node=1001 pid=(\d+)", node.log_text())[1]), signal.SIGSTOP)
+        with pytest.raises(redis.ResponseError, match="has not confirmed"):
+            ask(admin, "CLIENT", "KILL", "TYPE", "normal")
+        node.kill()
+
+
+def test_client_kill_takes_an_id_from_the_list_of_another_node(cluster):
+    with redis.Redis(port=cluster.nodes[1].resp, socket_timeout=60) as admin:
+        other = redis.Connection(port=cluster.nodes[2].resp, socket_timeout=60)
+        assert admin.client_kill_filter(_id=2 * 10**10 + ask(other, "CLIENT", "ID")) == 1
+        with pytest.raises(redis.ConnectionError):
+            other.read_response()
+
+
+def test_there_are_fewer_processes_only_after_one_was_removed(directory, timed):
     with Cluster(directory, count=1, settings={"processes": 4}) as cluster:
         node = cluster.nodes[1]
         configuration = node.directory / "quorate.conf"
@@ -156,6 +212,7 @@ def test_there_are_fewer_processes_only_after_one_was_removed(directory):
                          else f"{len(children(node))} processes run, or one is not ready")
         start(4)
         wait_for(4)
+        assert not timed or "directory of this node is new" not in node.log_text()
         assert node.stop() == 0
         start(3)
         assert node.process.wait(60) == 2 and "which needs processes = 4" in node.log_text()
@@ -170,10 +227,26 @@ def test_there_are_fewer_processes_only_after_one_was_removed(directory):
         assert node.log_text().count("was removed from the cluster, so it is not started") == 1
         assert node.stop() == 0
         shutil.rmtree(node.data / "process-3")
-        start(4)
-        cluster.wait(lambda: "" if node.log_text().count(" removed node=3001 ") == 2
+        for _ in range(2):  # the process joins with a new number, and keeps that number
+            start(4)
+            wait_for(4)
+            assert {each["id"] for each in node.status()["nodes"]
+                    if each["state"] != "removed"} == {1, 1001, 2001, 67001}
+            assert node.stop() == 0
+        start(3)
+        assert node.process.wait(60) == 2 and "belongs to node 67001" in node.log_text()
+
+
+def test_a_removed_process_leaves_the_shared_ports_at_once(directory):
+    with Cluster(directory, count=1, settings={"processes": 4}) as cluster:
+        node = cluster.nodes[1]
+        node.start()
+        cluster.wait(lambda: "" if node.ready() else "it is not ready")
+        node.client(30).insist("DELETE", "/cluster/nodes/3001")
+        cluster.wait(lambda: "" if re.search("node was removed| removed node=", node.log_text())
                      else "the process has not learned of its removal")
-        wait_for(3)
+        for _ in range(40):
+            assert node.client(30).insist("GET", "/cluster/status").json()["node"] != 3001
 
 
 def test_the_certificate_and_token_of_a_machine_serve_all_its_processes(directory, tmp_path):
@@ -186,6 +259,7 @@ def test_the_certificate_and_token_of_a_machine_serve_all_its_processes(director
                 "access.root_token_file": str(token)}
     with Cluster(directory, count=1, settings=settings) as cluster:
         node = cluster.nodes[1]
+        (node.data / "process-66").mkdir(parents=True)  # as if process 2 had joined again
         node.start()
 
         def look():
@@ -194,7 +268,7 @@ def test_the_certificate_and_token_of_a_machine_serve_all_its_processes(director
                  f"@{token}", "--tls-authority", str(tmp_path / "ca.pem")],
                 capture_output=True, text=True, timeout=60)
             active = re.findall(r"^(\d+)\*? +active +yes +yes", done.stdout, re.M)
-            return "" if active == ["1", "1001", "2001"] else done.stdout + done.stderr
+            return "" if active == ["1", "1001", "66001"] else done.stdout + done.stderr
         cluster.wait(look)
 
 
