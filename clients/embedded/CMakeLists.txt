@@ -3,6 +3,13 @@
 add_library(quorate-archive STATIC)
 quorate_link(quorate-archive clients/embedded)
 target_sources(quorate-archive PRIVATE $<TARGET_OBJECTS:boost>)
+# The archive contains Lua, with its calls of strcoll() already redirected (see
+# src/redis/lua/sandbox.cc). In the link of a user's program, --wrap would not affect a shared Lua,
+# and would redirect the program's own calls.
+add_custom_command(OUTPUT lua.o VERBATIM
+  COMMAND ${CMAKE_CXX_COMPILER} -r -nostdlib -o lua.o -Wl,--wrap=strcoll -Wl,--whole-archive
+          -l:liblua5.1-bitop.a -l:liblua5.1.a -Wl,--no-whole-archive)
+target_sources(quorate-archive PRIVATE ${CMAKE_CURRENT_BINARY_DIR}/lua.o)
 set_target_properties(quorate-archive PROPERTIES OUTPUT_NAME quorate)
 add_dependencies(tests quorate-archive)
 

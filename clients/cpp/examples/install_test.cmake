@@ -14,6 +14,12 @@ file(GLOB_RECURSE headers_of_tests ${WORK}/prefix/include/*_test.h ${WORK}/prefi
 if(headers_of_tests)
   message(FATAL_ERROR "headers of tests are installed: ${headers_of_tests}")
 endif()
+# Without this redirection, a script's comparison of long strings would block the node.
+execute_process(COMMAND nm --undefined-only ${WORK}/prefix/lib/libquorate.a OUTPUT_VARIABLE symbols
+                ERROR_QUIET)
+if(NOT symbols MATCHES "U __wrap_strcoll")
+  message(FATAL_ERROR "the library must contain a Lua that calls __wrap_strcoll")
+endif()
 must(${CMAKE_COMMAND} -S ${SOURCE} -B ${WORK}/build -DCMAKE_PREFIX_PATH=${WORK}/prefix
      -DCMAKE_BUILD_TYPE=Release)
 if(ONLY)

@@ -59,6 +59,7 @@ class EnteredSandbox {
   EnteredSandbox(const EnteredSandbox&) = delete;
   EnteredSandbox& operator=(const EnteredSandbox&) = delete;
 
+  static bool exists() { return !all_.empty(); }
   // Returns the sandbox that was entered on the stack of `frame`. Stacks grow downwards, so that is
   // the nearest one above it. REQUIRES: `frame` was called by Lua.
   static Sandbox& of(const void* frame) {
@@ -82,7 +83,8 @@ class EnteredSandbox {
 // to yield.
 extern "C" [[gnu::used]] int __wrap_strcoll(const char* left, const char* right) {
   const int order = std::strcmp(left, right);
-  if (order == 0) {
+  // A program that embeds a node may also use this Lua for scripts of its own.
+  if (order == 0 && EnteredSandbox::exists()) {
     EnteredSandbox::of(__builtin_frame_address(0)).work(2);
   }
   return order;
