@@ -61,6 +61,7 @@ class EnteredSandbox {
   EnteredSandbox(const EnteredSandbox&) = delete;
   EnteredSandbox& operator=(const EnteredSandbox&) = delete;
 
+  static bool exists() { return !all_.empty(); }
   // Returns the sandbox whose script runs on the C stack that contains `frame`. Stacks grow
   // downwards, so it is the sandbox registered at the nearest higher address. REQUIRES: `frame`
   // belongs to a function that Lua has called.
@@ -85,7 +86,8 @@ class EnteredSandbox {
 // of calls. This wrapper counts that work, so that the script can yield.
 extern "C" [[gnu::used]] int __wrap_strcoll(const char* left, const char* right) {
   const int order = std::strcmp(left, right);
-  if (order == 0) {
+  // A program that embeds a node may also use this Lua for scripts of its own.
+  if (order == 0 && EnteredSandbox::exists()) {
     EnteredSandbox::of(__builtin_frame_address(0)).work(2);
   }
   return order;
