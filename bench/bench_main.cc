@@ -31,7 +31,7 @@ constexpr const char* kHelp =
     "              stale reads\n"
     "  tasks       tasks submitted, reported and read over HTTP; memory, failover\n"
     "  services    locks, queues and the cache over HTTP at 1 to 9 nodes; 10 minutes\n"
-    "  redundancy  coordinators of distributed tests at 1 to 5 nodes; 5 minutes\n"
+    "  redundancy  the task service on clusters of 1 to 5 nodes; 5 minutes\n"
     "  regions     nodes that are 2 to 300 ms apart; 10 minutes\n"
     "  scale       the capacity of 3 to 9 nodes; 50 idle nodes; 3 minutes\n"
     "\n"

@@ -34,7 +34,7 @@ uint16_t take_ports() {
       return static_cast<uint16_t>(base);
     }
   }
-  fail("other benches use all ports");
+  fail("all ports are in use by other benchmark processes");
 }
 
 Listener listen_anywhere(int flags) {

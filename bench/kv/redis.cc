@@ -478,16 +478,15 @@ class RedisBench {
 }  // namespace
 
 int run_redis(const Arguments& arguments) {
-  return run_bench(
-      arguments,
-      "50 clients alternate between the leader of three nodes and one Redis with\n"
-      "appendfsync always; all on this machine. The target (bar) of a ratio is scaled\n"
-      "down by the ratio measured for SET if that is below 1",
-      [&arguments](Report& report, const std::string& directory) {
-        report.fact("redis", RedisStore::version());
-        report.header();
-        RedisBench(report, arguments, directory).run();
-      });
+  return run_bench(arguments,
+                   "50 clients alternate between the leader of three nodes and one Redis with\n"
+                   "appendfsync always; all on this machine. If SET is slower than in Redis,\n"
+                   "the targets for the other commands are lowered by the same factor",
+                   [&arguments](Report& report, const std::string& directory) {
+                     report.fact("redis", RedisStore::version());
+                     report.header();
+                     RedisBench(report, arguments, directory).run();
+                   });
 }
 
 }  // namespace quorate::bench

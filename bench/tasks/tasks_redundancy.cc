@@ -384,7 +384,7 @@ void measure_compaction(Report& report, const Arguments& arguments, const std::s
 
 int run_redundancy(const Arguments& arguments) {
   return run_bench(arguments,
-                   "coordinators of distributed tests; all nodes and the load share this machine",
+                   "measures the task service; all nodes and clients run on this machine",
                    [&](Report& report, const std::string& directory) {
                      report.header();
                      for (const uint32_t nodes : arguments.cluster_sizes) {

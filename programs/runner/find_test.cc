@@ -56,7 +56,7 @@ TEST(list, names_the_line_and_the_field_that_are_wrong) {
       {"{\"command\": []}", "line 1: command must be"},
       {"{\"command\": \"x\", \"timeout\": -1}", "line 1: timeout is unknown"},
       {"{\"command\": \"x\", \"env\": {\"A\": 1}}", "line 1: env.A must be a string"},
-      {"{\"command\": \"x\", \"needs\": {\"slots\": 0}}", "line 1: needs takes slots"}};
+      {"{\"command\": \"x\", \"needs\": {\"slots\": 0}}", "line 1: 'needs' accepts 'slots'"}};
   for (const auto& [text, error] : rows) {
     const std::string message = read_list(text, {}).status().message();
     EXPECT_TRUE(message.starts_with(error)) << text << ": " << message;

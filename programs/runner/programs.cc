@@ -44,8 +44,9 @@ Status read_needs(const json::value& value, size_t line, Test& test) {
         test.locks.push_back(each.is_string() ? std::string(each.get_string()) : "");
       }
     } else {
-      return wrong_line(line,
-                        "needs takes slots (a number) and lock (names), not " + std::string(name));
+      return wrong_line(
+          line, "'needs' accepts 'slots' (a positive number) and 'lock' (names); invalid field: " +
+                    std::string(name));
     }
   }
   return Status::success();

@@ -9,9 +9,9 @@
 namespace quorate::stream {
 namespace {
 
-// Each checkpoint repeats the state that earlier ones saved, up to this size. Beyond it, the
-// checkpoint becomes a file that later ones refer to. A smaller state thus needs no files, and a
-// cluster can store it in the Raft log.
+// Up to this size, each checkpoint includes a copy of the state that earlier checkpoints saved. A
+// larger checkpoint becomes a file that later checkpoints refer to. A small state thus needs no
+// files, and a cluster can store it in the Raft log.
 constexpr size_t kRepeatedBytesMax = 256 << 10;
 // With this many files, a full checkpoint is forced, because a restart must read all of them. The
 // limit is reached only if compaction keeps failing.

@@ -388,7 +388,7 @@ Result<boost::json::object> read_project_file(const fs::path& folder) {
   RETURN_IF_ERROR(text);
   const boost::json::object fields = runner::object_from(*text);
   if (fields.empty()) {
-    return wrong_project(folder, "it must be a JSON object with test, setup, send or omit");
+    return wrong_project(folder, "it must be a JSON object with 'test', 'setup', 'send' or 'omit'");
   }
   for (const auto& [name, value] : fields) {
     const std::vector<std::string> texts = runner::texts_of(value);

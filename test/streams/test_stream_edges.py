@@ -223,7 +223,7 @@ def test_changes_give_the_table_that_a_database_has(tmp_path, form):
 
 @pytest.mark.parametrize("line, said", [
     ('{"op": "t"}', 'operation "t"'), ('{"id": 1, "shop": "a"}', "not a Debezium change event"),
-    ('{"op": "d", "before": null}', "in the field before"),
+    ('{"op": "d", "before": null}', "in the field 'before'"),
     ('{"op": "c", "after": {"id": 1}}', "the key shop is missing")])
 def test_a_change_without_a_row_is_refused(tmp_path, line, said):
     done = run(tmp_path, CHANGING.format("connector = 'stdin', format = 'debezium'"), line)

@@ -95,7 +95,7 @@ class TapReader final : public Reader {
       error_ = text;
     } else if (text.starts_with("1..") && indent % kTapIndent == 0) {
       std::optional<size_t>& plan = levels_[indent / kTapIndent].plan;
-      error_ = plan ? "the output has two plans" : error_;
+      error_ = plan ? "the output has two TAP plan lines (1..N)" : error_;
       plan = std::strtoull(std::string(text.substr(3)).c_str(), nullptr, 10);
       skip_reason_ = trimmed(line.substr(std::min(line.find('#'), line.size() - 1) + 1));
       return false;

@@ -110,7 +110,7 @@ class Run final : public Progress {
   // A scheduled test and its progress.
   struct TestState {
     Test test;
-    // Its record in the ledger. Unused for a suite or a pytest file, which has one record per test.
+    // The test's record in the ledger. Unused for a suite or a pytest file, which has many records.
     RecordId record = 0;
     FilePart part;  // only for a suite or a file
     bool is_over = false;

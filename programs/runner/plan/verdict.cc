@@ -127,7 +127,7 @@ void judge(const Rules& rules, const Ending& ending, Report& report) {
 Report report_of_crash(Report said, const Ending& ending, Duration duration) {
   if (ending.timed_out) {
     said.outcome = Outcome::kTimedOut;
-    // A report that already is a failure says why the process could not be started; keep that.
+    // If the report is a failure already, keep it: it says why the process could not be started.
   } else if (!is_failure(said.outcome)) {
     said.outcome = Outcome::kCrashed;
   }

@@ -52,8 +52,8 @@ class Pops final : public Workload {
   int64_t jobs_ = 0;
   std::set<int64_t> undelivered_;  // jobs that were pushed successfully and not yet delivered
   std::set<int64_t> delivered_;
-  // Jobs that a worker has acknowledged by popping the next one, and when. They must not come
-  // again.
+  // When each job was acknowledged, which a worker does by popping its next job. An acknowledged
+  // job must not be delivered again.
   std::map<int64_t, Instant> acknowledged_;
 };
 

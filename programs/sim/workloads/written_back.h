@@ -32,7 +32,7 @@ class WrittenBack final : public Workload {
   void start() override;
 
  private:
-  // The smallest value that a read may return, by the leader's term.
+  // For each Raft term, the smallest value that a read may return.
   using Floors = std::map<Term, uint64_t>;
   struct Client {
     uint32_t number = 0;

@@ -138,8 +138,8 @@ class Net : public env::Net {
   LifeId life_;
   env::NetHandler* handler_ = nullptr;
   std::map<NodeId, Link> links_;
-  // For each peer, its newest process that has had a link with this one. Frames from its earlier
-  // processes are dropped, because their connections are closed by then.
+  // For each peer node, the newest of its processes that has had a link with this process. Frames
+  // from the peer's earlier processes are dropped, because their connections are closed by then.
   std::map<NodeId, LifeId> newest_;
   uint64_t epochs_ = 0;
   bool silent_ = false;

@@ -107,7 +107,7 @@ Status Changes::add_event(std::string_view value, std::vector<std::string>& obje
   const bool has_before = json_.split(value_of(event, "before"), before);
   if (op == "\"d\"") {
     if (!has_before) {
-      return no_change("a deletion must have the row in the field before");
+      return no_change("a deletion must have the row in the field 'before'");
     }
     objects.push_back(deletion_of(before, event));
     return Status::success();
@@ -116,7 +116,7 @@ Status Changes::add_event(std::string_view value, std::vector<std::string>& obje
     return no_change("the operation " + as_text(op) + " is not supported: only c, r, u and d are");
   }
   if (!json_.split(value_of(event, "after"), after)) {
-    return no_change("the event must have the row in the field after");
+    return no_change("the event must have the row in the field 'after'");
   }
   for (const JsonFields::Member& field : after) {
     if (is_unavailable(field.value) && find_name(field.name, columns_).number != FoundName::kNone) {

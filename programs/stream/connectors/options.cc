@@ -101,10 +101,10 @@ std::string conflict_of(const kernel::Table& table) {
     return "the option header needs format = 'csv'";
   }
   if (table.options.contains("changes") && option(table, "format") == "debezium") {
-    return "the option changes cannot be combined with format = 'debezium'";
+    return "the option 'changes' cannot be combined with format = 'debezium'";
   }
   if (connector == "sorted_set" && table.key.size() > 1 && !table.options.contains("member")) {
-    return "the PRIMARY KEY has several columns, so the option member must name the member";
+    return "the PRIMARY KEY has several columns, so the option 'member' is required";
   }
   for (const kernel::Column& column : table.columns) {
     if ((connector == "hash" || connector == "stream") && has_type(column.type, "BLOB")) {

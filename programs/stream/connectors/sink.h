@@ -64,7 +64,7 @@ struct Output {
   // position that is unique to this process. Otherwise writing starts at 0, or where the rows of
   // the restored checkpoint ended.
   std::optional<uint64_t> begin = {};
-  // Returns how many positions a text occupies. The default is one per byte.
+  // Returns how far writing this text advances the output position. The default is its byte count.
   std::function<uint64_t(std::string_view)> count = {};
   // For at least this long after a checkpoint, the output ignores repeated writes of its rows.
   kernel::Time retention = kernel::kEndOfTime;

@@ -72,7 +72,7 @@ class Source {
   // Returns the columns that queries use but that were missing from every input line so far.
   [[nodiscard]] virtual std::vector<std::string> missing_columns() const { return {}; }
 
-  // Returns null unless the source is a generator.
+  // Returns the CPU time and latency metrics of a generator source, or null for any other source.
   [[nodiscard]] virtual const Making* making() const { return nullptr; }
 
   // Returns the position of the next read(), for resume() in another process. Fails if the source

@@ -18,8 +18,8 @@ struct FlinkFunction {
   std::string_view form;  // $1 and $2 stand for the arguments
 };
 
-// Flink's own functions for the parts of a time are wrong before 1970, so all parts are taken from
-// its text. The letter A stands for the milliseconds of the day.
+// Flink extracts date and time fields incorrectly before 1970, so they are parsed from the output
+// of DATE_FORMAT instead. The format letter A stands for the milliseconds of the day.
 constexpr std::string_view kFlinkMillis =
     "(CAST(TIMESTAMPDIFF(DAY, DATE '1970-01-01', CAST(DATE_FORMAT($1, 'uuuu-MM-dd') AS DATE)) "
     "AS BIGINT) * 86400000 + CAST(DATE_FORMAT($1, 'A') AS BIGINT))";
@@ -45,7 +45,7 @@ constexpr FlinkFunction kFlinkFunctions[] = {
     {"round", "n d", "ROUND($1, 0)"},
     {"||", "ss", "$1 || $2"},
     {"length", "s", "CHAR_LENGTH($1)"},
-    // Java has special rules for these two letters.
+    // Java lowercases the Greek sigma and the dotted I by special rules, so replace them first.
     {"lower", "s", "LOWER(REPLACE(REPLACE($1, U&'\\03A3', U&'\\03C3'), U&'\\0130', 'i'))"},
     {"prefix", "ss", "STARTSWITH($1, $2)"},
     {"starts_with", "ss", "STARTSWITH($1, $2)"},
@@ -135,7 +135,7 @@ std::string flink_cast(const duckdb::BoundFunctionExpression& cast, const FlinkN
                      child.GetReturnType().ToString() + " to " + type.ToString());
   }
   std::string value = flink_value(child, names);
-  // Flink truncates a fraction. DuckDB rounds it, and rounds half of a DOUBLE to the even integer.
+  // Flink truncates in a cast to an integer. DuckDB rounds, and for a DOUBLE rounds ties to even.
   if (letters == "di") {
     value = flink_below(0x1p63, value,
                         filled("CAST(CASE WHEN $1 - FLOOR($1) = 0.5 THEN 2 * ROUND($1 / 2, 0) "

@@ -25,8 +25,8 @@ constexpr size_t kFlinkFixedRowsMax = 32;
 constexpr size_t kFlinkMatchesMax = 16;
 // A top-n with this limit numbers all rows.
 constexpr int64_t kFlinkAllRows = INT32_MAX;
-// A sum fails on a value that leaves fewer digits than this for the number of rows. Flink's own sum
-// would silently start again after an overflow.
+// A sum reserves this many digits as headroom, and fails the job on a summand that is too large to
+// leave them free. Flink's own sum would silently start again after an overflow.
 constexpr int kFlinkRowDigits = 12;
 
 size_t index_in(const FlinkFields& fields, const duckdb::ColumnBinding& column) {
@@ -148,7 +148,7 @@ struct FlinkAggregate {
   bool is_sliding = false;  // rows leave its frame
 };
 
-// A FILTER clause replaces the argument by NULL, which all of these functions ignore.
+// FILTER is emulated by passing NULL for the rejected rows, because these aggregates ignore NULL.
 FlinkRelation::Call call_in(FlinkRelation& rows, const FlinkAggregate& call) {
   static const std::map<std::string, std::string> kFunctions = {
       {"count_star", "COUNT("}, {"count", "COUNT("}, {"sum", "SUM("},      {"avg", "AVG("},
@@ -223,7 +223,7 @@ std::string frame_of(const duckdb::BoundWindowExpression& call, int64_t shift) {
   return call.WindowStart() == UNBOUNDED_PRECEDING ? unit + "UNBOUNDED PRECEDING" : "";
 }
 
-// Joins each row with the row of `groups` whose first fields are equal to these fields of it.
+// Joins `rows` with `groups`, by comparing the fields `keys` with the first fields of `groups`.
 void join_groups(FlinkRelation& rows, const FlinkFields& keys, FlinkRelation groups,
                  FlinkRelation::Join join = {}) {
   for (const FlinkField& key : keys) {
@@ -234,8 +234,9 @@ void join_groups(FlinkRelation& rows, const FlinkFields& keys, FlinkRelation gro
   rows.join(std::move(groups), std::move(join));
 }
 
-// Flink only has row_number(). The number of a distinct value is its dense rank, and its rank
-// follows from the sizes of the better values. This drops some of the rows above `rank_max`.
+// Emulates rank() and dense_rank(), which Flink lacks. Numbering the distinct sort values gives the
+// dense rank, and counting the rows with earlier values gives the rank. Rows whose rank is above
+// `rank_max` may be dropped.
 void add_rank(FlinkRelation& rows, const FlinkFields& partitions,
               std::vector<FlinkRelation::Order> orders, int64_t rank_max, bool is_dense) {
   FlinkFields keys = partitions;
@@ -427,7 +428,8 @@ struct FlinkTable {
   FlinkFields nulls;
   std::vector<FlinkFields> rows;
 
-  // Appends the values of the row with this number, from 1. After the last row, they are NULL.
+  // Appends to `target` the columns of the table row that the SQL expression `number` selects,
+  // counting from 1. The number after the last row selects NULLs.
   void add_row(FlinkRelation& target, const std::string& number) const {
     for (size_t i = 0; i < nulls.size(); ++i) {
       std::string values = "ARRAY[";
@@ -474,7 +476,7 @@ class FlinkPlanner {
   [[nodiscard]] std::string sources_of(const duckdb::LogicalOperator& clause) const;
   // Returns the nearest ancestor of the current clause that is not a projection, or null.
   [[nodiscard]] const duckdb::LogicalOperator* consumer() const;
-  // Runs a fixed clause. Each row has its columns, followed by the values of `keys`.
+  // Runs a clause that reads no stream. Each result row has the clause's columns, then the `keys`.
   FlinkTable evaluate(duckdb::LogicalOperator& clause, FlinkExpressions keys);
   FlinkRelation values(duckdb::LogicalOperator& clause);
   FlinkRelation look_up(duckdb::LogicalOperator& clause, size_t side);
@@ -845,7 +847,8 @@ FlinkRelation FlinkPlanner::set_operation(duckdb::LogicalSetOperation& clause) {
   rows.fields.pop_back();
   const size_t count = rows.fields.size();
   for (size_t i = 0; i < count && !clause.setop_all; ++i) {
-    // DuckDB's binder has applied the collations of all other clauses.
+    // Check for a collation here: set operations are the only clauses to which DuckDB's binder has
+    // not applied collations yet.
     duckdb::unique_ptr<duckdb::Expression> key = constant(duckdb::Value(clause.types[i]));
     if (duckdb::ExpressionBinder::PushCollation(*connection_.context, key, clause.types[i])) {
       refuse_for_flink("a collation in " + clause.GetName());
@@ -868,7 +871,8 @@ bool asks_existence(duckdb::JoinType type) {
   return type == MARK || type == SEMI || type == ANTI;
 }
 
-// The values of the outer query may repeat as long as only the existence of a result matters.
+// Returns the values that a correlated subquery takes from the outer query. Duplicates may remain
+// only if the query merely tests whether the subquery has a row.
 FlinkRelation FlinkPlanner::outer_values() {
   using enum duckdb::LogicalOperatorType;
   FlinkRelation rows = outer_.back();
@@ -884,8 +888,8 @@ FlinkRelation FlinkPlanner::outer_values() {
   return rows;
 }
 
-// Returns the limits that the conditions put on the distance between two rowtimes, if there are
-// two.
+// Returns the lower and upper bounds that the join conditions put on the difference between a left
+// and a right rowtime, or nullopt if a bound is missing.
 std::optional<FlinkRelation::Interval> interval_in(const duckdb::LogicalComparisonJoin& join,
                                                    const FlinkFields& left,
                                                    const FlinkFields& right) {
@@ -917,7 +921,7 @@ std::optional<FlinkRelation::Interval> interval_in(const duckdb::LogicalComparis
   return std::nullopt;
 }
 
-// Sorts the conditions of a join into its keys and the rest. It adds a field for a computed key.
+// Splits a join's conditions into equality keys and the rest. Adds a field for each computed key.
 FlinkRelation::Join conditions_of(duckdb::LogicalOperator& clause, FlinkRelation& left,
                                   FlinkRelation& right) {
   FlinkRelation::Join join;
@@ -1175,8 +1179,9 @@ FlinkRelation FlinkPlanner::look_up(duckdb::LogicalOperator& clause, size_t side
   return copies.size() == 1 ? copies.front() : FlinkRelation::unite(std::move(copies));
 }
 
-// Sorts the rows of both sides together, and gives each left row the last right values before it.
-// The united fields are the left columns, the keys, the boxed right columns, and the side.
+// Sorts the union of both inputs, and gives each left row the values of the preceding right row.
+// The union has the left columns, the keys, the right columns as text (see boxed()), and a field
+// that says which input the row came from.
 FlinkRelation FlinkPlanner::as_of_join(duckdb::LogicalComparisonJoin& clause) {
   using enum duckdb::ExpressionType;
   FlinkRelation left = input_of(clause, 0);

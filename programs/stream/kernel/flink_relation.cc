@@ -110,7 +110,8 @@ void FlinkRelation::forget_rowtimes() {
   }
 }
 
-// Flink would apply a filter on the rows of sessions before it finds these sessions.
+// Flink would push the filter below a session window, which would change the sessions.
+// The bounds of the sessions therefore become ordinary fields first.
 void FlinkRelation::filter(const std::string& condition) {
   forget_session();
   select_ = "SELECT *" + from() + " WHERE " + condition;
@@ -129,7 +130,8 @@ FlinkField FlinkRelation::add_bound(FlinkRole role) {
   return field;
 }
 
-// If the time is ahead of its rowtime, the windows of Flink must begin that much earlier.
+// Flink assigns windows by rowtime, and `time` is that rowtime plus time.offset. Flink's windows
+// must therefore begin earlier by this offset.
 void FlinkRelation::add_window(const FlinkField& time, Time size, Time slide,
                                const FlinkField* key) {
   forget_window();
@@ -187,7 +189,7 @@ void FlinkRelation::group(const FlinkFields& keys, const std::vector<Call>& call
   std::string list = groups;
   fields = keys;
   for (const Call& call : calls) {
-    // Flink cannot merge the state of such a sum.
+    // Windows merge partial aggregates, which Flink cannot do for a DISTINCT sum or average.
     if (is_final && (call.function == "SUM(DISTINCT " || call.function == "AVG(DISTINCT ")) {
       refuse_for_flink("a sum or an average with DISTINCT in a window");
     }
@@ -219,7 +221,8 @@ void FlinkRelation::distinct(bool may_wait) {
   if (is_updating_ || is_by_window(fields)) {
     group(FlinkFields(fields), {});
   } else if (may_wait && time != fields.end()) {
-    // Windows of a millisecond free their state, and their window_time is the rowtime itself.
+    // Deduplicate in windows of one millisecond: Flink frees their state when they close, and their
+    // window_time equals the rowtime of their rows.
     const auto index = static_cast<size_t>(time - fields.begin());
     const FlinkField before = *time;
     add_window({.name = "", .rowtime = before.rowtime}, kFlinkTimeUnit, kFlinkTimeUnit);
@@ -259,7 +262,8 @@ void FlinkRelation::top(const FlinkFields& partitions, const std::vector<Order>&
     add_item(order, one.field.name + (one.is_descending ? " DESC" : "") +
                         (one.has_nulls_first ? " NULLS FIRST" : " NULLS LAST"));
   }
-  // Flink 2.3 takes a top-1 for a deduplication, and never retracts its rows. So it gets a top-2.
+  // Flink 2.3 treats a top-1 query as a deduplication, and never retracts its rows. So ask for at
+  // least the top 2 if the result can change.
   keep_first(keys, order, is_final ? count : std::max<int64_t>(count, 2));
   forget_rowtimes();
   if (is_final) {
@@ -331,7 +335,8 @@ void FlinkRelation::limit(uint64_t count, uint64_t offset) {
   scope_->query.has_lasting_state = true;
 }
 
-// With the option `keep`, a row only matches the rows that are at most that much later.
+// Returns the join interval that the table option `keep` implies: a row matches only those rows of
+// the other side that are at most `keep` later.
 std::optional<FlinkRelation::Interval> FlinkRelation::retention(const FlinkRelation& right) const {
   const auto time_in = [](const FlinkFields& all) {
     const auto best = std::ranges::max_element(
@@ -386,7 +391,8 @@ void FlinkRelation::join(FlinkRelation right, Join join) {
     scope_->query.has_lasting_state |= !join.interval;
   }
   join_rows(right, join, by_window);
-  // The rows that an outer interval join pads may be a millisecond behind its watermark.
+  // An outer interval join may emit its unmatched rows a millisecond behind the watermark, so their
+  // times can no longer serve as rowtimes.
   if (!keeps_rowtimes) {
     forget_rowtimes();
   }
@@ -420,7 +426,8 @@ void FlinkRelation::join_rows(FlinkRelation& right, const Join& join, bool is_by
           right.fields[key.right].name;
   }
   if (const auto& interval = join.interval) {
-    // A rowtime lacks the fraction of a millisecond. The other conditions compare the exact times.
+    // A rowtime is truncated to milliseconds, so widen the interval by one on each side. The other
+    // join conditions compare the exact times.
     const std::string& left = fields[interval->left].rowtime;
     on += " AND " + right.fields[interval->right].rowtime + " BETWEEN " + left + " + " +
           flink_interval(floor_millis(interval->lower) - kFlinkTimeUnit) + " AND " + left + " + " +

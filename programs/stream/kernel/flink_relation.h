@@ -56,7 +56,8 @@ class FlinkRelation {
     bool is_descending = false;
     bool has_nulls_first = false;
   };
-  // The limits of a right rowtime minus a left one. The numbers index the fields of the two sides.
+  // The bounds of an interval join on the right rowtime minus the left rowtime. `left` and `right`
+  // are the indexes of these time fields in the two inputs.
   struct Interval {
     size_t left = 0;
     size_t right = 0;
@@ -73,14 +74,15 @@ class FlinkRelation {
     std::vector<Equality> keys = {};
     std::optional<Interval> interval = {};
     bool ignores_keep = false;  // the query has no such join, so `keep` does not apply
-    // Returns the other conditions, given the fields of both sides.
+    // Returns the SQL for the join conditions besides the keys, given the fields of both sides.
     std::function<std::string(const FlinkFields&)> condition = {};
   };
 
   FlinkRelation(FlinkScope& scope, std::string select, bool is_updating)
       : scope_(&scope), select_(std::move(select)), is_updating_(is_updating) {}
 
-  // Adds a field. Its expression may use all fields that existed at the last other operation.
+  // Adds a computed field. Its expression must not use a field from the directly preceding calls of
+  // add(), unless flush() was called in between.
   FlinkField add(const std::string& expression, std::string type);
   // Lets the next call of add() use the fields that have been added so far.
   void flush();
@@ -94,7 +96,7 @@ class FlinkRelation {
   FlinkField add_bound(FlinkField::Role role);
   // Makes the bounds of a session ordinary fields. Flink can only aggregate sessions as a whole.
   void forget_session();
-  // The new fields are the keys, followed by the results of the calls.
+  // Applies a GROUP BY. Afterwards, the fields are the keys followed by the results of the calls.
   void group(const FlinkFields& keys, const std::vector<Call>& calls);
   // Removes duplicates. With `may_wait`, a row may be held back until the watermark has passed it.
   void distinct(bool may_wait = false);

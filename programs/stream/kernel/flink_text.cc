@@ -22,7 +22,7 @@ std::string flink_name(std::string_view name) { return enclosed_in('`', name); }
 
 std::string flink_string(std::string_view text) { return enclosed_in('\'', text); }
 
-// A literal of Flink has at most 999 days.
+// An INTERVAL literal in Flink is limited to 999 days.
 std::string flink_interval(Time length) {
   const long long millis = std::abs(length) / kFlinkTimeUnit;
   const long long days = millis / 86'400'000;

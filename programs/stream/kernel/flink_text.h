@@ -19,7 +19,7 @@ inline constexpr Time kFlinkTimeUnit = 1'000;
 struct FlinkQuery {
   std::string select;        // its columns are named r0, r1 and so on
   bool is_updating = false;  // Flink may retract its rows
-  // True if it has state that the option state_ttl must not expire, such as a total without a key.
+  // True if the query has state that state_ttl must not expire, such as a sum without GROUP BY.
   bool has_lasting_state = false;
   bool has_session = false;
   Time window_delay = 0;  // how long its windows hold back a row, in total
@@ -29,7 +29,7 @@ struct FlinkQuery {
 [[nodiscard]] std::string flink_string(std::string_view text);
 // REQUIRES: the length is a whole number of milliseconds.
 [[nodiscard]] std::string flink_interval(Time length);
-// Returns the type of Flink for a type of DuckDB, or "" if it has none with the same values.
+// Returns the Flink type with the same range of values as a DuckDB type, or "" if there is none.
 [[nodiscard]] std::string flink_type(const std::string& type);
 
 // Returns an expression of this type that fails the job with the message and the value `shown`.

@@ -110,7 +110,7 @@ class Operator {
   void connect(Operator& next, size_t input) { next_.emplace_back(&next, input); }
 
   [[nodiscard]] virtual Status push(size_t input, Batch& batch) = 0;
-  // Calls push(), and records the rows and the time as work.
+  // Calls push(), and adds the row count and the time spent to the operator's load metrics.
   [[nodiscard]] Status receive(size_t input, Batch& batch);
   // Advances the watermark of an input: any later row that is older than `time` is late. kEndOfTime
   // signals the end of input.

@@ -24,8 +24,8 @@ constexpr SavedState::Key kFreshGroups = {2, 0};
 // A round is forced once this many groups have new rows, so that their hash table does not grow
 // much larger than the CPU caches.
 constexpr size_t kFreshGroupsMax = 262'144;
-// The sums of a group are updated incrementally only if its stored rows have at least this size.
-// That takes two queries, so recomputing a smaller group is faster.
+// The sums of a group are updated incrementally only if its stored rows have at least this size. An
+// incremental update takes two queries, so recomputing a smaller group is faster.
 constexpr size_t kAdjustedBytesMin = 65'536;
 
 void add_marked(char mark, std::string_view bytes, std::string& records) {
