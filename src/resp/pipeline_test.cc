@@ -41,16 +41,6 @@ TEST_F(PipelineTest, the_commands_that_arrive_during_a_run_form_the_next_one) {
   EXPECT_TRUE(pipeline_.is_idle());
 }
 
-// The time limit applies to a Run, so together such scripts could exceed it.
-TEST_F(PipelineTest, slow_scripts_do_not_share_a_run) {
-  groups_.holds = true;
-  add({"eval", "for i = 1, 3e7 do end return redis.call('incr', KEYS[1])", "1", "{t}n"});
-  add({"eval", "return 2", "1", "{t}n"});
-  pipeline_.flush();
-  groups_.release(1);
-  EXPECT_EQ(received(), ":1\r\n");
-}
-
 TEST_F(PipelineTest, reads_need_no_entry_in_the_log) {
   add({"get", "{t}n"});
   add({"geodist", "{t}g", "a", "b"});

@@ -162,7 +162,7 @@ def test_a_denial_that_a_script_catches_is_audited(node):
 
 
 def test_the_queued_scripts_of_a_deleted_user_do_not_run(node):
-    root = redis.Redis(port=node.resp, password=ROOT, socket_timeout=60)
+    root = connect(node, token_of(node, "manager", "--grant", "admin"))
     root.execute_command("ACL", "SETUSER", "leaver", "on", ">a-long-password", "~*", "+@all")
     # The node pauses these scripts while their large replies are not read.
     script = b"""EVAL "redis.call('incr', 'runs') return string.rep('x', 2e6)" 0\r\n"""

@@ -476,6 +476,13 @@ def test_info_counts_each_command_of_a_pipeline(shared, log_in, node, is_transac
     assert info["errorstat_MY_CODE"]["count"] == 50
 
 
+def test_slow_scripts_of_a_pipeline_do_not_share_their_time_limit(log_in):
+    """The commands that a group runs together have one time limit, and see the same time."""
+    link = log_in("root")
+    link.send(*["""eval "for i = 1, 2e7 do end return redis.call('time')" 0"""] * 2)
+    assert link.read() != link.read()
+
+
 def test_info_has_what_the_dashboard_and_the_alerts_of_redis_exporter_read(shared, log_in):
     client = redis.Redis(port=shared.nodes[1].resp, password=TOKEN, protocol=2)
     before = client.info()
