@@ -211,7 +211,9 @@ std::string fill(std::string_view form, const json::object& answer) {
     name = name.substr(0, question);
     if (choice.empty()) {
       const json::value* const value = answer.if_contains({name.data(), name.size()});
-      text += value == nullptr ? "" : json::serialize(*value);
+      if (value != nullptr) {
+        text += value->is_string() ? std::string(value->get_string()) : json::serialize(*value);
+      }
     } else {
       const size_t colon = choice.find(':');
       text.append(get_flag(answer, name) ? choice.substr(0, colon) : choice.substr(colon + 1));
