@@ -348,7 +348,7 @@ std::optional<FlinkRelation::Interval> FlinkRelation::retention(const FlinkRelat
     return std::nullopt;
   }
   if (first.rowtime.empty() || second.rowtime.empty()) {
-    refuse_for_flink("the option keep in a join whose other side has no event time");
+    refuse_for_flink("the option keep unless both sides of the join have an event time");
   }
   return Interval{times.left, times.right, second.keep > 0 ? -second.keep : -kFlinkForever,
                   first.keep > 0 ? first.keep : kFlinkForever};

@@ -10,9 +10,9 @@
 namespace quorate::stream {
 namespace {
 
-// The name of an owner is that of its reader, a '#' and a checksum of the queue's name. A job in a
-// cluster is named like its fence: stream/POOL/JOB. Each queue has its own owner, because renewing
-// an owner renews all of its locks, even that of a queue which the job no longer reads.
+// The lock's owner is named READER#CHECKSUM, with a checksum of the queue's name. For a job in a
+// cluster, READER is stream/POOL/JOB. Each queue has its own owner, because renewing an owner
+// renews all of its locks, even the lock of a queue that the job no longer reads.
 constexpr std::string_view kJobOwner = "stream/";
 // Longer than the longest pause between two attempts of a job.
 constexpr std::chrono::milliseconds kJobClaimLease = std::chrono::minutes(2);

@@ -365,8 +365,9 @@ class QueueSource final : public Source {
   Clock::time_point next_query_at_;
   kernel::Time latest_at_query_ = kernel::kBeginOfTime;
   bool has_read_ = false;  // a message has been received
-                           // The time by which all messages of earlier processes have been
-                           // redelivered. It is unset before the first receive().
+
+  // The time by which all messages of earlier processes have been redelivered. It is unset before
+  // the first receive().
   std::optional<Clock::time_point> all_are_back_;
   bool is_ready_ = true;  // the last read() found messages
   Clock::time_point read_at_;

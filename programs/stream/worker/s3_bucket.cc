@@ -137,7 +137,7 @@ std::string text_of_xml(std::string_view text) {
   return result;
 }
 
-// Returns the text of each element of this name.
+// Returns the text of each XML element with this name.
 std::vector<std::string> texts_in(std::string_view xml, const std::string& name) {
   const std::string begin = "<" + name + ">";
   std::vector<std::string> texts;

@@ -115,7 +115,7 @@ class Worker {
 
   const WorkerOptions options_;
   const std::unique_ptr<Client> client_;
-  // for the blocking STREAM.TAKE, which would delay heartbeats
+  // The blocking STREAM.TAKE has its own connection, so that it does not delay heartbeats.
   const std::unique_ptr<Client> waiting_;
   std::optional<wire::Asked<verbs::Take>> taking_;
   std::optional<wire::Asked<verbs::Beat>> beating_;
@@ -124,9 +124,9 @@ class Worker {
   Process next_;                      // a process started in advance for the next job
   Clock::time_point prepare_again_;   // earliest time to start another spare
   std::map<uint64_t, Running> jobs_;  // by token
-                                      // The jobs that the cluster lists for this worker but that do
-                                      // not run here, by token, each with the time when that was
-                                      // first noticed.
+
+  // The tokens of jobs that the cluster lists for this worker but that do not run here, each with
+  // the time when that was first noticed.
   std::map<uint64_t, Clock::time_point> missing_;
   Clock::time_point weigh_again_;  // time of the next memory check
   Leftovers::Jobs started_;        // jobs not yet passed to leftovers_
