@@ -80,6 +80,15 @@ def test_a_file_may_be_outside_the_root_folder(project):  # noqa: F811
     assert sorted(outcomes(results).values()) == ["failed", "passed"]
 
 
+def test_pyargs_may_name_a_module_outside_the_root_folder(project):  # noqa: F811
+    project.write("config/pytest.ini", "[pytest]\n")
+    project.write("package/__init__.py", "")
+    project.write("package/test_a.py", PASSING + "def test_bad(): assert 0\n")
+    results = project.run(*PYTEST, "--", "-c", "config/pytest.ini", "--pyargs", "package.test_a",
+                          code=1)
+    assert sorted(outcomes(results).values()) == ["failed", "passed"]
+
+
 def test_a_worker_runs_the_plain_pytest_with_the_configuration_above(remote):  # noqa: F811
     remote.write("pytest.ini", "[pytest]\npython_functions = check_*\n")
     remote.write("tests/deep/conftest.py", LEAKS)
