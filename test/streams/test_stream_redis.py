@@ -158,7 +158,19 @@ def test_a_queue_gets_no_rows_that_it_may_have_forgotten(tmp_path, cluster, clie
     assert str(client.execute_command("QUEUE.PEEK", choice)).count('{"n":') == count
 
 
+def replace(client, ids):
+    with client.pipeline() as transaction:
+        transaction.delete("scores")
+        for one in ids:
+            transaction.xadd("scores", {"points": -1}, id=one)
+        transaction.execute()
+
+
 @pytest.mark.parametrize("remove, is_lost", [
+    (lambda client, ids: replace(client, [1, 2, 3]), True),
+    (lambda client, ids: replace(client, [1, 2, 3, *ids[3:]]), True),
+    (lambda client, ids: replace(client, ["*"] * 3000), True),
+    (lambda client, ids: client.xdel("scores", ids[2]), False),
     (lambda client, ids: client.xtrim("scores", minid=ids[3], approximate=False), False),
     (lambda client, ids: client.xdel("scores", ids[1]), False),
     (lambda client, ids: client.xtrim("scores", minid=ids[4], approximate=False), True),
@@ -180,6 +192,32 @@ def test_a_job_fails_if_unread_entries_are_gone(tmp_path, cluster, client, remov
         else:
             wait_until(lambda: client.xlen("copy") >= 6)
         assert client.xlen("copy") == (3 if is_lost else 6)
+
+
+def test_a_job_may_start_at_an_id_that_no_entry_had(tmp_path, cluster, client):
+    client.xadd("scores", {"points": 1}, id=1)
+    client.execute_command("XSETID", "scores", "5-0")
+    with Workers(cluster, tmp_path) as workers:
+        workers.start()
+        submit(cluster, tmp_path, "copy", COPY.replace("'stream'", "'stream', start = 'latest'", 1))
+        wait_until(lambda: status(cluster, "copy").get("checkpoint"))
+        client.xadd("scores", {"points": 2})
+        assert wait_until(lambda: client.xrange("copy"))[0][1] == {"points": "2"}
+
+
+def test_an_unreadable_entry_is_named_by_its_id(tmp_path, cluster, client):
+    ids = add(client, "a:1", [{"n": 1}, {"n": "x"}])
+    script = """CREATE TABLE t (n INT)
+                  WITH (connector = 'stream', stream = 'a:1', stop = 'latest', on_error = '{}');
+                FROM t;"""
+    assert f"a:1:{ids[1]}: " in run(cluster, tmp_path, script.format("fail")).stderr
+    done = run(cluster, tmp_path, script.format("skip") + "FROM t_skipped;")
+    assert f'"a:1:{ids[1]}"' in done.stdout, done.stderr
+
+
+def test_cancel_prints_the_state_of_the_job(tmp_path, cluster):
+    submit(cluster, tmp_path, "copy", COPY)
+    assert quorate(cluster, "cancel", "copy").stdout == "cancelled\n"
 
 
 def test_a_later_entry_does_not_hide_a_deleted_one_before_the_stop(tmp_path, cluster, client):
@@ -370,6 +408,17 @@ def test_a_job_has_only_the_rights_of_its_token(tmp_path, monkeypatch):
                 assert done.returncode == 1 and root.xlen("out") == 0, done.stderr
             done = run_with(copy, *grants)
             assert done.returncode == 0 and root.xlen("out") == 1, done.stderr
+
+            # Without the option keyspace, both connectors use the home keyspace of the token.
+            subprocess.run([BINARY, "keyspace", "create", "shop", "--token", ROOT, "--node",
+                            f"127.0.0.1:{node.http}"], check=True, timeout=60)
+            token = token_of(node, "shop", "--grant=writer", "--keyspace=shop")
+            monkeypatch.setenv("QUORATE_TOKEN", token)
+            with redis.Redis(port=node.resp, password=token) as shop:
+                shop.xadd("in", {"n": 2})
+                done = run(secured, tmp_path, copy)
+                assert [entry for _, entry in shop.xrange("out")] == [{b"n": b"2"}], done.stderr
+            assert root.xlen("out") == 1
 
             root.execute_command("QUEUE.PRODUCE", "q", '{"n": 1}')
             done = run_with("CREATE TABLE q (n INT) WITH (connector = 'queue'); FROM q LIMIT 1;",

@@ -23,11 +23,13 @@ constexpr auto kStreamPollInterval = std::chrono::milliseconds(20);
 // Returns the counters of the stream and the entries in a range of ids. A script reads both from
 // the same state, so a concurrent trim is never mistaken for a loss.
 constexpr const char* kReadScript = R"lua(
-if redis.call('EXISTS', KEYS[1]) == 0 then return {0, 0, '0-0', {}} end
+if redis.call('EXISTS', KEYS[1]) == 0 then return {0, 0, '0-0', {}, '', '0-0'} end
 local reply, info = redis.call('XINFO', 'STREAM', KEYS[1]), {}
 for i = 1, #reply, 2 do info[reply[i]] = reply[i + 1] end
+local before = redis.call('XREVRANGE', KEYS[1], ARGV[1], '-', 'COUNT', 1)[1]
 return {info['entries-added'], info['length'], info['last-generated-id'],
-        redis.call('XRANGE', KEYS[1], '(' .. ARGV[1], ARGV[2], 'COUNT', ARGV[3])}
+        redis.call('XRANGE', KEYS[1], '(' .. ARGV[1], ARGV[2], 'COUNT', ARGV[3]),
+        before and before[1] or '', info['max-deleted-entry-id']}
 )lua";
 
 struct StreamPage {
@@ -35,7 +37,17 @@ struct StreamPage {
   uint64_t length = 0;  // entries that it has now
   std::string last_id;
   std::vector<Reply> entries;  // each is an id and a list of fields and values
+  std::string id_before;       // the last entry at or before the position; empty if there is none
+  std::string deleted_id;      // the highest id that XDEL has removed
 };
+
+// Returns the two numbers of an id, for comparisons.
+std::pair<uint64_t, uint64_t> numbers_of_id(std::string_view id) {
+  std::pair<uint64_t, uint64_t> numbers;
+  (void)read_whole(id.substr(0, id.find('-')), numbers.first);
+  (void)read_whole(id.substr(id.find('-') + 1), numbers.second);
+  return numbers;
+}
 
 // Returns the value of a field as JSON for a column of this type. Redis has only strings.
 std::string json_of_field(const std::string& text, const std::string& type) {
@@ -62,6 +74,11 @@ class RedisSource final : public Source {
     RETURN_IF_ERROR(page);
     const bool is_at_end = option(table_, "start") == "latest";
     last_id_ = is_at_end ? page->last_id : "0-0";
+    if (is_at_end) {  // after XSETID, the last id may be one that no entry ever had
+      const auto end = fetch(1);
+      RETURN_IF_ERROR(end);
+      last_id_ = end->id_before.empty() ? last_id_ : end->id_before;
+    }
     passed_ = is_at_end ? page->added : page->added - page->length;
     starts_at_oldest_ = !is_at_end;
     if (option(table_, "stop") == "latest") {
@@ -94,9 +111,7 @@ class RedisSource final : public Source {
   std::vector<std::string> missing_columns() const override {
     return decoder_ ? decoder_->missing_columns() : std::vector<std::string>();
   }
-  std::vector<SkippedLine> take_skipped() override {
-    return decoder_ ? decoder_->take_skipped() : std::vector<SkippedLine>();
-  }
+  std::vector<SkippedLine> take_skipped() override { return std::exchange(skipped_entries_, {}); }
   uint64_t skipped() const override {
     return skipped_before_ + (decoder_ ? decoder_->skipped_lines() : 0);
   }
@@ -134,12 +149,25 @@ class RedisSource final : public Source {
       return reply.status().saying("the stream " + key_ + ": " + reply.status().message());
     }
     std::vector<Reply>& parts = reply->items;
-    if (parts.size() != 4) {
+    if (parts.size() != 6) {
       return Status(Code::kCorrupted, "the stream " + key_ + ": unexpected response");
     }
     return StreamPage{static_cast<uint64_t>(parts[0].integer),
-                      static_cast<uint64_t>(parts[1].integer), std::move(parts[2].text),
-                      std::move(parts[3].items)};
+                      static_cast<uint64_t>(parts[1].integer),
+                      std::move(parts[2].text),
+                      std::move(parts[3].items),
+                      std::move(parts[4].text),
+                      std::move(parts[5].text)};
+  }
+
+  // A stream has no identity, and its replacement may have the same counters. But the entry at the
+  // position must still exist, unless XDEL has removed it or all entries up to it are gone.
+  [[nodiscard]] bool is_replaced(const StreamPage& page) const {
+    const auto position = numbers_of_id(last_id_);
+    if (page.id_before.empty()) {
+      return numbers_of_id(page.last_id) < position || page.length + passed_ > page.added;
+    }
+    return page.id_before != last_id_ && numbers_of_id(page.deleted_id) < position;
   }
 
   // Fails unless the stream still has every entry after the position.
@@ -155,12 +183,14 @@ class RedisSource final : public Source {
       passed_ = page->added - page->length;
     }
     const uint64_t found = page->entries.size();
-    if (page->added < passed_ + found || page->length < page->added - passed_ ||
+    if (is_replaced(*page) || page->added < passed_ + found ||
+        page->length < page->added - passed_ ||
         (found < count_ && passed_ + found < std::min(page->added, stop_))) {
       return Status(Code::kNotFound,
                     "entries of the stream " + key_ + " after " + last_id_ +
                         " were trimmed or deleted before the job read them, or the stream was "
-                        "replaced. To accept the loss, give the table another name");
+                        "replaced. To accept the loss, start the job without its state (no "
+                        "--from). It then reads the entries that are left");
     }
     return page;
   }
@@ -181,7 +211,27 @@ class RedisSource final : public Source {
     }
     last_id_ = entries.back().items[0].text;
     const std::vector<std::string_view> lines(objects.begin(), objects.end());
-    return decoder_->push(lines, key_, 0, visit, messages);
+    const Status status = decoder_->push(lines, key_, 0, visit, messages);
+    for (SkippedLine& skipped : decoder_->take_skipped()) {
+      skipped.place = with_id(skipped.place, as_text(key_), messages);
+      skipped_entries_.push_back(std::move(skipped));
+    }
+    return status.ok() ? status : status.saying(with_id(status.message(), key_, messages));
+  }
+
+  // The decoder names an unreadable entry as KEY:OFFSET, but Redis finds an entry only by its id.
+  // If the text begins with such a name, this replaces the offset with the id.
+  static std::string with_id(std::string text, const std::string& key,
+                             const std::vector<Message>& messages) {
+    const size_t begin = key.size() + 1;
+    const size_t size = text.find(':', begin) - begin;
+    uint64_t offset = 0;
+    if (!text.starts_with(key + ":") ||
+        !read_whole(std::string_view(text).substr(begin, size), offset)) {
+      return text;
+    }
+    offset -= static_cast<uint64_t>(messages.front().offset);
+    return offset < messages.size() ? text.replace(begin, size, *messages[offset].key) : text;
   }
 
   // Converts an entry to a JSON object. Fields without a column are left out, so they may be
@@ -205,6 +255,7 @@ class RedisSource final : public Source {
   std::vector<std::string> names_;  // of the columns that are read
   std::vector<std::string> types_;
   std::unique_ptr<Decoder> decoder_;
+  std::vector<SkippedLine> skipped_entries_;
   std::string last_id_ = "0-0";
   uint64_t passed_ = 0;                     // the entries that were added up to last_id_
   uint64_t stop_ = UINT64_MAX;              // the value of passed_ at which the source ends
