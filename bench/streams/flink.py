@@ -149,7 +149,7 @@ class Flink:
                 time.sleep(0.2)
 
     def ask(self, path):
-        with urllib.request.urlopen(f"http://127.0.0.1:{self.rest}{path}", timeout=30) as answer:
+        with urllib.request.urlopen(f"http://127.0.0.1:{self.rest}{path}", timeout=300) as answer:
             return json.load(answer)
 
     def free_slots(self):

@@ -32,12 +32,18 @@ import flink  # noqa: E402  pylint: disable=wrong-import-position
 assert pytestmark  # imported to skip under the same condition
 
 QUERIES_PER_JOB = 50
-WITHIN = 600
+WITHIN = 1800  # seconds; only a job that hangs takes this long
+# A result is final if it has not changed during this many checkpoints.
+QUIET_CHECKPOINTS = 10
 # Most code of these short jobs runs only a few times.
 JAVA_OPTIONS = ["-XX:TieredStopAtLevel=1", "-Xverify:none"]
+# Splitting generated code into short methods would take most of the time to plan a job.
+# A busy task manager may miss many heartbeats. A killed one is noticed by its closed connection.
 SETTINGS = """
+table.generated-code.max-length: 150000
 heartbeat.interval: 2 s
-pekko.ask.timeout: 120 s
+heartbeat.timeout: 600 s
+pekko.ask.timeout: 600 s
 taskmanager.memory.managed.size: 256m
 taskmanager.memory.network.min: 256m
 taskmanager.memory.network.max: 256m
@@ -74,8 +80,8 @@ class Site:
         return next(f"/jobs/{job['jid']}" for job in self.flink.ask("/jobs/overview")["jobs"]
                     if f"/{name}@" in job["name"])
 
-    def wait(self, name, is_done, within=WITHIN):
-        deadline = time.monotonic() + within
+    def wait(self, name, is_done):
+        deadline = time.monotonic() + WITHIN
         while not (done := is_done()) and time.monotonic() < deadline:
             seen = status(self.cluster, name)
             assert seen["state"] != "failed", seen["error"]
@@ -89,6 +95,15 @@ class Site:
         """Waits until this many more checkpoints are complete."""
         before = self.counts(job)["completed"]
         assert self.wait(name, lambda: self.counts(job)["completed"] >= before + count)
+
+    def result(self, name, job, read, expected):
+        """Returns what `read` finds, once that is as expected or has stopped changing."""
+        found, quiet = read(), 0
+        while found != expected and quiet < QUIET_CHECKPOINTS:
+            self.checkpoints(name, job, 1)
+            before, found = found, read()
+            quiet = quiet + 1 if found == before else 0
+        return found
 
     def cancel(self, name):
         assert quorate(self.cluster, "cancel", name).returncode == 0
@@ -195,9 +210,11 @@ def check_random_job(site, seed, refusals):
         return [f"{query.script}has {found}\nnot {expected}" for query in queries
                 for expected in [dict(collections.Counter(query.rows))]
                 if (found := site.rows(query.name)) != expected]
-    differences = site.wait(name, lambda: not wrong(), within=30) or wrong()
+    differences = site.result(name, job, wrong, [])
     site.cancel(name)
-    assert differences is True, f"seed {seed}:\n" + "\n\n".join(differences)
+    assert not differences, f"seed {seed}:\n" + "\n\n".join(differences)
+    print(f"seed {seed}: all {len(queries)} accepted queries of {QUERIES_PER_JOB} were right"
+          + ", with a killed task manager" * (seed % 2), flush=True)
     return len(queries)
 
 
@@ -320,13 +337,13 @@ def test_change_events_replace_rows_by_their_key(site):
         site.producer.send("changes", event.replace('"M"', "1234567890123456.01").encode())
     site.producer.send("changes", key=b'{"id": 4}')
     site.producer.send("changes", key=b'{"id": 5}').get()  # compaction has removed its delete event
-    site.submit("changes", f"""
+    job = site.submit("changes", f"""
       CREATE TABLE changes (id BIGINT PRIMARY KEY, m DECIMAL(18, 2), unused INT)
         WITH ({site.topic}, format = 'debezium');
       CREATE MATERIALIZED VIEW current WITH ({site.topic}, key = 'id')
         AS SELECT id, m - floor(m) AS cents FROM changes WHERE m > 0;""")
     expected = {"2": (2, 0.01), "3": (3, 0.01)}
-    site.wait("changes", lambda: site.rows("current") == expected, within=60)
+    site.result("changes", job, lambda: site.rows("current"), expected)
     site.cancel("changes")
     assert site.rows("current") == expected
 
@@ -345,7 +362,7 @@ def test_an_idle_partition_does_not_keep_windows_open(site):
           CREATE MATERIALIZED VIEW {name}_out WITH ({site.topic}) AS SELECT count(*) AS n
             FROM tumble({name}, t, INTERVAL 10 SECOND) GROUP BY window_end;"""
     job = site.submit("idle", script)
-    site.wait("idle", lambda: site.rows("brief_out"), within=60)
+    site.result("idle", job, lambda: site.rows("brief_out"), {(2,): 1})
     site.checkpoints("idle", job, 3)
     site.cancel("idle")
     assert (site.rows("brief_out"), site.rows("patient_out")) == ({(2,): 1}, {})
@@ -374,13 +391,14 @@ def test_a_total_starts_again_after_its_ttl(site, seconds, total):
 @pytest.mark.soak
 def test_json_in_a_column_of_text_is_printed_as_by_the_engine(site):
     chance = random.Random(1)
-    floats = [10 ** chance.uniform(-3, 7) for _ in range(2000)] + [2.0 ** n for n in range(-9, 23)]
-    values = ['{"a": 1.50, "b": 1e3, "c": 0.1234567890123456789012, "d": [-0, -0.0, 1e-400]}',
+    floats = [float(f"{10 ** chance.uniform(-3, 7):.12g}") for _ in range(2000)]
+    values = ['{"b": 1.5, "a": [0, -0.0, true]}', "1.50", '""',
               '[{"a": null, "A": {"a": {}}}, {"a": 123456789012345678901234567890}]',
-              r'{"a:\"": "\u00e9\u001f\u007f\/\ud83d\ude00\u003a\\"}', json.dumps(floats),
+              r'{"a:\"": "é \n/😀:\\u"}', r'"\u00e9\u001f\u007f\/\ud83d\ude00\u003a\\"',
+              json.dumps(floats + [2.0 ** n for n in range(-9, 23)]),
               json.dumps('{"a": 1, "a": 2}' * 5000)]
     path = site.directory / "texts.json"
-    path.write_text("".join(f'{{"k": {value}}}\n' for value in values))
+    path.write_text("".join(f'{{"o": {{"k": "}}"}}, "k": {value}}}\n\n' for value in values))
     source = f"CREATE TABLE e (k VARCHAR) WITH (connector = 'file', path = '{path}');"
     site.broker.create("texts")
     site.submit("texts", source + f"CREATE MATERIALIZED VIEW texts WITH ({site.topic}) AS FROM e;")
@@ -400,9 +418,10 @@ def error_of(site, options, row, value, failures_max=0):
         AS SELECT {value} AS v FROM {name};""", "--failures-max", str(failures_max))
     site.send(name, [row])
     try:
-        wait_until(lambda: status(site.cluster, name)["state"] == "failed", within=60)
+        wait_until(lambda: status(site.cluster, name)["state"] == "failed", within=WITHIN)
     finally:
         quorate(site.cluster, "cancel", name)
+    assert not site.broker.read(f"{name}_out", "read_uncommitted"), "a wrong row was written"
     return str(site.flink.ask(job + "/exceptions")["exceptionHistory"]["entries"])
 
 
@@ -444,6 +463,13 @@ def test_a_value_that_flink_would_get_wrong_fails_the_job(site, row, value, said
                                         ('{"k": [1e400], "n": 1}', "may have been reformatted")])
 def test_json_that_flink_would_misread_fails_the_job(site, line, said):
     assert said in error_of(site, "format = 'json'", line, "k, n")
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("value", ["1.50", "1e3", "0.1234567890123456789012", "-0", "1e-400",
+                                   r'"\u00e9"', r'"\/"'])
+def test_json_that_flink_cannot_print_as_the_engine_fails_the_job(site, value):
+    assert "reformatted" in error_of(site, "format = 'json'", f'{{"k": [{value}]}}', "k")
 
 
 def main(first, jobs):

@@ -12,6 +12,7 @@
 #include "programs/stream/connectors/table_query.h"
 #include "programs/stream/kafka/client.h"
 #include "programs/stream/kernel/flink_text.h"
+#include "programs/stream/worker/flink_json.h"
 
 namespace quorate::stream::flink {
 namespace {
@@ -27,8 +28,8 @@ Status unsupported(const std::string& feature) {
   return Status(Code::kInvalidArgument, kernel::flink_lacks(feature));
 }
 
-// Returns the login for Kafka's Java client. Flink's connector has that client in a package of its
-// own.
+// Returns the value of sasl.jaas.config for Kafka's Java client. Flink's connector shades that
+// client, so the name of the login module has Flink's prefix.
 Result<std::string> login_of(Properties& given) {
   const std::string mechanism = given["sasl.mechanism"];
   if (mechanism != "PLAIN" && !mechanism.starts_with("SCRAM-")) {
@@ -159,6 +160,12 @@ std::string primary_key(const std::vector<std::string>& key) {
   return ", PRIMARY KEY (" + list + ") NOT ENFORCED";
 }
 
+// REQUIRES: the times of the table are numbers.
+std::string micros_in_field(const kernel::Table& table, const std::string& field) {
+  return "CAST(ROUND(CAST(" + field + " AS DOUBLE) * " +
+         (timestamps_of(table) == "s" ? "1000000" : "1000") + ", 0) AS BIGINT)";
+}
+
 // Returns an expression for the text of the time in a field.
 std::string time_in_field(const kernel::Table& table, const std::string& field) {
   if (timestamps_of(table) == "zoned") {
@@ -167,23 +174,17 @@ std::string time_in_field(const kernel::Table& table, const std::string& field) 
            ", 1, 10) AS DATE) IS NULL THEN 'invalid date: ' || " + field +
            " ELSE REGEXP_REPLACE(REPLACE(" + field + ", 'T', ' '), '(Z|[+]00(:00)?)$', '') END";
   }
-  const std::string micros = "CAST(ROUND(CAST(" + field + " AS DOUBLE) * " +
-                             (timestamps_of(table) == "s" ? "1000000" : "1000") + ", 0) AS BIGINT)";
+  const std::string micros = micros_in_field(table, field);
   return "DATE_FORMAT(" + kernel::flink_time_of("CAST(FLOOR(" + micros + " * 0.001) AS BIGINT)") +
          ", 'uuuu-MM-dd HH:mm:ss.SSS') || LPAD(CAST(MOD(MOD(" + micros +
          ", 1000) + 1000, 1000) AS STRING), 3, '0')";
-}
-
-// Flink's JSON format would cut off a value that does not fit, so it reads most fields as text.
-std::string field_definition(const kernel::Column& column) {
-  return flink_name(column.name) + (column.type == "DATE" ? " DATE" : " STRING");
 }
 
 std::string value_name(const kernel::Column& column) {
   return flink_name(column.name + kernel::kFlinkValueSuffix);
 }
 
-// Returns an expression that converts a field to the type of its column.
+// Returns an expression that converts the result of json_field() to the type of its column.
 std::string parsed_field(const kernel::Table& table, const kernel::Column& column,
                          const std::string& field) {
   const std::string type = kernel::flink_type(column.type);
@@ -201,29 +202,25 @@ std::string parsed_field(const kernel::Table& table, const kernel::Column& colum
             kernel::flink_error("the value does not fit " + type, field, type) + " ELSE " + value +
             " END";
   } else if (type == "STRING") {
-    // Flink prints a JSON object or array again, and writes its number 0.0001 as 1.0E-4,
-    // and 1e400 as "Infinity".
+    value = json_to_varchar(field);
+  } else if (type == "DATE") {  // the cast would complete a date that lacks its month or day
     value =
-        "CASE WHEN REGEXP(" + field +
-        R"(, '(?s)^(?=[\[{]).*[\[:,](-?[0-9][.][0-9]+E-?[0-9]+|"-?Infinity")[\]},]') THEN )" +
-        kernel::flink_error("a number in this JSON text may have been reformatted", field, type) +
-        " ELSE " + field + " END";
+        "CAST(REGEXP_REPLACE(" + field + R"(, '^(?!\d{4}-\d\d-\d\d$)', 'invalid date: ') AS DATE))";
   }
   return value;
 }
 
+const std::string kMessageDefinition = ", " + std::string(kMessageColumn) + " STRING";
 constexpr const char* kPositionColumns =
     ", `$partition` INT METADATA FROM 'partition' VIRTUAL"
     ", `$offset` BIGINT METADATA FROM 'offset' VIRTUAL";
 
-// Flink's JSON format skips tombstones, but log compaction may have left no other trace of a
-// deletion. This adds a second source for them to `statements`. It returns a query for those
-// of `rows` that no tombstone follows.
+// After log compaction, a tombstone may be the only trace of a deletion. This adds a second source
+// to `statements`, which reads the keys of tombstones. It returns a query for those of `rows` that
+// no tombstone follows.
 std::string add_tombstones(const kernel::Table& table, const std::string& rows, Properties options,
                            std::vector<std::string>& statements) {
-  std::erase_if(options, [](const auto& one) {
-    return one.first == "format" || one.first.starts_with("json.");
-  });
+  options.erase("format");
   options.insert({{"key.format", "json"},
                   {"key.json.ignore-parse-errors", "true"},
                   {"value.format", "raw"},
@@ -234,17 +231,19 @@ std::string add_tombstones(const kernel::Table& table, const std::string& rows, 
   for (const std::string& name : table.key) {
     const kernel::Column& column = *std::ranges::find(table.columns, name, &kernel::Column::name);
     options["key.fields"] += (definitions.empty() ? "" : ";") + name;
-    definitions += ", " + field_definition(column);
+    definitions += ", " + flink_name(name) + " STRING";
     values += ", CASE WHEN " + flink_name(name) + " IS NULL THEN " +
               kernel::flink_error("the key of a tombstone lacks " + name + " at the offset",
                                   "`$offset`", kernel::flink_type(column.type)) +
-              " ELSE " + parsed_field(table, column, flink_name(name)) + " END AS " +
-              value_name(column);
+              " ELSE " +
+              (column.type == "VARCHAR" ? flink_name(name)
+                                        : parsed_field(table, column, flink_name(name))) +
+              " END AS " + value_name(column);
     matches += " AND t." + value_name(column) + " = r." + value_name(column);
   }
   const std::string source = table.name + "$tombstones";
   statements.push_back(
-      create_table(source, definitions + ", `$message` STRING" + kPositionColumns, options));
+      create_table(source, definitions + kMessageDefinition + kPositionColumns, options));
   return "SELECT r.* FROM (" + rows + ") AS r LEFT JOIN (SELECT `$partition`, `$offset`" + values +
          " FROM " + flink_name(source) +
          " WHERE `$message` IS NULL OR `$message` = '') AS t ON t.`$partition` = r.`$partition` "
@@ -258,21 +257,21 @@ std::string add_tombstones(const kernel::Table& table, const std::string& rows, 
 std::vector<std::string> changing_source(const kernel::Table& table,
                                          const std::vector<kernel::Column>& columns,
                                          const Properties& options) {
-  std::string before;
-  std::string after;
+  MessageFields fields;
+  const std::string op = fields.add({"op"}, "ENUM");
   std::string values = is_in_kafka(table) ? ", `$partition`, `$offset`" : "";
   std::string keys;
   std::string changes_key = "FALSE";
-  std::string is_complete = "e.`after` IS NOT NULL";
+  std::string is_complete = "TRUE";
+  std::string has_old_key = "TRUE";
   for (const kernel::Column& column : columns) {
-    std::string field = "e.`after`." + flink_name(column.name);
-    after += ", " + field_definition(column);
+    std::string field = fields.add({"after", column.name}, column.type);
     if (column.type == "VARCHAR") {
-      is_complete += " AND " + field + " IS DISTINCT FROM '__debezium_unavailable_value'";
+      is_complete += " AND " + field + " IS DISTINCT FROM '\"__debezium_unavailable_value\"'";
     }
     if (std::ranges::count(table.key, column.name) > 0) {
-      const std::string old = "e.`before`." + flink_name(column.name);
-      before += ", " + field_definition(column);
+      const std::string old = fields.add({"before", column.name}, column.type);
+      has_old_key += " AND " + old + " IS NOT NULL";
       keys += ", " + value_name(column);
       changes_key += " OR " + old + " <> " + field;
       is_complete += " AND " + field + " IS NOT NULL";
@@ -281,19 +280,16 @@ std::vector<std::string> changing_source(const kernel::Table& table,
     values += ", " + parsed_field(table, column, field) + " AS " + value_name(column);
   }
   const std::string events = table.name + "$events";
-  const std::string changes =
-      "SELECT deletes" + values + " FROM " + flink_name(events) +
-      " AS e CROSS JOIN UNNEST(CASE WHEN op = 'd' AND e.`before` IS NOT NULL THEN ARRAY[TRUE] "
-      "WHEN op IN ('c', 'r', 'u') AND " +
-      is_complete + " THEN CASE WHEN " + changes_key +
-      " THEN ARRAY[TRUE, FALSE] ELSE ARRAY[FALSE] END ELSE ARRAY[" +
-      kernel::flink_error("incomplete or unsupported change event", "IFNULL(op, '')", "BOOLEAN") +
-      "] END) AS u(deletes)";
-  std::vector statements = {create_table(events,
-                                         ", op STRING, `before` ROW<" + before.substr(2) +
-                                             ">, `after` ROW<" + after.substr(2) + ">" +
-                                             (is_in_kafka(table) ? kPositionColumns : ""),
-                                         options)};
+  const std::string changes = "SELECT deletes" + values + fields.from_clause(events) +
+                              " CROSS JOIN UNNEST(CASE WHEN " + op + " = 'd' AND " + has_old_key +
+                              " THEN ARRAY[TRUE] WHEN " + op + " IN ('c', 'r', 'u') AND " +
+                              is_complete + " THEN CASE WHEN " + changes_key +
+                              " THEN ARRAY[TRUE, FALSE] ELSE ARRAY[FALSE] END ELSE ARRAY[" +
+                              kernel::flink_error("incomplete or unsupported change event",
+                                                  "IFNULL(" + op + ", '')", "BOOLEAN") +
+                              "] END) AS u(deletes)";
+  std::vector statements = {create_table(
+      events, kMessageDefinition + (is_in_kafka(table) ? kPositionColumns : ""), options)};
   std::string rows = "SELECT * FROM (SELECT *, ROW_NUMBER() OVER (PARTITION BY " + keys.substr(2) +
                      " ORDER BY PROCTIME() DESC) AS age FROM (" + changes +
                      ")) WHERE age = 1 AND NOT deletes";
@@ -313,11 +309,19 @@ Result<std::string> watermark_of(const kernel::Table& table, bool has_session) {
                        ", which must be a column minus a constant number of milliseconds");
   }
   const std::string time = flink_name(kernel::kFlinkRowtime);
-  return ", " + time + " AS CAST(" + time_in_field(table, flink_name(table.event_time)) +
-         " AS TIMESTAMP(3)), WATERMARK FOR " + time + " AS CASE WHEN " + time +
-         " <= TIMESTAMP '1970-01-01 00:00:00' THEN " +
-         kernel::flink_error("an event time must be after the start of 1970", time,
-                             "TIMESTAMP(3)") +
+  // Flink evaluates this again for each use of the time, so it must extract the field rarely.
+  const std::string field = json_field({table.event_time}, "TIMESTAMP");
+  const std::string value = timestamps_of(table) == "zoned"
+                                ? time_in_field(table, field)
+                                : "TO_TIMESTAMP_LTZ(CAST(FLOOR(" + micros_in_field(table, field) +
+                                      " * 0.001) AS BIGINT), 3)";
+  // A blank line is dropped later, but needs a valid time that does not advance the watermark.
+  return ", " + time + " AS CASE WHEN " + kHasMessage + " THEN CAST(" + value +
+         " AS TIMESTAMP(3)) ELSE TIMESTAMP '1970-01-01 00:00:00.001' END, WATERMARK FOR " + time +
+         " AS CASE WHEN (" + time + " > TIMESTAMP '1970-01-01 00:00:00') IS NOT TRUE THEN " +
+         kernel::flink_error(
+             "an event time must be after the start of 1970, and before the year 10000",
+             kMessageColumn, "TIMESTAMP(3)") +
          " WHEN " + time + " <= LOCALTIMESTAMP + " +
          flink_interval(*table.delay + (table.ahead > 0 ? table.ahead : kDefaultAhead)) + " THEN " +
          time + " - " +
@@ -359,29 +363,11 @@ Result<Properties> reader_of(const kernel::Table& table, const std::string& job)
   return options;
 }
 
-// If an object repeats a key, Flink's JSON format drops one value, and may read another field as
-// NULL. Only the raw message shows that, so this adds a second source to `statements`. It returns
-// an INSERT that fails if parsing a message reduces the number of colons outside of strings.
-std::string add_duplicate_check(const std::string& table, Properties options,
-                                std::vector<std::string>& statements) {
-  options["format"] = "raw";
-  statements.push_back(create_table(table + "$raw", ", line STRING", options));
-  statements.push_back(create_table(table + "$checked", ", n INT", {{"connector", "blackhole"}}));
-  const auto count_keys = [](const std::string& json) {
-    return "CHAR_LENGTH(REGEXP_REPLACE(" + json + R"(, '"(?:[^"\\]++|\\.)*+"|[^":]++', '')))";
-  };
-  return "INSERT INTO " + flink_name(table + "$checked") + " SELECT " +
-         kernel::flink_error("a JSON object has a duplicate key", "SUBSTR(line, 1, 200)", "INT") +
-         " FROM " + flink_name(table + "$raw") + " WHERE " + count_keys("line") + " > " +
-         count_keys("JSON_QUERY(line, 'lax $')") + ";\n";
-}
-
 Result<std::vector<std::string>> source_of(const kernel::Table& table, const std::string& job,
                                            const std::string& queries, bool has_session) {
   auto options = reader_of(table, job);
   RETURN_IF_ERROR(options);
-  // Flink cannot tell a missing field from one whose name differs in case, which is not NULL.
-  options->insert({{"format", "json"}, {"json.fail-on-missing-field", "true"}});
+  (*options)["format"] = "raw";
   const auto columns = needed_columns(table, queries);
   RETURN_IF_ERROR(columns);
   const bool has_time = !table.event_time.empty() && !table.is_changing;
@@ -396,12 +382,16 @@ Result<std::vector<std::string>> source_of(const kernel::Table& table, const std
   if (table.is_changing) {
     return changing_source(table, *columns, *options);
   }
-  std::string definitions;
+  MessageFields fields;
+  std::string values = has_time ? ", " + flink_name(kernel::kFlinkRowtime) : "";
   for (const kernel::Column& column : *columns) {
-    definitions += ", " + field_definition(column) + ", " + value_name(column) + " AS " +
-                   parsed_field(table, column, flink_name(column.name));
+    values += ", " + parsed_field(table, column, fields.add({column.name}, column.type)) + " AS " +
+              value_name(column);
   }
-  return std::vector{create_table(table.name, definitions + *watermark, *options)};
+  const std::string messages = table.name + "$messages";
+  return std::vector{create_table(messages, kMessageDefinition + *watermark, *options),
+                     "CREATE TEMPORARY VIEW " + flink_name(table.name) + " AS SELECT " +
+                         values.substr(2) + fields.from_clause(messages)};
 }
 
 // Adds the key of the messages, in the form that our own sink writes. Returns its columns.
@@ -511,9 +501,6 @@ class Translation {
       const auto source = source_of(*tables_.at(name), job_, inserts_, all_.has_session);
       RETURN_IF_ERROR(source);
       statements_.insert(statements_.end(), source->begin(), source->end());
-      const auto options = reader_of(*tables_.at(name), job_);
-      RETURN_IF_ERROR(options);
-      inserts_ += add_duplicate_check(name, *options, statements_);
     }
     RETURN_IF_ERROR(add_state_ttl());
     statements_.push_back(setting("table.exec.sink.require-on-conflict", "false"));
@@ -584,7 +571,7 @@ class Translation {
 }  // namespace
 
 Result<std::vector<std::string>> translate(const std::vector<Script>& scripts,
-                                           const std::string& job) {
+                                           const std::string& job, const Inspect& inspect) {
   auto engine = kernel::Engine::open();
   RETURN_IF_ERROR(engine);
   kernel::Engine& checker = **engine;
@@ -600,6 +587,7 @@ Result<std::vector<std::string>> translate(const std::vector<Script>& scripts,
     const Status status = translation.add(statement);
     RETURN_IF_ERROR(statement.place.empty() ? status : kernel::error_at(statement.place, status));
   }
+  RETURN_IF_ERROR(inspect ? inspect((*made)->statements()) : Status::success());
   return translation.finish();
 }
 

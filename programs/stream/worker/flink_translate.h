@@ -3,7 +3,7 @@
 // plan (kernel/flink_plan.h); this adds the tables, with their options, and the job's settings.
 #pragma once
 
-#include <memory>
+#include <functional>
 #include <string>
 #include <vector>
 
@@ -15,8 +15,11 @@ namespace quorate::stream::flink {
 // Returns the statements for a session of Flink's gateway; the last one starts the job. Fails with
 // the name of the first feature that cannot be translated. `job` names the job's Kafka
 // transactions. If it is empty, the scripts are only checked, and no file of this machine is read.
+// If `inspect` is set, it is called with the parsed statements of the scripts.
+using Inspect = std::function<Status(const std::vector<kernel::Statement>&)>;
 [[nodiscard]] Result<std::vector<std::string>> translate(const std::vector<Script>& scripts,
-                                                         const std::string& job);
+                                                         const std::string& job,
+                                                         const Inspect& inspect = {});
 
 // Returns the statement that changes a setting of Flink.
 [[nodiscard]] std::string setting(const std::string& name, const std::string& value);

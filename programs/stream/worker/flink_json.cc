@@ -1,0 +1,120 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/stream/worker/flink_json.h"
+
+#include <bit>
+#include <cctype>
+#include <cstdio>
+
+#include "programs/stream/kernel/flink_text.h"
+
+namespace quorate::stream::flink {
+namespace {
+
+// Java's regular expressions cannot recurse, so a pattern grows with the depth that it can match.
+constexpr int kJsonDepthMax = 16;
+// Repetitions of groups must be possessive (*+), or a long message overflows Java's stack.
+const std::string kStringPattern = R"("(?:[^"\\]++|\\.)*+")";
+
+// Matches a string, a whole object or array, or the text between them.
+std::string piece_pattern(int depth = kJsonDepthMax) {
+  return R"((?:[^"\[\]{}]++|)" + kStringPattern +
+         (depth == 0 ? ")" : R"(|[\[{])" + piece_pattern(depth - 1) + R"(*+[\]}]))");
+}
+
+// Matches a key and its colon. Many JSON writers escape characters other than letters and digits.
+std::string key_pattern(const std::string& key) {
+  std::string pattern = "\"";
+  for (size_t at = 0; at < key.size();) {
+    const auto first = static_cast<unsigned char>(key[at++]);
+    if (std::isalnum(first) != 0 || first == '_') {
+      pattern += static_cast<char>(first);
+      continue;
+    }
+    unsigned code = first & (0x7fU >> std::countl_one(first));  // decodes UTF-8
+    for (int left = std::countl_one(first) - 1; left > 0 && at < key.size(); --left) {
+      code = code << 6 | (static_cast<unsigned char>(key[at++]) & 0x3fU);
+    }
+    const char* const escape = code == '"' || code == '\\' ? R"(\\)" : code == '/' ? R"(\\?)" : "";
+    char text[64];
+    (void)std::snprintf(text, sizeof(text), R"((?:%s\x{%x}|\\u(?i:%04x)))", escape, code, code);
+    pattern += text;
+  }
+  return pattern + R"("\s*:)";
+}
+
+// Returns the arguments of a function that matches the message up to a field, and then `value`.
+std::string match_arguments(const JsonPath& path, const std::string& value) {
+  std::string pattern = R"(^\s*)";
+  for (const std::string& key : path) {
+    pattern += R"(\{(?:(?!)" + key_pattern(key) + ")" + piece_pattern() + ")*+" + key_pattern(key) +
+               R"(\s*+(?:null|)";
+  }
+  return kMessageColumn +
+         (", " + kernel::flink_string(pattern + value + std::string(path.size(), ')')));
+}
+
+std::string fail_unless(const std::string& condition, const std::string& error) {
+  return " WHEN (" + condition + ") IS NOT TRUE THEN ARRAY[" +
+         kernel::flink_error(error, "SUBSTR(" + std::string(kMessageColumn) + ", 1, 200)",
+                             "STRING") +
+         "]";
+}
+
+// Each key has one colon outside of strings.
+std::string count_keys(const std::string& json) {
+  return "CHAR_LENGTH(REGEXP_REPLACE(" + json + ", '" + kStringPattern + R"(|[^":]++', '')))";
+}
+
+// Unlike REGEXP_EXTRACT, this function of Flink does not compile its pattern for each row.
+std::string extract_field(const JsonPath& path, int depth) {
+  // A value that is nested deeper yields only its opening bracket, which no conversion accepts.
+  return "REGEXP_EXTRACT_ALL(" +
+         match_arguments(path, R"(([-+.\w]++|)" + piece_pattern(depth) + "|.)") + ", 1)[1]";
+}
+
+}  // namespace
+
+std::string json_field(const JsonPath& path, const std::string& type) {
+  return type == "VARCHAR" ? extract_field(path, kJsonDepthMax)
+                           : "JSON_UNQUOTE(" + extract_field(path, 0) + ")";
+}
+
+// Our engine parses an object or array and prints it again. Removing the white space has the same
+// result if each string and number is already written as the engine would print it.
+std::string json_to_varchar(const std::string& json) {
+  const std::string string = R"("(?:[^"\\]++|\\[^u/])*+")";
+  const std::string number =
+      R"((?:0|-?[1-9]\d*|-?(?![\d.]{17}|0[.]000)\d{1,7}[.](?:0|\d*[1-9]))(?![\d.eE]))";
+  return "CASE WHEN REGEXP(" + json + ", '^\"') THEN JSON_VALUE(" + json + ", '$') WHEN REGEXP(" +
+         json + R"(, '^[\[{](?!(?:[^-"\d]++|)" + string + "|" + number + ")++$)') THEN " +
+         kernel::flink_error(
+             "a number or escape in this JSON text may have been reformatted outside of Flink",
+             json, "STRING") +
+         " ELSE ARRAY_JOIN(REGEXP_EXTRACT_ALL(" + json + ", '" + kStringPattern +
+         R"(|[^"\s]++', 0), '') END)";
+}
+
+std::string MessageFields::add(const JsonPath& path, const std::string& type) {
+  // A missing field is not NULL, because our engine would also accept its name in another case.
+  checks_ +=
+      fail_unless("REGEXP(" + match_arguments(path, "") + ")",
+                  "a field is missing, or follows a value that is nested too deeply, at field: " +
+                      path.front() + (path.size() > 1 ? "." + path.back() : ""));
+  values_ += (count_ == 0 ? "" : ", ") + json_field(path, type);
+  return "`$fields`[" + std::to_string(++count_) + "]";
+}
+
+// UNNEST of a single element keeps Flink from moving a query's filter before the checks, and from
+// extracting a field again for each use.
+std::string MessageFields::from_clause(const std::string& source) const {
+  const std::string message = kMessageColumn;
+  return " FROM (SELECT * FROM " + kernel::flink_name(source) + " WHERE " + kHasMessage +
+         ") AS m CROSS JOIN UNNEST(ARRAY[CASE" +
+         fail_unless("ENCODE(" + message + ", 'UTF-8') = CAST(" + message + " AS BYTES) AND " +
+                         count_keys(message) + " = " +
+                         count_keys("JSON_QUERY(" + message + ", 'lax $')"),
+                     "the message is not valid JSON, or has a duplicate key") +
+         checks_ + " ELSE ARRAY[" + values_ + "] END]) AS f(`$fields`)";
+}
+
+}  // namespace quorate::stream::flink
