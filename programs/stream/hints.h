@@ -1,14 +1,19 @@
 // SPDX-License-Identifier: Apache-2.0
-// Hints for users who write the SQL dialect of another stream processor.
+// Hints that error messages give to the author of a script.
 #pragma once
 
 #include <string>
 #include <string_view>
+
+#include "programs/stream/kernel/engine.h"
 
 namespace quorate::stream {
 
 // Given a syntax error, suggests how to write the construct in our dialect. Returns "" if there is
 // no suggestion.
 [[nodiscard]] std::string hint_for(std::string_view error);
+
+// Suggests how to reduce the state of an operator that has exceeded the memory limit.
+[[nodiscard]] std::string_view advice_for(const kernel::Node& node);
 
 }  // namespace quorate::stream

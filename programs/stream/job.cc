@@ -20,6 +20,7 @@
 #include "programs/stream/hints.h"
 #include "programs/stream/kafka/sink.h"
 #include "programs/stream/kafka/source.h"
+#include "programs/stream/table_place.h"
 #include "programs/stream/updates.h"
 
 namespace quorate::stream {
@@ -79,28 +80,6 @@ std::vector<kernel::Window> timed_windows(const kernel::Plan& plan) {
     }
   }
   return windows;
-}
-
-constexpr std::string_view kStandardInput = "standard input";
-
-// Returns the canonical path of the table's file, or kStandardInput. Returns "" for devices and
-// other connectors.
-std::string place_of(const kernel::Table& table) {
-  const std::string connector = option(table, "connector");
-  if (connector != "file") {
-    return connector == "stdin" ? std::string(kStandardInput) : "";
-  }
-  std::error_code ignored;
-  auto path = std::filesystem::weakly_canonical(
-      std::filesystem::absolute(option(table, "path"), ignored), ignored);
-  // weakly_canonical() does not follow a symlink whose target does not exist yet.
-  for (int left = 40; left > 0 && std::filesystem::is_symlink(path, ignored); --left) {
-    path = std::filesystem::weakly_canonical(
-        path.parent_path() / std::filesystem::read_symlink(path, ignored), ignored);
-  }
-  const bool is_device =
-      std::filesystem::exists(path, ignored) && !std::filesystem::is_regular_file(path, ignored);
-  return is_device ? "" : path.string();
 }
 
 bool reads(const kernel::Statement& query, const std::string& table) {
@@ -418,7 +397,12 @@ Status Job::run() {
     RETURN_IF_ERROR(newest);
     checkpoint = std::move(*newest);
   }
+  RETURN_IF_ERROR(has_marks() ? check_marks(checkpoint) : Status::success());
   RETURN_IF_ERROR(start(checkpoint.has_value()));
+  if (has_marks() && !barriers_) {  // without checkpoints, the sinks may write at any time
+    (void)save_marks();
+    RETURN_IF_ERROR(cluster_->publish_marks());
+  }
   if (checkpoint) {
     RETURN_IF_ERROR(restore(*checkpoint));
   }
@@ -704,7 +688,8 @@ struct Job::Image {
     std::string_view rows;
   };
   std::string_view engine;
-  uint64_t taken_at = 0;  // stored as a first source without a name; 0, so very old, if missing
+  uint64_t taken_at = 0;   // stored as a first source without a name; 0, so very old, if missing
+  std::string_view marks;  // Cluster::save_marks(), stored as the shape of that source
   std::vector<Source> sources;
   std::vector<Query> queries;
   std::string_view log;
@@ -801,6 +786,7 @@ Result<Job::Image> Job::Image::read(std::string_view bytes) {
   }
   if (!image.sources.empty() && image.sources.front().table.empty()) {
     image.taken_at = Reader(image.sources.front().state).u64();
+    image.marks = image.sources.front().shape;
     image.sources.erase(image.sources.begin());
   }
   image.queries.resize(reader.count(4));
@@ -824,7 +810,9 @@ Result<Barriers::Fill> Job::save() {
   writer.u8(kVersion);
   writer.bytes(kernel::engine_version());
   writer.varint(feeds_.size() + 1);
-  writer.raw(std::string_view("\0\0\x08", 3));  // no name, no shape, and a state of eight bytes
+  writer.bytes("");  // the source without a name
+  writer.bytes(has_marks() ? save_marks() : "");
+  writer.varint(sizeof(uint64_t));
   writer.u64(static_cast<uint64_t>(clock_time()));
   for (const auto& [table, feed] : feeds_) {
     const auto state = feed.save();
@@ -888,6 +876,7 @@ Status Job::restore(const Checkpoint& checkpoint) {
     }
     RETURN_IF_ERROR(feed->second.restore(source.state));
     RETURN_IF_ERROR(feed->second.release(source.state));
+    rows_saved_[name] = feed->second.rows();
   }
   return restore_queries(checkpoint, *image);
 }
@@ -1011,7 +1000,29 @@ Status Job::export_state(const Checkpoint& checkpoint, const std::string& direct
   return Status::success();
 }
 
+Status Job::check_marks(const std::optional<Checkpoint>& checkpoint) {
+  const auto image = checkpoint ? Image::read(checkpoint->bytes) : Result<Image>(Image());
+  RETURN_IF_ERROR(image);
+  return cluster_->check_marks(statements_, image->marks);
+}
+
+std::string Job::save_marks() {
+  std::vector<std::string> tables;
+  for (const Running& query : running_) {
+    if (!barriers_ || query.sink->held_bytes() > 0) {
+      tables.push_back(query.statement->target);
+    }
+  }
+  for (const auto& [table, feed] : feeds_) {
+    if (std::exchange(rows_saved_[table], feed.rows()) != feed.rows()) {
+      tables.push_back(table);
+    }
+  }
+  return cluster_->save_marks(tables);
+}
+
 Status Job::publish() {
+  RETURN_IF_ERROR(has_marks() ? cluster_->publish_marks() : Status::success());
   const auto image = Image::read(*head_);
   RETURN_IF_ERROR(image);
   for (size_t i = 0; i < running_.size(); ++i) {
@@ -1327,19 +1338,6 @@ constexpr auto kUpdatePauseWithCheckpoints = std::chrono::seconds(1);
 // A slow round thus covers more rows, instead of running more often.
 constexpr int kRestPerUpdate = 2;
 constexpr auto kMemoryPause = std::chrono::milliseconds(50);
-
-std::string_view advice_for(const kernel::Node& node) {
-  switch (node.kind) {
-    case kernel::Node::Kind::kJoin:
-      return node.is_interval ? "Join rows that are closer in time"
-                              : "Join rows that are close in time with BETWEEN, or give its tables "
-                                "the option keep";
-    case kernel::Node::Kind::kSession: return "Use a shorter gap";
-    case kernel::Node::Kind::kAggregate:
-    case kernel::Node::Kind::kQuery: return "Use shorter windows, or fewer groups";
-    default: return "Let idle keys expire with the option state_ttl of its tables";
-  }
-}
 
 std::string megabytes(uint64_t bytes) { return std::to_string(bytes / 1'000'000) + " MB"; }
 

@@ -177,6 +177,13 @@ class Job {
   [[nodiscard]] Status restore_queries(const Checkpoint& checkpoint, const Image& image);
   [[nodiscard]] bool add_shape(const kernel::Plan& plan, std::string& text) const;
   [[nodiscard]] std::string shape_of_query(const Running& query) const;
+  // These functions keep the job from starting with a state that is older than its sinks.
+  [[nodiscard]] bool has_marks() const {
+    return cluster_ != nullptr && output_ != Output::kNowhere;
+  }
+  [[nodiscard]] Status check_marks(const std::optional<Checkpoint>& checkpoint);
+  [[nodiscard]] std::string save_marks();  // must precede Sink::seal()
+
   [[nodiscard]] std::string kind_of_sink(const Running& query) const;
   [[nodiscard]] Status check_new_queries(const std::vector<const Running*>& restored) const;
   [[nodiscard]] Result<const Running*> find_query(
@@ -212,6 +219,7 @@ class Job {
   std::chrono::steady_clock::time_point updated_ = std::chrono::steady_clock::now();
   std::chrono::steady_clock::duration update_took_ = {};
   std::chrono::steady_clock::time_point memory_checked_;
+  std::map<std::string, uint64_t> rows_saved_;  // Feed::rows() at the last checkpoint, by table
   LoadMeter meter_;
   Steps steps_;
   uint64_t turns_ = 0;  // sequence number for Feed::turn()

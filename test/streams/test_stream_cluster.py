@@ -97,6 +97,13 @@ def wait_for(cluster, job, state, within=120):
     return seen
 
 
+def delete_marks(cluster):
+    """Lets a job start with a state that is older than its sinks."""
+    with redis.RedisCluster(host="127.0.0.1", port=cluster.running()[0].resp) as client:
+        for key in client.scan_iter("stream/mark/*", count=1000):
+            client.delete(key)
+
+
 def read_results(cluster):
     """Reads the results with a standard Redis Cluster client."""
     node = cluster.running()[0]
@@ -158,6 +165,10 @@ def test_jobs_are_seen_cancelled_and_continued(tmp_path, directory, keep):
         saved = quorate(cluster, "savepoint", "slow").stdout.split()
         assert saved[0] == "savepoint"
         assert quorate(cluster, "cancel", "slow").returncode == 0
+        workers.running[0].terminate()  # its job could still publish a last checkpoint
+        workers.running[0].wait()
+        delete_marks(cluster)
+        workers.start()
         again = quorate(cluster, "submit", str(tmp_path / "slow.sql"), "--from", "slow",
                         "--savepoint", saved[1])
         assert again.returncode == 0, again.stderr

@@ -14,8 +14,8 @@ import redis
 from cluster import BINARY, Cluster
 from flink_gateway import Gateway
 from s3_store import Store
-from test_stream_cluster import (QUERY, SOURCE, TABLES, Workers, pytestmark, quorate, read_results,
-                                 status, undisturbed, wait_for, wait_until)
+from test_stream_cluster import (QUERY, SOURCE, TABLES, Workers, delete_marks, pytestmark, quorate,
+                                 read_results, status, undisturbed, wait_for, wait_until)
 
 assert pytestmark  # imported to skip under the same condition
 
@@ -217,6 +217,7 @@ def test_a_savepoint_keeps_the_files_that_it_needs(tmp_path, directory, keep):
         total = client.get("total")
         assert total.startswith("150000 ") and total.endswith(" 6")
         client.delete("total")
+        delete_marks(cluster)
         submit(cluster, tmp_path, "again", script, "--from", "many", "--savepoint", savepoint,
                "--parallel", "3")
         wait_for(cluster, "again", "finished")
@@ -227,28 +228,34 @@ def test_a_savepoint_keeps_the_files_that_it_needs(tmp_path, directory, keep):
 def test_flink_runs_a_job_and_the_cluster_follows_it(tmp_path, directory, keep):
     with Gateway() as flink, Cluster(directory, count=1) as cluster, \
             Workers(cluster.start(), tmp_path) as workers:
+        def start_over():
+            delete_marks(cluster)
+            submit(cluster, tmp_path, "pages", FLINK, "--runner", f"flink={flink.url}")
         workers.start()
-        submit(cluster, tmp_path, "pages", FLINK, "--runner", f"flink={flink.url}")
+        start_over()
         wait_until(lambda: flink.jobs and status(cluster, "pages").get("checkpoint"))
         # Another worker takes over tracking the same Flink job.
         kill_one(workers)
         wait_until(lambda: status(cluster, "pages")["attempt"] >= 2)
         flink.end()
         wait_for(cluster, "pages", "finished")
-        assert len(flink.jobs) == 1
+        # Flink would start without state, and write all rows again.
+        assert quorate(cluster, "resume", "pages").returncode == 0
+        wait_until(lambda: len(flink.jobs) > 1 or status(cluster, "pages")["state"] == "failed")
+        assert len(flink.jobs) == 1 and "`DEL stream/mark/" in status(cluster, "pages")["error"]
 
-        submit(cluster, tmp_path, "pages", FLINK, "--runner", f"flink={flink.url}")
+        start_over()
         wait_until(lambda: len(flink.jobs) == 2 and status(cluster, "pages").get("checkpoint"))
         assert quorate(cluster, "cancel", "pages").returncode == 0
         wait_until(lambda: flink.jobs[-1][2] == "CANCELED")
 
         # Soon after the cancellation, the cluster's job is replaced or removed.
         for commands in (["cancel"], ["cancel", "remove"]):
-            submit(cluster, tmp_path, "pages", FLINK, "--runner", f"flink={flink.url}")
+            start_over()
             wait_until(lambda: status(cluster, "pages").get("checkpoint"))
             for command in commands:
                 assert quorate(cluster, command, "pages").returncode == 0
-        submit(cluster, tmp_path, "pages", FLINK, "--runner", f"flink={flink.url}")
+        start_over()
         wait_until(lambda: status(cluster, "pages").get("checkpoint"))
         wait_until(lambda: [job[2] for job in flink.jobs[2:]] == ["CANCELED"] * 2 + ["RUNNING"])
 
@@ -259,7 +266,7 @@ def test_flink_runs_a_job_and_the_cluster_follows_it(tmp_path, directory, keep):
         workers.running.clear()
         assert quorate(cluster, "cancel", "pages").returncode == 0
         flink.loses = "INSERT"  # the response to the statement that starts the job
-        submit(cluster, tmp_path, "pages", FLINK, "--runner", f"flink={flink.url}")
+        start_over()
         workers.start()
         wait_until(lambda: status(cluster, "pages").get("checkpoint"))
         assert [job[2] for job in flink.jobs[4:]] == ["CANCELED", "RUNNING"], flink.jobs
@@ -276,7 +283,7 @@ def test_flink_runs_a_job_and_the_cluster_follows_it(tmp_path, directory, keep):
         assert "does not support the aggregate function" in status(cluster, "pages")["error"]
 
         flink.refuses = "SUM"
-        submit(cluster, tmp_path, "pages", FLINK, "--runner", f"flink={flink.url}")
+        start_over()
         wait_until(lambda: status(cluster, "pages")["state"] == "failed")
         assert "no such function" in status(cluster, "pages")["error"]
         keep(cluster)
@@ -335,7 +342,7 @@ def test_flink_gets_all_of_a_job_or_nothing(tmp_path, directory, keep):
         assert "'scan.watermark.idle-timeout' = '9 s'" in statements
         assert "SET 'table.exec.state.ttl' = '3615000 ms'" in statements
         assert "attempts-before-reset-backoff' = '3'" in statements
-        assert "'json.fail-on-missing-field' = 'true'" in statements
+        assert "a field is missing" in statements and statements.count("'scan.startup.mode'") == 1
         assert "TABLE(HOP(" in statements and "'quorate-default/pages/pages'" in statements
         assert "cannot be rescaled" in quorate(cluster, "rescale", "pages", "2").stderr
         done = quorate(cluster, "submit", str(tmp_path / "pages.sql"), "--name", "other", "--from",

@@ -267,7 +267,8 @@ def test_keys_have_the_running_totals_whichever_worker_is_killed(tmp_path, direc
         def is_right():
             expected = {f"{name}:{customer}": str(total) for customer, total in totals.items()
                         for name in ["totals"] + ["odd"] * (total % 2)}
-            return {key: client.get(key) for key in client.scan_iter(count=1000)} == expected
+            return {key: client.get(key) for key in client.scan_iter(count=1000)
+                    if not key.startswith("stream/mark/")} == expected
 
         workers.start()
         submit(cluster, tmp_path, "totals", script)

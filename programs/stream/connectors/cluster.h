@@ -27,6 +27,18 @@ class Cluster {
   // Returns the attempt that guards the job's output files, or nullopt if the cluster does not
   // manage this job.
   [[nodiscard]] virtual std::optional<Attempt> attempt() { return std::nullopt; }
+
+  // The cluster records which checkpoint has last changed each table (worker/table_marks.h).
+  // check_marks() fails if the job's state is older than that. Its second argument is the result of
+  // save_marks() in the restored checkpoint, or empty.
+  [[nodiscard]] virtual Status check_marks(const std::vector<kernel::Statement>&,
+                                           std::string_view) {
+    return Status::success();
+  }
+  // The argument names the tables that the job has read or written since the last checkpoint.
+  [[nodiscard]] virtual std::string save_marks(const std::vector<std::string>&) { return {}; }
+  // Must be called when that checkpoint is complete, before its rows are written.
+  [[nodiscard]] virtual Status publish_marks() { return Status::success(); }
 };
 
 }  // namespace quorate::stream

@@ -280,7 +280,7 @@ std::string exact_score(const std::string& score) {
          " || ' is too large to be stored exactly') ELSE " + score + "::DOUBLE END";
 }
 
-// Sets the type of the layout, and returns the SQL list of its texts.
+// Sets `layout.type`, and returns the SELECT list for `layout.encode`.
 std::string texts_of(const kernel::Table& table, const std::vector<kernel::Column>& columns,
                      KeySink::Layout& layout) {
   const auto marked = [](const std::string& value) { return ", '=' || (" + value + ")::VARCHAR"; };
@@ -337,8 +337,8 @@ uint64_t begin_of_places() {
   return ((uint64_t{random()} << 32) + random()) / kPlacesPerWriter * kPlacesPerWriter;
 }
 
-// Returns the end of the batch that starts with the row `begin`, which has this place. A batch
-// never has rows of two writers.
+// Returns the end of the batch that starts with the row `begin`, whose sequence number is `place`.
+// A batch never has rows of two writers.
 size_t end_of_batch(const std::vector<std::string>& rows, size_t begin, uint64_t place) {
   const uint64_t max = kPlacesAtOnce - place % kPlacesAtOnce;
   size_t end = begin;
@@ -600,6 +600,19 @@ std::optional<Attempt> ClusterTables::attempt() {
   }
   return Attempt{.name = fence_.lock + " " + std::to_string(fence_.token),
                  .check = [this] { return check_assignment(client_, *assignment_); }};
+}
+
+Status ClusterTables::check_marks(const std::vector<kernel::Statement>& statements,
+                                  std::string_view saved) {
+  RETURN_IF_ERROR(marks_.open(statements, saved));
+  return marks_.publish();
+}
+
+std::string ClusterTables::save_marks(const std::vector<std::string>& tables) {
+  for (const std::string& table : tables) {
+    marks_.advance(table);
+  }
+  return marks_.save();
 }
 
 Result<std::unique_ptr<Sink>> ClusterTables::open_sink(kernel::Engine& engine,

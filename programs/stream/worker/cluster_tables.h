@@ -11,6 +11,7 @@
 
 #include "programs/stream/connectors/cluster.h"
 #include "programs/stream/worker/assignment.h"
+#include "programs/stream/worker/table_marks.h"
 #include "quorate/client.h"
 
 namespace quorate::stream {
@@ -31,6 +32,10 @@ class ClusterTables final : public Cluster {
   [[nodiscard]] Result<kernel::Outside::Values> look_up(
       const std::string& keyspace, const std::vector<std::string>& keys) override;
   [[nodiscard]] std::optional<Attempt> attempt() override;
+  [[nodiscard]] Status check_marks(const std::vector<kernel::Statement>& statements,
+                                   std::string_view saved) override;
+  [[nodiscard]] std::string save_marks(const std::vector<std::string>& tables) override;
+  [[nodiscard]] Status publish_marks() override { return marks_.publish(); }
 
  private:
   [[nodiscard]] Result<Client*> client_of(const std::string& keyspace);
@@ -45,6 +50,7 @@ class ClusterTables final : public Cluster {
   // The fencing token for this attempt's writes. The cluster rejects them once a later attempt of
   // the job has written. Token 0 means that writes are not fenced.
   const Fence fence_ = {};
+  TableMarks marks_{[this](const std::string& name) { return client_of(name); }, assignment_};
 };
 
 }  // namespace quorate::stream

@@ -22,6 +22,7 @@
 #include "programs/stream/kernel/flink_text.h"
 #include "programs/stream/worker/cluster_checkpoints.h"
 #include "programs/stream/worker/flink_translate.h"
+#include "programs/stream/worker/table_marks.h"
 
 namespace quorate::stream::flink {
 
@@ -30,7 +31,7 @@ namespace quorate::stream::flink {
 //   POST /v1/sessions                              a session, which remembers tables
 //   POST /v1/sessions/S/statements                 an operation, which runs a statement
 //   GET  /v1/sessions/S/operations/O/status        until it is FINISHED
-//   GET  /v1/sessions/S/operations/O/result/0      its rows; of an INSERT, the id of the job
+//   GET  /v1/sessions/S/operations/O/result/0      its rows, or the job ID for an INSERT
 
 struct FlinkJob {
   std::string id;
@@ -260,23 +261,43 @@ Result<std::string> start(Client& client, flink::Gateway& gateway, const Assignm
   const auto jobs = gateway.jobs();
   RETURN_IF_ERROR(jobs);
   for (const flink::FlinkJob& job : *jobs) {
-    if (job.name == name_of(assignment)) {
-      return job.id;
-    }
-  }
-  for (const flink::FlinkJob& job : *jobs) {
     if (is_earlier(job.name, assignment) && !job.has_ended()) {
       RETURN_IF_ERROR(gateway.stop(job.id));
     }
   }
+  TableMarks marks([&client](const std::string&) { return Result<Client*>(&client); }, &assignment);
+  std::vector<std::string> sinks;
   const auto translated = flink::translate({{assignment.job, assignment.script}},
-                                           assignment.worker.pool + "/" + assignment.job);
+                                           assignment.worker.pool + "/" + assignment.job,
+                                           [&](const std::vector<kernel::Statement>& all) {
+                                             for (const kernel::Statement& statement : all) {
+                                               sinks.push_back(statement.target);
+                                             }
+                                             return marks.open(all, "");
+                                           });
   RETURN_IF_ERROR(translated);
-  const auto submitted = ask(client, verbs::Info{assignment.job, assignment.worker.pool}).wait();
-  RETURN_IF_ERROR(submitted);
-  std::vector<std::string> statements = restart_settings(submitted->failures_max);
-  statements.insert(statements.end(), translated->begin(), translated->end());
-  return gateway.submit(statements);
+  const auto known = std::ranges::find(*jobs, name_of(assignment), &flink::FlinkJob::name);
+  Result<std::string> id = known == jobs->end() ? std::string() : known->id;
+  if (id->empty()) {
+    RETURN_IF_ERROR(marks.publish());  // a job in Flink always starts without state
+    const auto submitted = ask(client, verbs::Info{assignment.job, assignment.worker.pool}).wait();
+    RETURN_IF_ERROR(submitted);
+    std::vector<std::string> statements = restart_settings(submitted->failures_max);
+    statements.insert(statements.end(), translated->begin(), translated->end());
+    id = gateway.submit(statements);
+    RETURN_IF_ERROR(id);
+  }
+  // All attempts use the same mark. It is set last, so that a script that Flink rejects leaves
+  // none.
+  for (const std::string& sink : sinks) {
+    marks.advance(sink, assignment.submitted_at_ms);
+  }
+  const Status marked = marks.publish();
+  if (marked.code() == Code::kPreconditionFailed) {  // another job has started at the same time
+    RETURN_IF_ERROR(gateway.stop(*id));
+  }
+  RETURN_IF_ERROR(marked);
+  return id;
 }
 
 // Polls the job until it has ended or this process is told to stop.
