@@ -168,3 +168,5 @@ def test_the_alert_for_slow_commands_ignores_those_that_block(directory):
         blocking = {name for name, row in client.command().items() if "blocking" in row["flags"]}
     assert "brpop" in blocking and not {name for name in blocking if not ignored.fullmatch(name)}
     assert not any(ignored.fullmatch(name) for name in ("get", "bitop", "xrange", "watch"))
+    dashboard = (DEPLOY / "grafana/store.json").read_text()
+    assert set(re.findall(r'command!~\\"(.*?)\\"', dashboard)) == {ignored.pattern}
