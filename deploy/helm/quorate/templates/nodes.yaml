@@ -127,6 +127,10 @@ spec:
             httpGet: {path: /healthz, port: http, scheme: HTTPS}
             periodSeconds: 5
             failureThreshold: 6
+          # The service must stop routing to this pod before the node closes its ports. Otherwise
+          # clients that reconnect are refused.
+          lifecycle:
+            preStop: {exec: {command: [sleep, "5"]}}
           resources: {{ toJson .Values.resources }}
       volumes:
         - {name: tls, secret: {secretName: {{ include "quorate.tlsSecret" . }}}}
