@@ -49,6 +49,7 @@ if(QUORATE_HARDEN)
   add_compile_options(-fstack-protector-strong -fstack-clash-protection
                       -Wformat -Werror=format-security -U_FORTIFY_SOURCE -D_FORTIFY_SOURCE=2)
   add_link_options(-Wl,-z,relro -Wl,-z,now)
+  add_compile_options(-frecord-gcc-switches)  # test/release/test_package.py checks these records
 endif()
 if(QUORATE_COVERAGE)
   add_compile_options(--coverage)

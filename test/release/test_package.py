@@ -9,10 +9,12 @@ import json
 import os
 import pathlib
 import re
+import shlex
 import shutil
 import subprocess
 import sys
 import tarfile
+import urllib.parse
 import urllib.request
 
 import pytest
@@ -36,6 +38,8 @@ CREATE TABLE orders (customer VARCHAR, amount BIGINT) WITH (connector = 'queue')
 CREATE TABLE totals (customer VARCHAR, total BIGINT) WITH (connector = 'keys', value = 'total');
 INSERT INTO totals SELECT customer, sum(twice(amount)) FROM orders GROUP BY customer;
 """
+# The job needs this setting, which a worker with only the role writer may not change.
+PREPARE_QUEUE = "queue set orders --deliveries-max 0"
 
 
 @pytest.fixture(scope="module")
@@ -78,6 +82,51 @@ def test_the_package_of_the_stream_engine_brings_its_libraries(packages, tmp_pat
     assert done == '{"answer":42}\n'
     libraries = run("ldd", tmp_path / "usr/bin/quorate-stream")
     assert f"{tmp_path}/usr/lib/quorate/libduckdb.so" in libraries.replace("/bin/../", "/")
+
+
+def missing_hardening(program):
+    """Returns the hardening features that a program lacks.
+
+    Debian's static Lua brings __stack_chk_fail and some fortified functions even into an unhardened
+    server. So this looks at the recorded compiler options, and at a function that only we call.
+    """
+    text = run("readelf", "--wide", "--program-headers", "--dynamic", "--dyn-syms",
+               "--string-dump=.GCC.command.line", program)
+    patterns = {"PIE": r"\(FLAGS_1\).* PIE", "RELRO": "GNU_RELRO", "BIND_NOW": "BIND_NOW",
+                "non-executable stack": r"GNU_STACK.* RW ",
+                "stack protector": r"GNU C.* -fstack-protector-strong(?!.*-fno-stack-protector)"}
+    # The static server has no symbols, but it is linked from the objects of the dynamic one.
+    if "(NEEDED)" in text:
+        patterns["fortify"] = "UND __snprintf_chk"
+    return [name for name, pattern in patterns.items() if not re.search(pattern, text)]
+
+
+@pytest.mark.soak
+@pytest.mark.skipif(not os.environ.get("QUORATE_PACKAGES"),
+                    reason="only ./dev package hardens the programs; set QUORATE_PACKAGES")
+def test_every_packaged_program_is_hardened(packages, tmp_path):
+    for package in packages.glob("*.deb"):
+        run("dpkg-deb", "--extract", package, tmp_path)
+    run("tar", "-xf", next(packages.glob("quorate-*-linux-*.tar.gz")), "--strip-components=1",
+        "-C", tmp_path)
+    missing = {str(program.relative_to(tmp_path)): missing_hardening(program)
+               for program in [tmp_path / "quorate", *tmp_path.glob("usr/bin/*")]}
+    assert len(missing) == 4 and not any(missing.values()), str(missing)
+
+
+@pytest.mark.parametrize("option, missing", [
+    ("-pie", []), ("-static-pie", []), ("-no-pie", ["PIE"]), ("-Wl,-z,norelro", ["RELRO"]),
+    ("-Wl,-z,lazy", ["BIND_NOW"]), ("-Wl,-z,execstack", ["non-executable stack"]),
+    ("-fno-stack-protector", ["stack protector"]), ("-U_FORTIFY_SOURCE", ["fortify"])])
+def test_the_hardening_options_of_the_build_satisfy_that_check(option, missing, tmp_path):
+    block = re.search(r"^if\(QUORATE_HARDEN\)(.*?)^endif",
+                      (ROOT / "cmake/compiler.cmake").read_text(), re.M | re.S)[1]
+    options = " ".join(re.findall(r"_options\((.*?)\)", block, re.S)).split()
+    run("gcc", "-Og", "-s", *options, option, "-o", tmp_path / "program", "-xc", "-", input="""
+        #include <stdio.h>
+        int main(void) { char text[16]; snprintf(text, 16, "%d", getchar()); return puts(text); }
+        """)
+    assert missing_hardening(tmp_path / "program") == missing
 
 
 @pytest.mark.soak
@@ -136,7 +185,7 @@ def test_a_wheel_built_in_the_tree_leaves_nothing_untracked(tmp_path):
 
 @pytest.mark.soak
 def test_the_sources(packages):
-    archive = next(packages.glob("quorate-*.tar.gz"))
+    archive, = (path for path in packages.glob("quorate-*.tar.gz") if "-linux-" not in path.name)
     with tarfile.open(archive) as sources:
         assert archive.name.replace(".tar.gz", "/CMakeLists.txt") in sources.getnames()
 
@@ -151,11 +200,10 @@ def images(packages, tmp_path_factory):
         made("load", "-i", next(packages.glob("quorate-image-*.tar")))
         made.image = made("images", "--format", "{{.Repository}}:{{.Tag}}").strip()
         suite = re.search("^VERSION_CODENAME=(.*)", open("/etc/os-release").read(), re.M)[1]
-        package = next(packages.glob("quorate_*.deb"))
         run("mmdebstrap", "--variant=apt", "--include=systemd,haproxy,prometheus",
-            f"--customize-hook=upload {package} /root/quorate.deb",
-            '--customize-hook=chroot "$1" apt-get install -y --no-install-recommends '
-            "/root/quorate.deb",
+            *(f"--customize-hook=copy-in {package} /root" for package in packages.glob("*.deb")),
+            '--customize-hook=chroot "$1" sh -c '
+            '"apt-get install -y --no-install-recommends /root/*.deb"',
             '--customize-hook=chroot "$1" systemctl disable haproxy prometheus', suite, root)
         made("import", root, MACHINE)
         root.unlink()
@@ -244,9 +292,29 @@ def test_the_production_page_with_systemd_and_haproxy(podman, tmp_path):
         assert operator("cd /; timeout 120 quorate exec -- id -un") == "quorate-worker"
         on("db3", "systemctl restart quorate-worker")
         assert operator("cd /; timeout 120 quorate exec -- echo again") == "again"
+        check_stream_worker_unit(lambda script: on("db3", script), operator, token)
 
         on("db3", "echo 'nonsense = 1' >>/etc/quorate/quorate.conf; systemctl restart quorate")
         eventually(lambda: on("db3", "systemctl show --value -p ActiveState quorate"), "failed")
+
+
+def check_stream_worker_unit(machine, operator, token):
+    unit, settings = "quorate-stream-worker", "/etc/quorate/stream-worker.env"
+    machine(f"printf '%s\\n' 'OPTIONS=\"--cluster db1:7001,db2:7001\"' QUORATE_TOKEN={token} "
+            f"QUORATE_TLS_AUTHORITY=/etc/quorate-ca.pem >{settings}")
+    operator(f"quorate {PREPARE_QUEUE}")
+    without_python = STREAM_JOB.split("$$;")[1].replace("twice(amount)", "amount")
+    operator(f"echo {shlex.quote(without_python)} >totals.sql; quorate stream submit totals.sql")
+    for total, action in enumerate(["enable --now", "restart", "kill --signal=KILL"], 1):
+        machine(f"systemctl {action} {unit}")
+        operator("""quorate queue produce orders '{"customer":"ada","amount":1}'""")
+        eventually(lambda: operator("quorate kv get totals:ada"), str(total))
+    pid = machine(f"systemctl show --value -p MainPID {unit}")
+    assert machine(f"stat -c %U /proc/{pid}") == "quorate-stream"
+    machine(f"echo OPTIONS=--nonsense >{settings}; systemctl restart {unit}")
+    eventually(lambda: machine(f"systemctl show --value -p ActiveState {unit}"), "failed")
+    machine("dpkg --remove quorate-stream")
+    assert unit not in machine("ls /etc/systemd/system/multi-user.target.wants")
 
 
 def use_workers(shell):
@@ -257,9 +325,17 @@ def use_workers(shell):
     eventually(lambda: shell("quorate kv get totals:ada"), "8")
 
 
+def dashboard_queries():
+    return [target["expr"] for path in (ROOT / "deploy/grafana").glob("*.json")
+            for panel in json.loads(path.read_text())["panels"] for target in panel["targets"]]
+
+
 @pytest.mark.soak
 def test_compose_serves_one_address_while_each_node_is_killed(podman, tmp_path):
-    """Debian's HAProxy and Prometheus stand in for their images. Grafana is not started."""
+    """Debian's HAProxy and Prometheus stand in for their images.
+
+    Grafana is not started, but each query of its dashboards must return a series.
+    """
     require("docker-compose")
     (tmp_path / "debian.yaml").write_text(json.dumps({"services": {
         "load-balancer": {"image": MACHINE,
@@ -273,6 +349,7 @@ def test_compose_serves_one_address_while_each_node_is_killed(podman, tmp_path):
         return run(*compose, "exec", "-T", "task-worker", "sh", "-ec", script, **options)
 
     def prometheus(query):
+        query = urllib.parse.quote(query.replace("$job", "quorate"))
         with urllib.request.urlopen(f"http://127.0.0.1:9090/api/v1/query?query={query}") as got:
             return json.load(got)["data"]["result"][0]["value"][1]
 
@@ -290,6 +367,10 @@ def test_compose_serves_one_address_while_each_node_is_killed(podman, tmp_path):
         use_workers(shell)
         assert shell("""python3 -c 'import quorate
 print(quorate.Client(["load-balancer:8001"]).get("greeting").text)'""") == "hello\n"
+        shell("quorate kv put a b; quorate kv get absent || quorate backup /tmp/backup")
+        for query in dashboard_queries():
+            if "quorate_node_retries_total" not in query:  # exists only after a failure
+                eventually(lambda query=query: prometheus(query))
         for node in ("db1", "db2", "db3"):
             eventually(lambda: prometheus("sum(quorate_node_ready)"), "3")
             run(*compose, "stop", "--timeout", "0", node)
@@ -416,9 +497,12 @@ def test_an_api_server_accepts_the_chart_and_its_pods_work(podman, packages, tmp
             "statefulset/quorate", "deployment/quorate-task-workers",
             "deployment/quorate-stream-workers"))
         backup = kubelet.get("cronjob/quorate-backup")["spec"]["jobTemplate"]["spec"]["template"]
+        hook = node["spec"]["containers"][0]["lifecycle"]["preStop"]
+        podman("exec", "quorate-0", *hook["exec"]["command"])
         check_pod_security(kubelet, [node, tasks, streams, backup])
         for number, template in ((4, node), (5, tasks), (6, streams)):
             kubelet.start(number, template, "-d")
+        eventually(lambda: on_node(PREPARE_QUEUE))
         use_workers(lambda script, **options: podman(
             "exec", "-i", "tasks", "sh", "-ec", script, **options))
         assert podman("exec", "tasks", "ls", "/tls") == "ca.crt\n"
