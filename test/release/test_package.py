@@ -253,7 +253,6 @@ def test_the_production_page_with_systemd_and_haproxy(podman, tmp_path):
             eventually(lambda host=host: on(host, "systemctl is-active multi-user.target"))
             on(host, f"node-{number}/install")
         eventually(lambda: operator("quorate cluster status"))
-
         on("balancer", "cp quorate-cluster/ca.pem /etc/haproxy/quorate-ca.pem\n"
                        "cp /usr/share/doc/quorate/deploy/haproxy/haproxy.cfg /etc/haproxy\n"
                        "systemctl start haproxy")
