@@ -369,7 +369,7 @@ void Worker::hear(const verbs::Beaten& said) {
   for (auto& [token, job] : jobs_) {
     if (!wanted.contains(token) && job.since < beat_at_ && !job.is_unwanted) {
       job.is_unwanted = true;
-      say(job.assignment.job + " was cancelled, or another worker has it");
+      say(job.assignment.job + " has ended or was cancelled, or another worker has it");
       // A Flink job outlives the process that monitors it, so that process gets SIGTERM and can
       // stop the job first.
       ::kill(job.process.id, job.assignment.runner.empty() ? SIGKILL : SIGTERM);
