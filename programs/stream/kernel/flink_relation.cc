@@ -298,9 +298,12 @@ void FlinkRelation::sort(const FlinkFields& partitions, const std::vector<Order>
     add_item(order, add(one.field.name + test, "BOOLEAN").name);
     add_item(order, one.field.name + (one.is_descending ? " DESC" : ""));
   }
-  select_ = "SELECT * FROM (SELECT " + rowtime + ", " + flink_list(fields) + from() +
-            ") MATCH_RECOGNIZE (" + partition_by(flink_list(partitions)) + " ORDER BY " + order +
-            " MEASURES " + measures + " PATTERN (A) DEFINE A AS TRUE)";
+  // Flink cannot validate a join in a subquery of MATCH_RECOGNIZE, so the input is named by WITH.
+  const std::string input = flink_name("$unsorted" + std::to_string(++scope_->names));
+  select_ = "SELECT * FROM (WITH " + input + " AS (SELECT " + rowtime + ", " + flink_list(fields) +
+            from() + ") SELECT * FROM " + input + " MATCH_RECOGNIZE (" +
+            partition_by(flink_list(partitions)) + " ORDER BY " + order + " MEASURES " + measures +
+            " PATTERN (A) DEFINE A AS TRUE))";
   fields.resize(count);
 }
 
