@@ -297,10 +297,11 @@ Result<Answer> HttpClient::call(const Call& call) {
   bool was_heard = false;   // a node has responded to an earlier attempt
   state_->is_wait_cut = false;
   const LeaseClock::time_point first = LeaseClock::now();
-  if (call.age > Duration()) {
-    set_age(call.age, first, sent);
-  }
   for (int tries = 1;; ++tries) {
+    // The cluster may refuse a retry that has an age, so omit it if no attempt has had an effect.
+    if (maybe_done || call.age > Duration() || (call.waits && tries > 1)) {
+      set_age(call.age, first, sent);
+    }
     const std::string asked = state_->node;
     const Duration timeout = std::min(state_->options.try_timeout, deadline - now());
     if (!has_timeout_header(call)) {
@@ -347,10 +348,6 @@ Result<Answer> HttpClient::call(const Call& call) {
     state_->go_elsewhere(attempt.reached == Reached::kAnswered ? &attempt.answer : nullptr);
     if (!state_->pause(call, deadline, was_told && !maybe_done) || is_over(call)) {
       return unknown_if(maybe_done, last);
-    }
-    // The cluster rejects old retries, so send the age only if an attempt may have had an effect.
-    if (maybe_done || call.waits || call.age > Duration()) {
-      set_age(call.age, first, sent);
     }
   }
 }
