@@ -59,6 +59,7 @@ def test_info_counts_what_redis_7_4_counts(ports_7_4):
     lines = """set a 1; getex a; getex b; getset a 2; set a 3 get; set c 1; copy a c replace
         getdel c; bitop and c a b; bitfield a get u1 0; bitfield c set u1 0 1; memory usage a
         sadd s 1 2; sunionstore t s b; sort s by w* store l; sort_ro s get w*; object encoding s
+        sinterstore t s b
         zadd z 1 x; zunion 2 z s; zinterstore y 2 z b; zrangestore y z 0 1; pfmerge p b
         geoadd g 1 1 x; georadius g 1 1 1 km store y; xadd x 1 f v; xgroup create x g 0
         xreadgroup group g c streams x >; xclaim x g d 0 1; xautoclaim x g c 0 0; xack x g 1"""

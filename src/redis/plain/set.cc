@@ -173,6 +173,7 @@ void store_combined(Call& call) {
     result.put(member_of(row), {}, std::nullopt);
     return true;
   });
+  call.count_lookups(0);  // an empty result looks up the destination to delete it
   save_result(call, result, Event::kSet, call.command.name);
 }
 
