@@ -18,6 +18,9 @@ constexpr Duration kAckInterval = Duration::millis(250);
 // If an acknowledgement is this much overdue, the node's process must have been paused. Its client
 // may have timed out meanwhile and dropped the element, so the element is put back instead.
 constexpr Duration kPauseThreshold = Duration::seconds(1);
+// A new command waits at most this long for the earlier ones to be woken. If the local replica lags
+// further behind, serving a client matters more than the order.
+constexpr Duration kCatchUpTimeout = Duration::millis(250);
 
 redis::Type type_awaited_by(const redis::Command& command) {
   if (command.group == "list") {
@@ -50,7 +53,30 @@ void BlockedPop::start(Arguments arguments, const redis::KeyUses& uses, uint16_t
       !MUTANT(pipelined_pops_share_a_hold)) {
     ++parts_.history.series;
   }
-  send(parts_.history.last_was_immediate);
+  if (is_behind_waiting_command()) {
+    return send(Attempt::kProbe);
+  }
+  send(parts_.history.last_was_immediate ? Attempt::kWrite : Attempt::kQuery);
+}
+
+bool BlockedPop::is_behind_waiting_command() const {
+  return std::ranges::any_of(positions_, [](const auto& position) {
+    const WaitQueues::Queue& queue = position.first->second;
+    return std::ranges::find(queue, State::kWaiting, &BlockedPop::state) != queue.end();
+  });
+}
+
+// The probe has seen an element at `revision`. This node may not have heard of that push yet, so
+// the commands that were waiting for it may still be asleep. They must send their pops first.
+void BlockedPop::pop_after_earlier_commands(Revision revision) {
+  // Whichever of the two callbacks runs first takes the reference, and sends the pop.
+  const auto pop = [pending = std::make_shared<std::shared_ptr<BlockedPop>>(shared_from_this())] {
+    if (const std::shared_ptr<BlockedPop> self = std::exchange(*pending, nullptr)) {
+      self->send(Attempt::kWrite);
+    }
+  };
+  parts_.queues.catch_up(group(), revision, pop);
+  parts_.backend.run_after(kCatchUpTimeout, pop);
 }
 
 void BlockedPop::retry(bool expects_element) {
@@ -58,11 +84,12 @@ void BlockedPop::retry(bool expects_element) {
     return;
   }
   state_ = State::kRetrying;
+  const Attempt attempt = expects_element ? Attempt::kWrite : Attempt::kQuery;
   if (parts_.scope.caller() == nullptr) {
-    return send(expects_element);
+    return send(attempt);
   }
   // Check the user's rights again, because they may have been revoked during the wait.
-  parts_.scope.when_current([this, self = shared_from_this(), expects_element] {
+  parts_.scope.when_current([this, self = shared_from_this(), attempt] {
     Reader reader(words_);
     std::vector<std::string_view> words;
     const Status status =
@@ -70,25 +97,29 @@ void BlockedPop::retry(bool expects_element) {
             ? kv::Api::permit(parts_.scope.caller(), parts_.scope.keyspace(), command_, words)
             : Status(Code::kInternal, "cannot decode the blocked command");
     if (status.ok()) {
-      send(expects_element);
+      send(attempt);
     } else {
       on_answer(status, {});
     }
   });
 }
 
-void BlockedPop::send(bool as_write) {
+void BlockedPop::send(Attempt attempt) {
   pop_id_ = parts_.history.next_id();
   parts_.pipeline.start(
       {.commands = words_,
        .slot = slot_,
-       .writes = as_write && (command_.flags & redis::kWrite) != 0,
+       .writes = attempt == Attempt::kWrite && (command_.flags & redis::kWrite) != 0,
        .done = [self = shared_from_this()](const Status& status,
                                            const kv::Ran& ran) { self->on_answer(status, ran); },
-       .run = {.kind = kv::Run::Kind::kBlocking, .pop_id = pop_id_}});
+       .run = {.kind = kv::Run::Kind::kBlocking, .pop_id = pop_id_},
+       .is_probe = attempt == Attempt::kProbe});
 }
 
 void BlockedPop::on_answer(const Status& status, const kv::Ran& ran) {
+  if (status.ok() && ran.end == kv::Ran::End::kWrites) {
+    return pop_after_earlier_commands(ran.revision);
+  }
   const bool found_nothing = status.ok() && ran.end == kv::Ran::End::kBlocked;
   parts_.history.last_was_immediate = state_ == State::kFirstAttempt && !found_nothing;
   if (found_nothing) {

@@ -115,6 +115,11 @@ class WaitQueues final : private Feed::Listener {
   // already. Returns the revision from which the subscription reports changes. If that is later
   // than `after`, the caller may have missed a change, and must retry.
   [[nodiscard]] Revision follow(GroupId group, Revision after);
+  // Calls `done` when the changes up to `revision` have woken their commands. REQUIRES: a command
+  // of this group has called follow().
+  void catch_up(GroupId group, Revision revision, UniqueFunction<void()> done) {
+    feed_.reach(group, revision, *this, std::move(done));
+  }
 
  private:
   struct Group {
@@ -179,7 +184,11 @@ class BlockedPop : public std::enable_shared_from_this<BlockedPop> {
   // request is remembered until that attempt has been answered.
   enum class Stop : uint8_t { kNone, kUnblocked, kAbandoned };
 
-  void send(bool as_write);
+  enum class Attempt : uint8_t { kQuery, kWrite, kProbe };  // for kProbe, see Batch::is_probe
+
+  [[nodiscard]] bool is_behind_waiting_command() const;
+  void send(Attempt attempt);
+  void pop_after_earlier_commands(Revision revision);
   void on_answer(const Status& status, const kv::Ran& ran);
   void begin_timeout(uint64_t millis);
   void wait(const kv::Ran& ran);

@@ -129,5 +129,14 @@ TEST_F(BlockedPopTest, a_follower_learns_of_a_push_from_the_leader) {
   EXPECT_EQ(reply_, kJob);
 }
 
+TEST_F(BlockedPopTest, a_new_pop_does_not_overtake_one_that_has_not_heard_of_the_push_yet) {
+  groups_.led = false;
+  const auto pop = blpop();
+  rig_.run();
+  rig_.ask("RPUSH q job\r\nBLPOP q 0", "b");
+  rig_.run(Duration::millis(1));
+  EXPECT_EQ(reply_, kJob);
+}
+
 }  // namespace
 }  // namespace quorate::resp

@@ -264,6 +264,9 @@ void Pipeline::note_script_calls(const kv::Ran& ran) {
 void Pipeline::on_answer(const kv::Ran& ran) {
   note_write(ran.first_revision, ran.revision);
   note_script_calls(ran);
+  if (sent_.is_probe && ran.end == kv::Ran::End::kWrites) {
+    return end_batch(Status(), ran);
+  }
   const bool needs_log = ran.end == kv::Ran::End::kWrites || ran.end == kv::Ran::End::kTooLong;
   if (needs_log && ran.sizes.empty()) {
     // The query could not run even the first command, so send the batch again as a write. A read

@@ -55,6 +55,9 @@ struct Batch {
   kv::Run run = {};  // the caller sets the kind, the conditions and the pop id
   kv::WriteOptions options = {};
   state::ReadMode mode = {};
+  // A query that turns out to need a write is normally sent again as one. If this is true, `done`
+  // gets the answer with End::kWrites instead.
+  bool is_probe = false;
 };
 
 class Pipeline {
