@@ -20,7 +20,7 @@ constexpr MutantRow kTable[] = {
     {"restart_forgets_vote", "crashes", 40, "a restart does not read the vote back"},
     {"restart_forgets_loyalty", "loyalty", 60,
      "a restarted follower votes while the leader's lease may be valid"},
-    {"cut_damaged_synced_record", "bit_rot", 200,
+    {"cut_damaged_synced_record", "damaged_election", 60,
      "recovery truncates a corrupted synced batch as if it were a torn write"},
     {"snapshot_counts_before_sync", "torn_snapshots", 60,
      "the log is compacted before its snapshot is durable"},

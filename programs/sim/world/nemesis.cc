@@ -27,6 +27,7 @@ const std::vector<FaultTable>& FaultTable::rows() {
       {"full_disk", &Nemesis::full_disk},
       {"failing_disk", &Nemesis::failing_disk},
       {"bit_rot", &Nemesis::bit_rot},
+      {"damaged_election", &Nemesis::damaged_election},
       {"drift", &Nemesis::drift},
       {"jump", &Nemesis::jump},
       {"wrong_clock", &Nemesis::wrong_clock},
@@ -499,6 +500,31 @@ void Nemesis::bit_rot(const FaultRule& rule) {
   if (cluster_.running(id) && prng_.bernoulli(2, 3)) {
     cluster_.restart_after(id, Cluster::End::kPowerCut, around(rule.length));
   }
+}
+
+// One node misses some writes. Then all others lose power, and the log of one of them is garbled.
+// The stale and the damaged node return first. They are a majority of three nodes, but they must
+// not elect a leader that lacks a committed entry.
+void Nemesis::damaged_election(const FaultRule& rule) {
+  const NodeId stale = any_running();
+  if (rot_victims_.empty() || stale.none() || stale == rot_victims_.front()) {
+    return;
+  }
+  cluster_.restart_after(stale, Cluster::End::kKill, rule.length);
+  world_.after(rule.length, [this, stale, damaged = rot_victims_.front(), rule] {
+    if (stopped_) {
+      return;
+    }
+    cluster_.forgive_damage(damaged);
+    note("n" + std::to_string(damaged.value()) + " garbled " +
+         cluster_.disk(damaged).garble("wal"));
+    for (const NodeId id : cluster_.ids()) {
+      if (id != stale && cluster_.running(id)) {
+        cluster_.restart_after(id, Cluster::End::kPowerCut,
+                               id == damaged ? Duration::millis(10) : rule.length * 2);
+      }
+    }
+  });
 }
 
 // ---- clocks ------------------------------------------------------------------------------------

@@ -61,6 +61,7 @@ class Nemesis {
   void full_disk(const FaultRule& rule);
   void failing_disk(const FaultRule& rule);
   void bit_rot(const FaultRule& rule);
+  void damaged_election(const FaultRule& rule);
   void drift(const FaultRule& rule);
   void jump(const FaultRule& rule);
   void wrong_clock(const FaultRule& rule);
