@@ -454,7 +454,8 @@ void check_processes(const Config& config, Collector& collector) {
   require(std::max(config.raft_listen.port, config.raft_advertise.value_or(Address()).port) +
                   config.processes - 1 <=
               UINT16_MAX,
-          "the raft port is too high: each process needs its own port");
+          "the raft port is too high: the processes of a node use consecutive ports from there, "
+          "and the last one would be above 65535");
   require(
       !config.access_control || !config.access_root_token_file.empty(),
       "access.control needs access.root_token_file, which the processes use to join the cluster");

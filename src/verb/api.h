@@ -362,9 +362,10 @@ struct Api<M>::Steps {
   typename V::Answer total = {};
 };
 
-// Runs a command that takes several log entries, by proposing one step after another. Only the
-// first step has the idempotency key. A retry gets the stored answer of that step and continues
-// from there, so it never includes changes that were made after the first attempt.
+// Runs a command whose work is split over several log entries, such as purging a long queue. Each
+// answer says where the next step starts. Only the first step carries the idempotency key. If the
+// client retries, it gets that step's stored answer, and so continues the original operation
+// instead of starting a new one that would also cover data added in the meantime.
 template <class M>
 template <class V>
 void Api<M>::step(std::shared_ptr<Steps<V>> steps, const CallOptions& options) {

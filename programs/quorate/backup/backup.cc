@@ -259,7 +259,7 @@ const Command kCommands[] = {
      1,
      1,
      with_local_path<verify>},
-    {"restore", "FILE|DIR|-", "Restore a backup, or an archive at any time, into an empty cluster.",
+    {"restore", "FILE|DIR|-", "Restore an empty cluster from a backup, or to a point in time.",
      "The cluster can have any number of nodes. Existing users and tokens are not changed. Stream\n"
      "jobs do not run until you call 'quorate stream resume'. With -, the backup is read from\n"
      "standard input into a temporary file in $TMPDIR or /var/tmp.\n"
