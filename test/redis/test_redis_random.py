@@ -13,7 +13,8 @@ import pytest
 from cluster import Cluster
 from redis_families_7_4 import FAMILIES as CHANGED
 from redis_families_newer import FAMILIES as NEWER
-from redis_random import ONE_GROUP, Comparison, Connection, encoded, load_families, real_redis
+from redis_random import (ONE_GROUP, Comparison, Connection, encoded, load_families, real_redis,
+                          version_at)
 from redis_servers import redis_7_4
 
 
@@ -28,6 +29,8 @@ def ports(tmp_path_factory):
 @pytest.mark.parametrize("family", [*load_families((7, 0))[0], "all"])
 def test_random_commands_agree_with_redis(ports, family, rounds):
     """CI runs one round of each family, which is about a thousand commands."""
+    if version_at(ports[1])[:2] != (7, 0):
+        pytest.skip("the system's Redis is not 7.0, whose encodings and digits these steps expect")
     names = None if family == "all" else [family]
     Comparison(ports, random.getrandbits(32), names).run(rounds(50_000))
 
@@ -72,6 +75,26 @@ def test_info_counts_what_redis_7_4_counts(ports_7_4):
                 server.socket.sendall(encoded([[word.encode() for word in words]]))
                 assert not server.receive().startswith(b"-"), words
             assert counters(ours) == counters(theirs), words
+
+
+@pytest.mark.parametrize("family", load_families((7, 4))[0])
+def test_random_commands_count_the_hits_and_misses_of_redis_7_4(ports_7_4, family, rounds):
+    """Leaves out the two differences that the guide names: SCAN, and commands that fail."""
+    comparison = Comparison(ports_7_4, random.getrandbits(32), [family], with_events=False)
+    ours, theirs = comparison.servers
+    with ours.socket, theirs.socket:
+        counters(ours), counters(theirs)
+        for step in comparison.chance.choices(comparison.families[0], k=rounds(5_000, 100)):
+            commands = step.commands(comparison.chance)
+            for server in comparison.servers:
+                server.socket.sendall(encoded(commands))
+            failures = [[server.receive().startswith(b"-") for _ in commands]
+                        for server in comparison.servers]
+            if failures[0] != failures[1]:
+                comparison.send_lines("FLUSHALL")  # the data may differ now
+            counted = counters(ours)[0], counters(theirs)[0]
+            if not any(map(any, failures)) and commands[0][0] != b"SCAN":
+                assert counted[0] == counted[1], commands
 
 
 def command_table(port):

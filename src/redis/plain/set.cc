@@ -4,7 +4,7 @@
 #include <algorithm>
 #include <bit>
 #include <deque>
-#include <set>
+#include <map>
 
 #include "redis/families.h"
 #include "redis/plain/parts.h"
@@ -48,13 +48,15 @@ namespace {
 using TakeRow = std::function<bool(std::string_view row)>;
 using Sets = std::deque<Set>;
 
-// Opens each key once, however often it is named.
+// Opens each key once, however often it is named. INFO counts every mention, as in Redis.
 void open_sets(Call& call, Arguments keys, Sets& sets) {
-  std::set<std::string_view> seen;
+  std::map<std::string_view, bool> is_found;
   for (const std::string_view key : keys) {
     call.maybe_yield(kSeekSteps);
-    if (seen.insert(key).second) {
-      sets.emplace_back(call, key);
+    if (const auto [seen, is_new] = is_found.try_emplace(key); is_new) {
+      seen->second = sets.emplace_back(call, key).count > 0;
+    } else {
+      ++(seen->second ? call.session.lookups.hits : call.session.lookups.misses);
     }
   }
 }
@@ -237,6 +239,7 @@ void spop(Call& call) {
   Set source(call, call[1]);
   const uint64_t count = std::min(static_cast<uint64_t>(wanted), source.count);
   if (has_count && count == source.count) {
+    call.count_lookups(count > 0 ? 1 : 0);  // Redis counts a hit only if it pops the whole set
     tell_set(call, intersect, call.arguments.subspan(1, 1));
     source.count = 0;  // removes the key and its rows
   } else if (has_count) {
