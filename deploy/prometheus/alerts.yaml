@@ -113,7 +113,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The system clock of {{ $labels.instance }} has jumped; the node adjusts its own time gradually, by one second in eight"
-          action: "Until then, TTLs are up to an eighth too short (if the clock jumped forward) or too long (if it jumped back). Check that NTP is running."
+          action: "Until then, TTLs are up to an eighth too short (if the clock jumped forward) or too long (if it jumped back). If most nodes report this, absolute expiry times are refused. Check that NTP is running."
       - alert: QuorateDeadMessages
         expr: sum(quorate_queue_dead_messages) > 0
         for: 5m

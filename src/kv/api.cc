@@ -568,8 +568,15 @@ void Api::define(KeyspaceId keyspace, const std::vector<GroupId>& partitions) {
   }
 }
 
+bool Api::has_absolute_expiry(const PutMany& command) {
+  return std::ranges::any_of(command.items, [](const PutMany::Item& item) {
+    return item.lifetime.kind() == Lifetime::Kind::kUntil;
+  });
+}
+
 void Api::insert_fingerprint(Run run, size_t at, std::string& body) {
   run.level = 0;
+  run.is_clock_skewed = false;
   std::string original = body.substr(at);
   encode(run, original);
   state::BatchCommand command;

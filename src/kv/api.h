@@ -140,6 +140,11 @@ class Api {
     if (const Status known = command.check_known(); !known.ok()) {
       return done(Result<Ran>(Status(Code::kInvalidArgument, known.message())), Origin{});
     }
+    if (proposer_.is_clock_skewed() && !command.is_clock_skewed && proposer_.active_level() > 0) {
+      Run marked = command;
+      marked.is_clock_skewed = true;
+      return run(group, marked, options, std::forward<F>(done));
+    }
     if (const auto checked = admit(command, nullptr, done)) {
       propose(group, *checked, options, std::forward<F>(done));
     }
@@ -259,6 +264,9 @@ class Api {
          (!proposer_.has_memory_reserve() && (uses_reserve(command) || !options.fence.none())))) {
       return done(Result<typename V::Answer>(Status(Reason::kShortOfMemory)), Origin{});
     }
+    if (has_absolute_expiry(command) && proposer_.is_clock_skewed()) {
+      return done(Result<typename V::Answer>(redis::parse_error(redis::kClockSkewed)), Origin{});
+    }
     // Take the buffer out of the member, because a callback may reenter this function.
     std::string body = std::exchange(scratch_, {});
     body.clear();
@@ -270,7 +278,7 @@ class Api {
       }
     }
     if constexpr (std::is_same_v<V, Run>) {
-      if (command.level != 0 && !options.key.none()) {
+      if ((command.level != 0 || command.is_clock_skewed) && !options.key.none()) {
         insert_fingerprint(command, routing_bytes, body);
       }
     }
@@ -285,8 +293,8 @@ class Api {
   }
   // Inserts a hash of the request into `body` at offset `at`. The group compares this hash to
   // recognize a retry under an idempotency key (see "stand-in" in state/batch.h). The hash ignores
-  // Run::level, because during an upgrade the retry may come through a node that already uses a
-  // higher format level. `body` must hold the routing and fence prefixes, but not yet the Run.
+  // Run::level and Run::is_clock_skewed, because the node sets them, and they may have changed by
+  // the time of the retry. `body` must hold the routing and fence prefixes, but not yet the Run.
   static void insert_fingerprint(Run run, size_t at, std::string& body);
   // True if the Put replaces a value by one that is no larger, judging by the local replica. Such a
   // write is allowed even while the node is short of memory.
@@ -298,6 +306,12 @@ class Api {
   [[nodiscard]] static bool uses_reserve(const Run& command) { return command.uses_reserve(); }
   [[nodiscard]] static bool uses_reserve(const RateLimit&) { return true; }
   [[nodiscard]] static bool uses_reserve(const auto&) { return false; }
+  // These do not look into a Run, because each Redis command checks its own arguments.
+  [[nodiscard]] static bool has_absolute_expiry(const Put& command) {
+    return command.lifetime.kind() == Lifetime::Kind::kUntil;
+  }
+  [[nodiscard]] static bool has_absolute_expiry(const PutMany& command);
+  [[nodiscard]] static bool has_absolute_expiry(const auto&) { return false; }
   [[nodiscard]] bool is_current_here(GroupId group, const Routing& routing);
   struct Encoded {
     std::string_view bytes;

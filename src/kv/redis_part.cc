@@ -262,6 +262,7 @@ Result<Ran> RedisPart::perform(const Run& run, redis::Session& session) {
   session.db = run.db;
   session.level = run.level;
   session.seed = run.seed;
+  session.is_clock_skewed = run.is_clock_skewed;
   session.may_block = run.kind == Run::Kind::kBlocking && session.effects == nullptr;
   has_unacked_pop_ = false;
   const uint64_t decompressed_bytes = decompressed_by_compares(run, session.now);

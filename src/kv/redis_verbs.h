@@ -88,6 +88,7 @@ struct Run {
   // The format level (the version of the command set) at which all replicas must run the commands;
   // see redis::Session::level. For a client's commands, the node uses the cluster's active level.
   uint8_t level = 0;
+  bool is_clock_skewed = false;  // set by Api::run(); see redis::Session::is_clock_skewed
 
   [[nodiscard]] FieldError error() const;
   // Fails with kCorrupted if this release does not know the level, or one of the commands at that
@@ -113,6 +114,7 @@ struct Run {
     io("is_resp3", self.is_resp3);
     io("seed", self.seed);
     io("access", self.access);
+    io("is_clock_skewed", self.is_clock_skewed, kRunLevel);
     if (self.is_speculative) {
       io("growth", self.growth);
       io("client", self.client);

@@ -33,6 +33,11 @@ bool has_lead(Duration own_way, Duration other_way) {
 
 }  // namespace
 
+bool ClusterClock::is_skewed() const {
+  const Duration skew = behind() + correction();
+  return settled_ && (skew > kSkewMax || skew < Duration() - kSkewMax);
+}
+
 void ClusterClock::write_reading(std::string& out) const {
   Writer writer(out);
   writer.stamp(machine_.wall());

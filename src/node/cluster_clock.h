@@ -37,6 +37,7 @@ namespace quorate::node {
 class ClusterClock final : public env::Clock {
  public:
   static constexpr Duration kAgreed = Duration::millis(100);
+  static constexpr Duration kSkewMax = Duration::seconds(5);
   static constexpr size_t kReadingBytes = 3 * sizeof(uint64_t);
 
   explicit ClusterClock(const env::Clock& machine) : machine_(machine), steady_(machine) {}
@@ -47,6 +48,8 @@ class ClusterClock final : public env::Clock {
   [[nodiscard]] Stamp wall_at(Instant now) const { return steady_.wall_at(now); }
   // Returns how far the system clock is ahead of wall(). The value is reported to the operator.
   [[nodiscard]] Duration behind() const { return steady_.behind(); }
+  // True if wall() differs from the median of the system clocks by more than kSkewMax.
+  [[nodiscard]] bool is_skewed() const;
 
   // Called when this node uses its time as the leader of a group. From then on the time never
   // jumps, and other nodes may adopt it.

@@ -235,6 +235,21 @@ void Node::tick() {
   ticks_.arm(requests_.is_idle() && !caching_.has_calls());
 }
 
+void Node::check_clock_skew() {
+  // A node may have thousands of idle groups, so it does not visit them with every heartbeat.
+  constexpr Duration kGroupCheckInterval = Duration::millis(500);
+  if (context_.now >= check_group_times_at_) {
+    check_group_times_at_ = context_.now + kGroupCheckInterval;
+    const Stamp latest = context_.clock.wall_at(context_.now) + ClusterClock::kSkewMax;
+    bool is_ahead = false;
+    replicas_.for_each(
+        [&](Group& each) { is_ahead = is_ahead || each.state().time_at(context_.now) > latest; });
+    // A node that has just rebooted may not know the cluster's time yet.
+    peers_.own_report().is_group_time_ahead = is_ahead && context_.clock.kept().has_value();
+  }
+  is_clock_skewed_ = context_.clock.is_skewed() || peers_.is_any_group_time_ahead();
+}
+
 void Node::beat() {
   if (!failure().ok()) {
     // The node has failed, but the process may stay up. Send no heartbeats, so that the peers
@@ -246,6 +261,7 @@ void Node::beat() {
       peers_.note_partners(each.raft().config(), each.raft().leader(), each.leads());
     });
   }
+  check_clock_skew();
   peers_.own_report().flush_time = flush_times_.typical(context_.now);
   peers_.own_report().is_behind = replicas_.check_behind();
   peers_.own_report().write_rate_max = storage_.backlog().write_rate_max(context_.now);

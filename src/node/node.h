@@ -73,6 +73,7 @@ class Node final : public state::Proposer,
   }
   [[nodiscard]] state::LocalRead read_if_leader(GroupId id, state::ServiceId service) override;
   [[nodiscard]] uint8_t active_level() const override { return context_.active_level; }
+  [[nodiscard]] bool is_clock_skewed() const override { return is_clock_skewed_; }
   [[nodiscard]] Duration round_trip() const override { return peers_.distances().farthest(); }
   [[nodiscard]] bool is_short_of_memory(state::ServiceId service) const override {
     return (short_of_memory_ | short_of_disk_)[static_cast<size_t>(service)];
@@ -154,6 +155,7 @@ class Node final : public state::Proposer,
   void flushed(const Status& status, bool has_groups);
   void tick();
   void beat();
+  void check_clock_skew();
   void on_item(NodeId from, const rpc::Item& item);
   void on_resized();
   [[nodiscard]] uint8_t meta_level() const;
@@ -177,6 +179,8 @@ class Node final : public state::Proposer,
   ServiceSet short_of_memory_;
   ServiceSet short_of_disk_;
   bool has_memory_reserve_ = true;
+  bool is_clock_skewed_ = false;  // updated with each heartbeat, so that writes read no clock
+  Instant check_group_times_at_;
   std::vector<rpc::Item> items_;  // scratch space for the frame being read
   std::shared_ptr<bool> alive_ = std::make_shared<bool>(true);
 };

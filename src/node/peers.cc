@@ -73,10 +73,14 @@ void Peers::add_heartbeat(rpc::Outbox& outbox, NodeId peer, bool has_lived) {
         static_cast<uint32_t>(std::min<int64_t>(own_report_.flush_time.micros(), INT32_MAX)));
     writer.boolean(own_report_.is_behind);
     writer.boolean(own_report_.is_short_of_disk);
-    if (own_report_.write_rate_max != 0 || own_report_.memory.short_services != 0) {
+    if (own_report_.write_rate_max != 0 || own_report_.memory.short_services != 0 ||
+        own_report_.is_group_time_ahead) {
       writer.varint(own_report_.write_rate_max);
       writer.varint(own_report_.memory.short_services);
       writer.boolean(own_report_.memory.has_reserve);
+    }
+    if (own_report_.is_group_time_ahead) {
+      writer.boolean(true);
     }
   });
   const bool is_frequent = is_partner(peer, has_lived);
@@ -118,6 +122,7 @@ void Peers::on_report(NodeId from, std::string_view heartbeat) {
     report.write_rate_max = reader.varint();
     report.memory = {reader.varint(), reader.boolean()};
   }
+  report.is_group_time_ahead = reader.left() > 0 && reader.boolean();
   if (reader.ok()) {
     reports_[from] = report;
   }
@@ -129,6 +134,12 @@ NodeReport Peers::report_of(NodeId node) const {
   }
   const auto found = reports_.find(node);
   return found == reports_.end() ? NodeReport() : found->second;
+}
+
+bool Peers::is_any_group_time_ahead() const {
+  return own_report_.is_group_time_ahead || std::ranges::any_of(reports_, [this](const auto& each) {
+           return each.second.is_group_time_ahead && is_alive(each.first);
+         });
 }
 
 uint64_t Peers::lowest_write_rate(const raft::Config& members) const {

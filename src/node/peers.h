@@ -95,6 +95,9 @@ struct NodeReport {
   // (SnapshotBacklog). Zero if there is no limit.
   uint64_t write_rate_max = 0;
   Memory memory = {};
+  // True if the timestamps of a replica on this node are far ahead of the cluster's time.
+  // That happens if all machines reboot with clocks that were set back; see GroupTime.
+  bool is_group_time_ahead = false;
 
   // True if this node's disk delays writes noticeably, and the other's is `factor` times faster.
   [[nodiscard]] bool is_slower_than(const NodeReport& other, int64_t factor) const {
@@ -169,6 +172,8 @@ class Peers {
   [[nodiscard]] uint64_t write_rate_max(const raft::Config& members) const {
     return is_any_rate_limited_ ? lowest_write_rate(members) : 0;
   }
+  // True if this node or a live peer reports NodeReport::is_group_time_ahead.
+  [[nodiscard]] bool is_any_group_time_ahead() const;
   // The format level of a node's release, according to its last heartbeat; 0 if there was none.
   [[nodiscard]] uint8_t level_of(NodeId node) const {
     return node == context_.options.id ? level_ : liveness_.level_of(node);

@@ -52,7 +52,8 @@ Status limit_in(std::string_view error) {
   const Status status = parse_error(error);
   const bool is_limit = status.code() == Code::kTooLarge || status.code() == Code::kQuotaExceeded ||
                         status.reason() == Reason::kNotUnique || error == kEmptyKey ||
-                        error == kSeveralPartitions || error == kForeignChannel;
+                        error == kSeveralPartitions || error == kForeignChannel ||
+                        error == kClockSkewed;
   return is_limit ? status : Status();
 }
 

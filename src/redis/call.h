@@ -44,6 +44,9 @@ inline constexpr char kPatternTooLong[] = "TOOLARGE the pattern is too long";
 inline constexpr char kWrongType[] =
     "WRONGTYPE Operation against a key holding the wrong kind of value";
 inline constexpr char kCrossSlot[] = "CROSSSLOT Keys in request don't hash to the same slot";
+inline constexpr char kClockSkewed[] =
+    "ERR absolute expiry times are refused until the cluster's time has caught up with a jump of "
+    "the system clocks; use a relative TTL";
 
 // The client's permissions, and the hash slots that this group serves. The node that received the
 // request has already checked the top-level command. These fields are for nested commands, such as
@@ -120,6 +123,9 @@ struct Session {
   uint64_t steps_max = UINT64_MAX;
   uint64_t memory_bytes_max = UINT64_MAX;
   bool may_block = false;  // false in transactions and scripts
+  // True if `now` is far from the system clocks, so that absolute expiry times must be refused. The
+  // client's node decides this, and the log carries its decision to all replicas.
+  bool is_clock_skewed = false;
   // These two are only set during speculative execution, in which the leader runs a script and then
   // undoes it. Each write command of the script that changes something is appended to `effects`.
   // The log stores these commands instead of the script, so followers never run Lua.
@@ -222,6 +228,8 @@ class Call {
 
   // ---- time, randomness and work ----------------------------------------------------------------
   [[nodiscard]] Stamp now() const { return session.now; }
+  // A command must call this before it uses an absolute expiry time from its arguments.
+  void require_accurate_clock() const { require(!session.is_clock_skewed, kClockSkewed); }
   // Returns the next random number. In a write, it depends only on the replicated state.
   [[nodiscard]] uint64_t random();
   // Charges `steps` to the command's budget. A step is about 100 ns, or 256 copied bytes. The call

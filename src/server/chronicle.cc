@@ -140,7 +140,7 @@ void Chronicle::observe_clock(const env::Clock& clock) {
         {{"step_ms", step.millis()},
          {"what",
           "the system clock has jumped. If most nodes agree, the cluster's time follows within "
-          "eight times the size of the step; until then, absolute expiry times are inaccurate"}});
+          "eight times the size of the step; until then, absolute expiry times may be refused"}});
   }
 }
 

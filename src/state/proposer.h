@@ -109,6 +109,9 @@ class Proposer {
   // The format level at which the cluster was founded or its last upgrade was finalized, as far as
   // this node knows. propose() refuses a command with a higher level.
   [[nodiscard]] virtual uint8_t active_level() const { return kFormatLevel; }
+  // True while the cluster's time is far from the median of the system clocks, because most of them
+  // have jumped. An absolute expiry time would be wrong by that difference, so it must be refused.
+  [[nodiscard]] virtual bool is_clock_skewed() const { return false; }
   // The round trip to the farthest node, for scaling timeouts. Zero within one data center.
   [[nodiscard]] virtual Duration round_trip() const { return {}; }
   // True while commands that may make the state of this service larger must be refused.

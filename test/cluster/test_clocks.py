@@ -102,3 +102,21 @@ def test_keys_end_in_time_though_the_clock_of_one_node_is_ahead(start):
     assert client.insist("PUT", "/v1/kv/new?ttl=10m", "x").ok
     client.close()
     assert keys_there(cluster.nodes[1], long) == long
+
+
+def test_absolute_expiry_times_are_refused_after_a_reboot_into_the_past(start):
+    """The nodes adopt the new time, but the timestamps of the groups continue from the old one."""
+    cluster, of = start(3)
+    cluster.start()
+    redis.Redis(port=cluster.nodes[1].resp).set("k", "old")
+    for node in cluster.nodes.values():
+        node.kill()
+        (node.data / "clock").unlink(missing_ok=True)
+        of[node.number].set_clock_ahead(-HOUR)
+    cluster.start()
+    client = redis.Redis(port=cluster.nodes[1].resp)
+    deadline = time.monotonic() + 30
+    with pytest.raises(redis.ResponseError, match="absolute expiry"):
+        while time.monotonic() < deadline:
+            client.expireat("missing", 2 ** 33)
+            time.sleep(0.05)

@@ -4,6 +4,7 @@ import re
 import time
 
 import pytest
+import redis
 
 from cluster import STEADY, Cluster
 from load import Load
@@ -70,6 +71,52 @@ def notice(cluster, of, ahead):
     for node in cluster.nodes.values():
         cluster.wait(lambda n=node: "" if (abs(behind_ms(n)) > HOUR * 1000) == (ahead != 0)
                      else "the node has not noticed its clock")
+
+
+def accepts_absolute_expiry(client):
+    try:
+        return client.set("probe", "x", exat=2 ** 33)
+    except redis.ResponseError as error:
+        assert "absolute expiry times are refused" in str(error)
+        return False
+
+
+@pytest.mark.parametrize("ahead", [2 * HOUR, -2 * HOUR])
+def test_absolute_expiry_times_are_refused_after_most_clocks_have_jumped(machines, ahead):
+    cluster, of = machines
+    node = cluster.nodes[1]
+    client = redis.Redis(port=node.resp, protocol=2)
+    client.set("k", "old")
+    client.hset("h", "f", "old")
+    assert client.execute_command("ONCE", "first", "INCR", "n") == 1
+
+    of[1].set_clock_ahead(ahead)
+    cluster.wait(lambda: "" if abs(behind_ms(node)) > HOUR * 1000 else "the jump is not noticed")
+    time.sleep(1)
+    assert accepts_absolute_expiry(client), "one wrong clock must be outvoted"
+
+    notice(cluster, of, ahead)
+    cluster.wait(lambda: "EXAT is still accepted" if accepts_absolute_expiry(client) else "")
+    at = int(time.time()) + ahead + 60
+    lines = f"""SET k new EXAT {at}; GETEX k PXAT {at}000; EXPIREAT k {at}; PEXPIREAT k {at}000
+        HEXPIREAT h {at} FIELDS 1 f; HGETEX h EXAT {at} FIELDS 1 f; KV.PUT k new EXAT {at}
+        HSETEX h EXAT {at} FIELDS 1 f new; KV.INCR n 1 EXAT {at}; KV.MPUT 1 k new EXAT {at}
+        EVAL redis.call('set','k','new')redis.pcall('expireat','k',{at}) 1 k"""
+    for line in re.split("[;\n]", lines):
+        with pytest.raises(redis.ResponseError, match="absolute expiry"):
+            client.execute_command(*line.split())
+    with pytest.raises(redis.ResponseError, match="absolute expiry"):
+        client.pipeline().set("k", "new").expireat("k", at).execute()
+    answer = node.client(30).post(
+        "/v1/kv:put_many", {"items": [{"key": "k", "value": "new", "expires_at_ms": at * 1000}]})
+    assert answer.status == 400 and b"absolute expiry" in answer.body
+    assert (client.get("k"), client.ttl("k"), client.hget("h", "f")) == (b"old", -1, b"old")
+    assert client.execute_command("ONCE", "first", "INCR", "n") == 1
+    assert client.expire("k", 600)
+
+    notice(cluster, of, 0)
+    cluster.wait(lambda: "" if accepts_absolute_expiry(client) else "EXAT is still refused")
+    cluster.wait_healthy()
 
 
 @pytest.mark.parametrize("ahead", [2 * HOUR, -2 * HOUR])

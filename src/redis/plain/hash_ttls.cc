@@ -24,6 +24,9 @@ constexpr int64_t kFieldDeleted = 2;
 Stamp field_expiry_at(const Call& call, size_t at, Time form) {
   const int64_t number = call.integer(at);
   Call::require(number >= 0, "ERR invalid expire time, must be >= 0");
+  if (is_absolute(form)) {
+    call.require_accurate_clock();
+  }
   const int64_t base = is_absolute(form) ? 0 : call.now().millis();
   if (number > (kFieldExpiryMillisMax - base) / millis_of(form)) {
     Call::fail("ERR invalid expire time in '" + std::string(call.command.name) + "' command");

@@ -30,6 +30,13 @@ KvOptions options_from(const Call& call, size_t at, uint32_t accepted) {
   return options;
 }
 
+Stamp expiry_of(const Call& call, const Ttl& ttl, Stamp current) {
+  if (ttl.kind == Ttl::Kind::kAbsolute) {
+    call.require_accurate_clock();
+  }
+  return ttl.expiry(call.now(), current);
+}
+
 bool is_internal(const Call& call) { return (call.command.flags & kInternal) != 0; }
 
 // Writes a key for the reply of an internal _KV.* command. Unlike the public reply, it has all
@@ -90,7 +97,7 @@ void kv_put(Call& call) {
       KvOptions::kTtl | KvOptions::kIfAbsent | KvOptions::kIfMatches | KvOptions::kPrevious);
   std::string copy;
   const Key old = find_for_write(call, options, copy);
-  call.put_string(call[1], call[2], options.ttl.expiry(call.now(), old.expires));
+  call.put_string(call[1], call[2], expiry_of(call, options.ttl, old.expires));
   const uint64_t revision = notify_write(call, call[1], "set", options.ttl);
   call.reply.map(2 + (is_internal(call) ? 1 : 0) + (options.with_previous ? 1 : 0));
   call.reply.field("version", old.version + 1);
@@ -140,7 +147,7 @@ void kv_incr(Call& call) {
   const Key old = call.find_string(call[1]);
   const Result<int64_t> sum = state::add_whole(value_of(old).value_or("0"), delta);
   Call::require_ok(sum.status());
-  call.put_string(call[1], std::to_string(*sum), ttl.expiry(call.now(), old.expires));
+  call.put_string(call[1], std::to_string(*sum), expiry_of(call, ttl, old.expires));
   const uint64_t revision = notify_write(call, call[1], "incrby", ttl);
   call.reply.map(3);
   call.reply.field("value", *sum);
@@ -182,7 +189,7 @@ void kv_touch(Call& call) {
   const Key key = call.find(call[1]);
   Call::require_ok(Condition{Condition::Kind::kPresent}.check(key));
   const Stamp old = key.expires;
-  const Stamp expires = ttl.expiry(call.now(), old);
+  const Stamp expires = expiry_of(call, ttl, old);
   const bool is_refused = call.is(2, old == Stamp::never() ? "xx" : "nx") ||
                           (call.is(2, "gt") && expires <= old) ||
                           (call.is(2, "lt") && expires >= old);
@@ -206,7 +213,7 @@ void kv_mput(Call& call) {
     }
   }
   for (size_t at = 0; at < pairs.size(); at += 2) {
-    const Stamp expires = options.ttl.expiry(call.now(), call.find(pairs[at]).expires);
+    const Stamp expires = expiry_of(call, options.ttl, call.find(pairs[at]).expires);
     call.put_string(pairs[at], pairs[at + 1], expires);
     notify_write(call, pairs[at], "set", options.ttl);
   }
@@ -234,7 +241,7 @@ void kv_mtouch(Call& call) {
   Ttl ttl;
   fail_on_error(parse_kv_mtouch(call.arguments, ttl));
   require_valid_keys(call);
-  const Stamp expires = ttl.expiry(call.now(), Stamp::never());
+  const Stamp expires = expiry_of(call, ttl, Stamp::never());
   call.reply.integer(std::ranges::count_if(
       call.arguments.subspan(2), [&](auto key) { return set_expiry(call, key, expires); }));
 }

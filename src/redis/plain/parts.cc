@@ -31,6 +31,9 @@ int64_t integer_between(const Call& call, size_t at, int64_t min, int64_t max) {
 
 Stamp expiry_at(const Call& call, size_t at, Time form, bool must_be_positive) {
   const int64_t number = call.integer(at);
+  if (is_absolute(form)) {
+    call.require_accurate_clock();
+  }
   const Stamp base = is_absolute(form) ? Stamp() : call.now();
   int64_t millis = 0;
   if (__builtin_mul_overflow(number, millis_of(form), &millis) ||

@@ -101,6 +101,8 @@ class Reader final : public Proposer {
   [[nodiscard]] LocalRead read_if_leader(GroupId group, ServiceId service) override {
     return cluster_.read_if_leader(group, service);
   }
+  [[nodiscard]] uint8_t active_level() const override { return cluster_.active_level(); }
+  [[nodiscard]] bool is_clock_skewed() const override { return cluster_.is_clock_skewed(); }
   [[nodiscard]] Duration round_trip() const override { return cluster_.round_trip(); }
   [[nodiscard]] bool has_memory_reserve() const override { return cluster_.has_memory_reserve(); }
   [[nodiscard]] bool is_short_of_memory(ServiceId service) const override {
