@@ -31,10 +31,10 @@ if(CMAKE_CXX_COMPILER_ID STREQUAL "GNU")
                       -Wno-stringop-overread -Wno-array-bounds)
   # GCC collects its garbage from 128 MiB on, which costs time and hardly lowers its peak memory.
   add_compile_options(--param=ggc-min-heapsize=786432)
-  # Since GCC 13, -O2 implies this option. Code at a lower level needs it too, or the compiler
+  # Since GCC 13, -O2 implies these options. Code at a lower level needs them too, or the compiler
   # rejects the precompiled headers.
   if(CMAKE_CXX_COMPILER_VERSION VERSION_GREATER_EQUAL 13 AND CMAKE_SYSTEM_PROCESSOR STREQUAL x86_64)
-    add_compile_options(-munroll-only-small-loops)
+    add_compile_options(-munroll-only-small-loops -mvzeroupper)
   endif()
 else()
   # Clang reports these on correct code: captures that only some instantiations use, names that a
