@@ -83,6 +83,13 @@ void BlockedPop::retry(bool expects_element) {
   if (state_ != State::kWaiting) {
     return;
   }
+  if (parts_.connection.has_left_unnoticed()) {
+    // Closing ends this command, and the noted change makes end() wake the next one. A timer does
+    // it, because a long queue of such clients would otherwise cause a deep recursion.
+    note_change(Revision(UINT64_MAX));
+    parts_.backend.run_after({}, [connection = owner_] { connection->close(); });
+    return;
+  }
   state_ = State::kRetrying;
   const Attempt attempt = expects_element ? Attempt::kWrite : Attempt::kQuery;
   if (parts_.scope.caller() == nullptr) {

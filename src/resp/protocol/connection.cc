@@ -286,8 +286,7 @@ void Connection::check_time(Instant now) {
     return;
   }
   if (in_flight() > 0) {
-    // The socket is not read while a command is deferred, so poll to detect a disconnection.
-    if (held_ && has_peer_left()) {
+    if (has_left_unnoticed()) {
       session_->on_gone();
     }
     return;

@@ -146,6 +146,9 @@ class Connection final : public listener::Connection {
   // should not be produced until the client has read some.
   [[nodiscard]] bool is_congested(Ticket ticket) const;
   using listener::Connection::is_closed;
+  // The socket is not read while a command is deferred, so a disconnection goes unnoticed. This
+  // asks the socket in that case.
+  [[nodiscard]] bool has_left_unnoticed() { return held_ && has_peer_left(); }
   [[nodiscard]] int protocol() const { return protocol_; }
   // True if the current command was a line of words instead of an array.
   [[nodiscard]] bool is_inline() const { return parser_.is_inline(); }
