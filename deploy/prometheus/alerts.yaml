@@ -108,7 +108,7 @@ groups:
           summary: "The certificate of {{ $labels.instance }} expires in {{ $value }} days"
           action: "Create a new certificate with 'quorate certs', copy it to the node, and send SIGHUP. If the certificates of all nodes expire together, the whole cluster stops."
       - alert: QuorateClockSet
-        expr: abs(quorate_node_clock_behind_ms) > 5000
+        expr: abs(quorate_node_clock_behind_ms) > 5000 or quorate_node_clock_skewed == 1
         for: 1m
         labels: {severity: warning}
         annotations:

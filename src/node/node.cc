@@ -39,6 +39,7 @@ Result<std::unique_ptr<Node>> Node::open(const World& world, const Options& opti
   std::unique_ptr<Node> node(new Node(world, options));
   RETURN_IF_ERROR(recover(world, {node->context_, node->storage_, node->replicas_, node->founding_,
                                   node->turns_, node->ticks_}));
+  node->is_restarted_ = node->identity().established;
   store_program(world.disk, options.program);
   world.net.set_handler(node.get());
   node->ticks_.arm(true);
@@ -235,19 +236,48 @@ void Node::tick() {
   ticks_.arm(requests_.is_idle() && !caching_.has_calls());
 }
 
+// A starting node does not know the newest timestamps until its replicas have caught up with their
+// leaders. It need not wait for that if a peer knows them.
+NodeReport::Timestamps Node::judge_timestamps() const {
+  using enum NodeReport::Timestamps;
+  const bool is_informed = is_clock_skewed_.has_value() || peers_.has_live_peer_with(kCurrent) ||
+                           peers_.has_live_peer_with(kAhead);
+  const std::vector<GroupId> ids = replicas_.ids();
+  const auto is_catching_up = [this](GroupId id) {
+    const Group& each = *replicas_.find(id);
+    return !replicas_.halted().contains(id) &&
+           (each.raft().leader().none() ||
+            each.raft().term_at(each.applied()) != each.raft().term());
+  };
+  if (!is_informed && (ids.empty() || std::ranges::any_of(ids, is_catching_up))) {
+    return kUnknown;
+  }
+  const Stamp latest = context_.clock.wall_at(context_.now) + ClusterClock::kSkewMax;
+  const auto is_ahead = [&](GroupId id) {
+    return replicas_.find(id)->state().time_at(context_.now) > latest;
+  };
+  return std::ranges::any_of(ids, is_ahead) ? kAhead : kCurrent;
+}
+
+// A restarted node assumes the worst until it knows better. A new cluster has no earlier
+// timestamps.
+bool Node::is_skewed_with(NodeReport::Timestamps own) const {
+  using enum NodeReport::Timestamps;
+  return own == kAhead || (own == kUnknown && is_restarted_) || context_.clock.is_skewed() ||
+         peers_.has_live_peer_with(kAhead);
+}
+
 void Node::check_clock_skew() {
   // A node may have thousands of idle groups, so it does not visit them with every heartbeat.
-  constexpr Duration kGroupCheckInterval = Duration::millis(500);
-  if (context_.now >= check_group_times_at_) {
-    check_group_times_at_ = context_.now + kGroupCheckInterval;
-    const Stamp latest = context_.clock.wall_at(context_.now) + ClusterClock::kSkewMax;
-    bool is_ahead = false;
-    replicas_.for_each(
-        [&](Group& each) { is_ahead = is_ahead || each.state().time_at(context_.now) > latest; });
-    // A node that has just rebooted may not know the cluster's time yet.
-    peers_.own_report().is_group_time_ahead = is_ahead && context_.clock.kept().has_value();
+  constexpr Duration kJudgeInterval = Duration::millis(500);
+  NodeReport::Timestamps& own = peers_.own_report().timestamps;
+  if (own != NodeReport::Timestamps::kCurrent || context_.now >= judge_timestamps_at_) {
+    judge_timestamps_at_ = context_.now + kJudgeInterval;
+    own = judge_timestamps();
   }
-  is_clock_skewed_ = context_.clock.is_skewed() || peers_.is_any_group_time_ahead();
+  if (own != NodeReport::Timestamps::kUnknown) {
+    is_clock_skewed_ = is_skewed_with(own);
+  }
 }
 
 void Node::beat() {

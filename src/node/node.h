@@ -20,6 +20,7 @@
 
 #include <bitset>
 #include <memory>
+#include <optional>
 #include <string>
 #include <utility>
 #include <vector>
@@ -73,7 +74,9 @@ class Node final : public state::Proposer,
   }
   [[nodiscard]] state::LocalRead read_if_leader(GroupId id, state::ServiceId service) override;
   [[nodiscard]] uint8_t active_level() const override { return context_.active_level; }
-  [[nodiscard]] bool is_clock_skewed() const override { return is_clock_skewed_; }
+  [[nodiscard]] bool is_clock_skewed() const override {
+    return is_clock_skewed_.has_value() ? *is_clock_skewed_ : is_skewed_with(judge_timestamps());
+  }
   [[nodiscard]] Duration round_trip() const override { return peers_.distances().farthest(); }
   [[nodiscard]] bool is_short_of_memory(state::ServiceId service) const override {
     return (short_of_memory_ | short_of_disk_)[static_cast<size_t>(service)];
@@ -156,6 +159,8 @@ class Node final : public state::Proposer,
   void tick();
   void beat();
   void check_clock_skew();
+  [[nodiscard]] NodeReport::Timestamps judge_timestamps() const;
+  [[nodiscard]] bool is_skewed_with(NodeReport::Timestamps own) const;
   void on_item(NodeId from, const rpc::Item& item);
   void on_resized();
   [[nodiscard]] uint8_t meta_level() const;
@@ -179,8 +184,10 @@ class Node final : public state::Proposer,
   ServiceSet short_of_memory_;
   ServiceSet short_of_disk_;
   bool has_memory_reserve_ = true;
-  bool is_clock_skewed_ = false;  // updated with each heartbeat, so that writes read no clock
-  Instant check_group_times_at_;
+  // Updated with each heartbeat, so that writes read no clock. Empty while the node is starting.
+  std::optional<bool> is_clock_skewed_;
+  Instant judge_timestamps_at_;
+  bool is_restarted_ = false;     // the data directory belonged to a cluster at the start
   std::vector<rpc::Item> items_;  // scratch space for the frame being read
   std::shared_ptr<bool> alive_ = std::make_shared<bool>(true);
 };

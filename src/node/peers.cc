@@ -73,14 +73,15 @@ void Peers::add_heartbeat(rpc::Outbox& outbox, NodeId peer, bool has_lived) {
         static_cast<uint32_t>(std::min<int64_t>(own_report_.flush_time.micros(), INT32_MAX)));
     writer.boolean(own_report_.is_behind);
     writer.boolean(own_report_.is_short_of_disk);
+    const bool has_timestamps = own_report_.timestamps != NodeReport::Timestamps::kCurrent;
     if (own_report_.write_rate_max != 0 || own_report_.memory.short_services != 0 ||
-        own_report_.is_group_time_ahead) {
+        has_timestamps) {
       writer.varint(own_report_.write_rate_max);
       writer.varint(own_report_.memory.short_services);
       writer.boolean(own_report_.memory.has_reserve);
     }
-    if (own_report_.is_group_time_ahead) {
-      writer.boolean(true);
+    if (has_timestamps) {
+      writer.u8(static_cast<uint8_t>(own_report_.timestamps));
     }
   });
   const bool is_frequent = is_partner(peer, has_lived);
@@ -122,7 +123,9 @@ void Peers::on_report(NodeId from, std::string_view heartbeat) {
     report.write_rate_max = reader.varint();
     report.memory = {reader.varint(), reader.boolean()};
   }
-  report.is_group_time_ahead = reader.left() > 0 && reader.boolean();
+  if (reader.left() > 0) {
+    report.timestamps = static_cast<NodeReport::Timestamps>(reader.u8());
+  }
   if (reader.ok()) {
     reports_[from] = report;
   }
@@ -136,10 +139,10 @@ NodeReport Peers::report_of(NodeId node) const {
   return found == reports_.end() ? NodeReport() : found->second;
 }
 
-bool Peers::is_any_group_time_ahead() const {
-  return own_report_.is_group_time_ahead || std::ranges::any_of(reports_, [this](const auto& each) {
-           return each.second.is_group_time_ahead && is_alive(each.first);
-         });
+bool Peers::has_live_peer_with(NodeReport::Timestamps timestamps) const {
+  return std::ranges::any_of(reports_, [&](const auto& each) {
+    return each.second.timestamps == timestamps && is_alive(each.first);
+  });
 }
 
 uint64_t Peers::lowest_write_rate(const raft::Config& members) const {

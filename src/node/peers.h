@@ -87,6 +87,12 @@ struct NodeReport {
     uint64_t short_services = 0;  // one bit for each service that lacks the memory to grow
     bool has_reserve = true;      // see Proposer::has_memory_reserve()
   };
+  // How the timestamps of this node's replicas compare with the cluster's time.
+  enum class Timestamps : uint8_t {
+    kCurrent = 0,
+    kAhead = 1,    // all machines have rebooted with clocks that were set back; see GroupTime
+    kUnknown = 2,  // the node has just started
+  };
 
   Duration flush_time;     // the median duration of recent WAL flushes; zero if unknown
   bool is_behind = false;  // a replica is still replaying its log, or is halted
@@ -95,9 +101,7 @@ struct NodeReport {
   // (SnapshotBacklog). Zero if there is no limit.
   uint64_t write_rate_max = 0;
   Memory memory = {};
-  // True if the timestamps of a replica on this node are far ahead of the cluster's time.
-  // That happens if all machines reboot with clocks that were set back; see GroupTime.
-  bool is_group_time_ahead = false;
+  Timestamps timestamps = Timestamps::kCurrent;
 
   // True if this node's disk delays writes noticeably, and the other's is `factor` times faster.
   [[nodiscard]] bool is_slower_than(const NodeReport& other, int64_t factor) const {
@@ -172,8 +176,7 @@ class Peers {
   [[nodiscard]] uint64_t write_rate_max(const raft::Config& members) const {
     return is_any_rate_limited_ ? lowest_write_rate(members) : 0;
   }
-  // True if this node or a live peer reports NodeReport::is_group_time_ahead.
-  [[nodiscard]] bool is_any_group_time_ahead() const;
+  [[nodiscard]] bool has_live_peer_with(NodeReport::Timestamps timestamps) const;
   // The format level of a node's release, according to its last heartbeat; 0 if there was none.
   [[nodiscard]] uint8_t level_of(NodeId node) const {
     return node == context_.options.id ? level_ : liveness_.level_of(node);
@@ -198,7 +201,7 @@ class Peers {
   bool is_removed_ = false;
   rpc::Liveness liveness_;
   rpc::Distances distances_;
-  NodeReport own_report_;
+  NodeReport own_report_ = {.flush_time = {}, .timestamps = NodeReport::Timestamps::kUnknown};
   std::map<NodeId, NodeReport> reports_;
   // True if any node reported a write rate limit at the time of the last send_heartbeats().
   bool is_any_rate_limited_ = false;

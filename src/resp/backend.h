@@ -89,6 +89,7 @@ struct Backend {
   std::function<void(uint64_t connection, const Write& write)> on_written = {};
   // Called with the commands that the scripts of a request have called. May be empty.
   std::function<void(const redis::ScriptCalls& calls)> on_script_calls = {};
+  Instant created_at = clock.now();
   uint64_t random_state = 0;
   redis::Lookups lookups = {};  // keyspace_hits and keyspace_misses of INFO
   Alive lifetime = {};

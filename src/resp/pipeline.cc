@@ -19,6 +19,9 @@ constexpr size_t kRunBytesMax = 1024 * 1024;
 constexpr Duration kLeaderTimeout = Duration::seconds(10);
 constexpr Duration kRetryPauseStep = Duration::millis(2);
 constexpr Duration kRetryPauseMax = Duration::millis(50);
+// A restarted node refuses absolute expiry times until it has checked the cluster's time. It delays
+// writes for at most this long after its start, so that clients normally never see that error.
+constexpr Duration kClockCheckTimeout = Duration::seconds(5);
 
 bool is_short_of_memory(const Status& status) { return status.reason() == Reason::kShortOfMemory; }
 
@@ -162,6 +165,10 @@ void Pipeline::send() {
   const SessionId session = is_once ? SessionId() : state::kOwnSession;
   if (sent_.is_put && send_as_put(session)) {
     return;
+  }
+  if (sent_.writes && backend_.kv.proposer().is_clock_skewed() &&
+      backend_.clock.now() < backend_.created_at + kClockCheckTimeout) {
+    return send_later(kRetryPauseMax);
   }
   kv::WriteOptions options = sent_.options;
   options.session = session;

@@ -747,6 +747,10 @@ void NodeAdmin::collect() {
       .gauge("quorate_node_clock_behind_ms",
              "The system clock minus the node's cluster time, in milliseconds.")
       .set(parts_.node.clock().behind().millis());
+  metrics
+      .gauge("quorate_node_clock_skewed",
+             "1 while absolute expiry times are refused, because the clocks have jumped.")
+      .set(parts_.node.is_clock_skewed() ? 1 : 0);
   const os::ProcessUsage usage = os::process_usage();
   metrics.gauge("quorate_process_resident_bytes", "Memory in use.")
       .set(static_cast<int64_t>(usage.resident_bytes));

@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Nodes that start with wrong clocks: no request is applied twice, and keys expire on time."""
+import contextlib
 import time
 
 import pytest
@@ -104,19 +105,30 @@ def test_keys_end_in_time_though_the_clock_of_one_node_is_ahead(start):
     assert keys_there(cluster.nodes[1], long) == long
 
 
-def test_absolute_expiry_times_are_refused_after_a_reboot_into_the_past(start):
+@pytest.mark.parametrize("count", [1, 3])
+def test_absolute_expiry_times_are_refused_after_a_reboot_into_the_past(start, count):
     """The nodes adopt the new time, but the timestamps of the groups continue from the old one."""
-    cluster, of = start(3)
-    cluster.start()
-    redis.Redis(port=cluster.nodes[1].resp).set("k", "old")
+    cluster, of = start(count)
+    first = cluster.start().nodes[1]
+    client = redis.Redis(port=first.resp, protocol=2, retry=None)
+    client.set("k", "old")
+
+    def expect_refusal_of_first_command():
+        deadline = time.monotonic() + 60
+        with pytest.raises(redis.ResponseError, match="absolute expiry"):
+            while time.monotonic() < deadline:
+                with contextlib.suppress(redis.ConnectionError, redis.TimeoutError):
+                    return client.expireat("k", int(time.time()) - HOUR + 600)
+                time.sleep(0.002)
+
     for node in cluster.nodes.values():
         node.kill()
         (node.data / "clock").unlink(missing_ok=True)
         of[node.number].set_clock_ahead(-HOUR)
-    cluster.start()
-    client = redis.Redis(port=cluster.nodes[1].resp)
-    deadline = time.monotonic() + 30
-    with pytest.raises(redis.ResponseError, match="absolute expiry"):
-        while time.monotonic() < deadline:
-            client.expireat("missing", 2 ** 33)
-            time.sleep(0.05)
+    for node in reversed(cluster.nodes.values()):
+        node.start()
+    expect_refusal_of_first_command()
+    first.kill()
+    first.start()
+    expect_refusal_of_first_command()
+    assert first.client(30).get("/v1/kv/k").body == b"old"

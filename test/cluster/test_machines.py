@@ -113,6 +113,7 @@ def test_absolute_expiry_times_are_refused_after_most_clocks_have_jumped(machine
     assert (client.get("k"), client.ttl("k"), client.hget("h", "f")) == (b"old", -1, b"old")
     assert client.execute_command("ONCE", "first", "INCR", "n") == 1
     assert client.expire("k", 600)
+    assert metric(node, "quorate_node_clock_skewed") == 1
 
     notice(cluster, of, 0)
     cluster.wait(lambda: "" if accepts_absolute_expiry(client) else "EXAT is still refused")
