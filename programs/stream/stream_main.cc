@@ -333,6 +333,11 @@ int main(int count, char** words) {
   if (!arguments.empty() && (arguments[0] == "check-scripts" || arguments[0] == "check-flink")) {
     return check_scripts({arguments.begin() + 1, arguments.end()}, arguments[0] == "check-flink");
   }
+  if ((!arguments.empty() && arguments[0] == "help") ||
+      std::ranges::count(arguments, "--help") + std::ranges::count(arguments, "-h") > 0) {
+    std::cout << kHelp;
+    return 0;
+  }
   Options options;
   if (const char* const authority = std::getenv("QUORATE_TLS_AUTHORITY"); authority != nullptr) {
     options.worker.tls_authority = authority;
@@ -355,7 +360,6 @@ int main(int count, char** words) {
       return start(command, options);
     }
   }
-  const bool asked = !arguments.empty() && (arguments[0] == "help" || arguments[0] == "--help");
-  (asked ? std::cout : std::cerr) << kHelp;
-  return asked ? 0 : kUsage;
+  std::cerr << kHelp;
+  return kUsage;
 }

@@ -116,9 +116,9 @@ Status prepare_updates(kernel::Engine& engine, const kernel::Table& target, kern
       *groups.rbegin() < totals.keys.size()) {
     if (groups.size() < totals.keys.size()) {
       return fail(
-          "its key must have all columns of GROUP BY. Declare them as its PRIMARY KEY, combine "
-          "them in the option key, or select "
-          "the others with any_value()");
+          "its key must have all columns of GROUP BY, or different groups would overwrite each "
+          "other. For GROUP BY a, b, declare the table with PRIMARY KEY (a, b). If a alone "
+          "identifies a row, write GROUP BY a, and select any_value(b) instead of b");
     }
     // The table's key is the only GROUP BY column, so it is unique. The aggregation can emit
     // upserts directly, and the final node that checks keys is removed.

@@ -114,8 +114,10 @@ bool may_overflow(const duckdb::LogicalType& result) {
   return width == 18 || width == 38;
 }
 
-// A cast to a DECIMAL that is too small gives NULL in Flink. This one fails instead. The limit
-// allows for rounding up, and for the error of the estimate.
+// Returns Flink SQL that casts `value` to `type`, and fails the job on overflow, where Flink's own
+// CAST would return NULL. `estimate` is SQL for the same number as a DOUBLE, which is compared with
+// the smallest value that overflows. For DECIMAL(3, 1) that is 99.95, because it rounds to 100.0.
+// The limit is lowered slightly, because a DOUBLE is not exact.
 std::string checked_decimal(const std::string& value, const std::string& estimate,
                             const duckdb::LogicalType& type) {
   const int scale = type.IsIntegral() ? 0 : duckdb::DecimalType::GetScale(type);
