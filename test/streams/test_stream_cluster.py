@@ -97,11 +97,11 @@ def wait_for(cluster, job, state, within=120):
     return seen
 
 
-def delete_marks(cluster):
+def accept_tables(cluster):
     """Lets a job start with a state that is older than its sinks."""
     with redis.RedisCluster(host="127.0.0.1", port=cluster.running()[0].resp) as client:
-        for key in client.scan_iter("stream/mark/*", count=1000):
-            client.delete(key)
+        for field in client.hkeys("stream/mark/tables"):
+            client.hset("stream/mark/tables", field, "accept")
 
 
 def read_results(cluster):
@@ -167,7 +167,8 @@ def test_jobs_are_seen_cancelled_and_continued(tmp_path, directory, keep):
         assert quorate(cluster, "cancel", "slow").returncode == 0
         workers.running[0].terminate()  # its job could still publish a last checkpoint
         workers.running[0].wait()
-        delete_marks(cluster)
+        accept_tables(cluster)
+        assert quorate(cluster, "savepoint", "slow").returncode == 0
         workers.start()
         again = quorate(cluster, "submit", str(tmp_path / "slow.sql"), "--from", "slow",
                         "--savepoint", saved[1])

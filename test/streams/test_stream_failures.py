@@ -258,6 +258,7 @@ def test_a_job_submitted_anew_waits_for_the_messages_of_the_one_before(tmp_path,
         produce(client, "clicks", clicks(0, 500))
         wait_until_taken(client, 500)
         assert quorate(cluster, "cancel", "clicks").returncode == 0
+        assert quorate(cluster, "remove", "clicks").returncode == 0
         submit(cluster, tmp_path, "clicks", CLICKS)
         produce(client, "clicks", clicks(500, 1_500))
         expect_all_counted(client, 1_500)

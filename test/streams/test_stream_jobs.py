@@ -14,7 +14,7 @@ import redis
 from cluster import BINARY, Cluster
 from flink_gateway import Gateway
 from s3_store import Store
-from test_stream_cluster import (QUERY, SOURCE, TABLES, Workers, delete_marks, pytestmark, quorate,
+from test_stream_cluster import (QUERY, SOURCE, TABLES, Workers, accept_tables, pytestmark, quorate,
                                  read_results, status, undisturbed, wait_for, wait_until)
 
 assert pytestmark  # imported to skip under the same condition
@@ -217,7 +217,7 @@ def test_a_savepoint_keeps_the_files_that_it_needs(tmp_path, directory, keep):
         total = client.get("total")
         assert total.startswith("150000 ") and total.endswith(" 6")
         client.delete("total")
-        delete_marks(cluster)
+        accept_tables(cluster)
         submit(cluster, tmp_path, "again", script, "--from", "many", "--savepoint", savepoint,
                "--parallel", "3")
         wait_for(cluster, "again", "finished")
@@ -229,7 +229,7 @@ def test_flink_runs_a_job_and_the_cluster_follows_it(tmp_path, directory, keep):
     with Gateway() as flink, Cluster(directory, count=1) as cluster, \
             Workers(cluster.start(), tmp_path) as workers:
         def start_over():
-            delete_marks(cluster)
+            accept_tables(cluster)
             submit(cluster, tmp_path, "pages", FLINK, "--runner", f"flink={flink.url}")
         workers.start()
         start_over()
@@ -242,7 +242,7 @@ def test_flink_runs_a_job_and_the_cluster_follows_it(tmp_path, directory, keep):
         # Flink would start without state, and write all rows again.
         assert quorate(cluster, "resume", "pages").returncode == 0
         wait_until(lambda: len(flink.jobs) > 1 or status(cluster, "pages")["state"] == "failed")
-        assert len(flink.jobs) == 1 and "`DEL stream/mark/" in status(cluster, "pages")["error"]
+        assert len(flink.jobs) == 1 and "`HSET stream/mark/" in status(cluster, "pages")["error"]
 
         start_over()
         wait_until(lambda: len(flink.jobs) == 2 and status(cluster, "pages").get("checkpoint"))

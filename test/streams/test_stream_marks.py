@@ -1,12 +1,16 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A job is refused if its state is older than its sinks, or than a queue that it reads."""
+"""A job is refused if its state does not match its tables, or if another job uses them."""
 import re
+import subprocess
 
 import pytest
+import redis
 
 from kafka_broker import Broker
+from test_stream import ENGINE
 from test_stream_cluster import Workers, pytestmark, quorate, status, wait_until
 from test_stream_jobs import submit
+from test_stream_python import streams
 from test_stream_redis import COPY, SCORES, client, cluster, run
 
 assert pytestmark and client and cluster  # the condition for skipping, and fixtures
@@ -17,6 +21,9 @@ BEST = "SELECT player, sum(points) AS total FROM scores GROUP BY player ORDER BY
 def views(**sinks):
     return "".join(f"CREATE MATERIALIZED VIEW {name} WITH ({options}) AS {query};"
                    for name, (options, query) in sinks.items())
+
+
+BOARD = SCORES + views(board=("connector = 'sorted_set'", BEST))
 
 
 class Jobs:
@@ -31,9 +38,17 @@ class Jobs:
         if self.name:
             assert quorate(self.cluster, "cancel", self.name).returncode == 0
         self.name = name
+        quorate(self.cluster, "savepoint", name)  # allows replacing its checkpoint, if it has one
         submit(self.cluster, self.directory, name, script, "--interval", "20ms", *options)
+        return self.commands()
+
+    def resume(self):
+        assert quorate(self.cluster, "resume", self.name).returncode == 0
+        return self.commands()
+
+    def commands(self):
         error = self.pass_checkpoints().get("error") or ""
-        commands = dict(re.findall(r"table (\w+): `(DEL \S+)`", error))
+        commands = dict(re.findall(r"table (\w+): .*`([A-Z]+ stream/mark/.+)`", error))
         assert commands or not error, error
         return commands
 
@@ -85,7 +100,7 @@ def test_a_job_does_not_start_behind_its_sinks(tmp_path, client, jobs):
     client.delete("board")
     client.delete("copy")
     for command in commands.values():
-        assert client.execute_command(*command.split()) == 1
+        assert client.execute_command(*command.split()) == 0, "the field exists"
     assert not jobs.start("all", script)
     wait_until(lambda: client.zrange("board", 0, -1) == ["c"] and client.xlen("copy") == 3
                and (tmp_path / "single").read_text().count("\n") == 3)
@@ -119,12 +134,14 @@ def test_a_second_local_run_leaves_no_stale_member(tmp_path, cluster, client):
         client.xadd("scores", {"player": player, "points": turn})
         done = run(cluster, tmp_path, script)
         assert (done.returncode, client.zrange("board", 0, -1)) == (turn, ["a"]), done.stderr
-    assert "`DEL stream/mark/sorted_set/board`" in done.stderr
+    client.delete("board")
+    client.execute_command(*re.search("`(HSET .*)`", done.stderr)[1].split())
+    assert run(cluster, tmp_path, script).returncode == 0 and client.zrange("board", 0, -1) == ["b"]
 
 
 def test_an_aggregate_can_start_again_after_entries_were_trimmed(client, jobs):
-    """The test does what the errors say."""
-    script = SCORES + views(board=("connector = 'sorted_set'", BEST))
+    """The test does what the error says."""
+    script = COPY + views(board=("connector = 'sorted_set'", BEST))
     client.xadd("scores", {"player": "a", "points": 1})
     assert not jobs.start("trimmed", script)
     wait_until(lambda: client.exists("board"))
@@ -132,11 +149,110 @@ def test_an_aggregate_can_start_again_after_entries_were_trimmed(client, jobs):
         for player in "bc":
             transaction.xadd("scores", {"player": player, "points": 1}, maxlen=1, approximate=False)
         transaction.execute()
-    assert "without its state" in wait_until(lambda: status(jobs.cluster, "trimmed").get("error"))
-    client.delete("board")
-    client.execute_command(*jobs.start("trimmed", script)["board"].split())
-    assert not jobs.start("trimmed", script)
-    wait_until(lambda: client.zrange("board", 0, -1) == ["c"])
+    assert "under a new name" in wait_until(lambda: status(jobs.cluster, "trimmed").get("error"))
+    client.execute_command("KV.MDEL", "board", "copy")
+    assert not jobs.start("again", script)
+    wait_until(lambda: client.zrange("board", 0, -1) == ["c"] and client.xlen("copy") == 1)
+
+
+def lead(client, player, points, total=None):
+    """Adds points, and waits until the player is alone on the board."""
+    client.xadd("scores", {"player": player, "points": points})
+    wait_until(lambda: client.zrange("board", 0, -1, withscores=True)
+               == [(player, total or points)])
+
+
+def test_no_protocol_discards_a_checkpoint(tmp_path, cluster, client, jobs):
+    assert not jobs.start("kept", BOARD)
+    old = jobs.save_after(0)
+    lead(client, "a", 1)
+    with client.pipeline(transaction=False) as pipeline:
+        pipeline.execute_command("STREAM.CANCEL", "kept")
+        pipeline.execute_command("STREAM.SUBMIT", "kept", BOARD)
+        with pytest.raises(redis.ResponseError, match="would discard"):
+            pipeline.execute()
+    for options in (old, ()):
+        assert "would discard" in quorate(cluster, "submit", tmp_path / "kept.sql", *options).stderr
+    node = f"127.0.0.1:{cluster.running()[0].http}"
+    with streams.SubmittedJob("kept", node) as job, pytest.raises(Exception, match="would discard"):
+        job.submit(BOARD)
+    assert b"would discard" in subprocess.check_output(
+        ["curl", "-sF", f"file=@{tmp_path}/kept.sql", f"{node}/jobs/submit?name=kept"])
+    assert not jobs.resume()
+    lead(client, "a", 2, total=3)
+
+
+def test_a_running_job_keeps_its_tables(tmp_path, cluster, client, jobs):
+    assert not jobs.start("first", BOARD)
+    lead(client, "a", 1)
+    submit(cluster, tmp_path, "second", BOARD, "--from", "first")
+    assert "in use by the job first" in wait_until(lambda: status(cluster, "second").get("error"))
+    lead(client, "b", 2)
+    first = status(cluster, "first")
+    assert first["attempt"] == 1
+    assert quorate(cluster, "remove", "second").returncode == 0
+    assert not jobs.start("second", BOARD, "--from", "first")
+    with pytest.raises(redis.ResponseError, match="(?i)fenc"):  # as from a suspended worker
+        client.execute_command("FENCE", "stream/default/first", first["token"],
+                               "ZADD", "board", 1, "late")
+    assert quorate(cluster, "resume", "first").returncode == 0
+    assert "in use by the job second" in wait_until(lambda: status(cluster, "first").get("error"))
+    lead(client, "a", 2, total=3)
+
+
+def test_another_spelling_names_the_same_keys(cluster, client, jobs):
+    def board(key):
+        return SCORES + views(top=(f"connector = 'sorted_set', key = '{key}'", BEST))
+    assert not jobs.start("plain", BOARD)
+    lead(client, "a", 1)
+    for key in ("''board''", "''bo'' || ''ard''", "lower(''BOARD'')"):
+        assert set(jobs.start("spelled", board(key))) == {"top"}
+    assert "missing. See: quorate stream status spelled" in quorate(cluster, "ls").stdout
+    assert not jobs.start("apart", board("''board2''"))
+    client.execute_command("KV.MDEL", "board", "board2")
+    assert not jobs.start("spelled", board("concat(''b'', ''oard'')"))
+    lead(client, "b", 2)
+    assert set(jobs.start("plain", BOARD, "--from", "plain")) == {"board"}
+
+
+def test_a_result_that_updates_cannot_move(client, jobs):
+    def totals(options):
+        return SCORES + views(board=(f"connector = 'sorted_set'{options}", BEST.split("ORDER")[0]))
+    assert not jobs.start("moved", totals(""))
+    lead(client, "a", 1)
+    for options in (", score = '-total'", ", keyspace = 'other'"):
+        with pytest.raises(AssertionError, match="has changed its destination, key or values"):
+            jobs.start("moved", totals(options), "--from", "moved")
+    assert not jobs.start("moved", totals(""), "--from", "moved")
+
+
+def test_a_lost_mark_is_noticed(client, jobs):
+    assert not jobs.start("lost", BOARD)
+    lead(client, "a", 1)
+    client.delete(*client.keys("stream/mark/*"))
+    client.xadd("scores", {"player": "b", "points": 2})
+    assert "deleted or evicted" in wait_until(lambda: status(jobs.cluster, "lost").get("error"))
+    assert set(jobs.start("fresh", BOARD)) == {"board"}
+    client.execute_command(*jobs.start("lost", BOARD, "--from", "lost")["board"].split())
+    assert not jobs.resume()
+    lead(client, "b", 1, total=3)
+
+
+@pytest.mark.parametrize("case", [
+    ("allkeys-lru", "''board''", "evicts keys"),
+    ("noeviction", "concat(''a'', player)[2:]", "must begin with 'a'")])
+def test_an_unsafe_sorted_set_is_refused(tmp_path, cluster, client, case):
+    policy, key, said = case
+    client.xadd("scores", {"player": "b", "points": 1})
+    client.config_set("maxmemory-policy", policy)
+    done = run(cluster, tmp_path, SCORES.replace("'stream'", "'stream', stop = 'latest'")
+               + views(board=(f"connector = 'sorted_set', key = '{key}'", BEST)))
+    client.config_set("maxmemory-policy", "noeviction")
+    assert said in done.stderr
+
+
+def test_the_engine_prints_help_after_a_command():
+    assert b"Options of worker" in subprocess.check_output([ENGINE, "worker", "--help"])
 
 
 @pytest.mark.soak

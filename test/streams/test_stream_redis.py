@@ -34,6 +34,7 @@ def client(cluster):
         yield made
         for job in json.loads(quorate(cluster, "ls", "--json").stdout)["jobs"]:
             quorate(cluster, "cancel", job["name"])
+            quorate(cluster, "remove", job["name"])
         made.flushall()
 
 
@@ -167,6 +168,7 @@ def replace(client, ids):
 
 
 @pytest.mark.parametrize("remove, is_lost", [
+    (lambda client, ids: replace(client, ids), True),
     (lambda client, ids: replace(client, [1, 2, 3]), True),
     (lambda client, ids: replace(client, [1, 2, 3, *ids[3:]]), True),
     (lambda client, ids: replace(client, ["*"] * 3000), True),
@@ -350,6 +352,7 @@ def test_a_job_does_not_renew_its_claim_on_a_queue_that_it_has_left(tmp_path, cl
             submit(cluster, tmp_path, "moving", counting(queue, queue))
             wait_until(lambda name=queue: client.get(f"{name}:all") == "0" and holder(name))
             assert quorate(cluster, "cancel", "moving").returncode == 0
+            assert quorate(cluster, "remove", "moving").returncode == 0
         assert holder("first") != holder("second"), "one lease would cover both claims"
 
 

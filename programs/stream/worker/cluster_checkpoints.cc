@@ -274,7 +274,7 @@ Result<Checkpoint> read_checkpoint(uint64_t number, const std::string& place,
           bytes.status().message() +
           ". The newest checkpoint needs this file. All workers must share the place "
           "that --checkpoints names. If the file is lost, cancel the job, and submit "
-          "it with a savepoint, or from the start");
+          "it under a new name, with a savepoint or from the start");
     }
     return bytes;
   };

@@ -119,6 +119,7 @@ class KeySink final : public Sink {
     Type type = Type::kString;
     kernel::Chain encode = {};
     Duration ttl = {};
+    std::string prefix = {};  // the job has claimed only the keys with this prefix
   };
 
   KeySink(Client& client, const Fence& fence, std::string table, Layout layout)
@@ -193,6 +194,11 @@ class KeySink final : public Sink {
                                                 (names == 1 ? "" : ", or its member is NULL"));
     }
     for (auto& [name, values] : rows) {
+      if (!Reader(name).bytes().starts_with(layout_.prefix)) {
+        return Status(
+            Code::kInvalidArgument,
+            "each key must begin with " + literal(layout_.prefix) + ", as the option key does");
+      }
       keep_row(std::move(name), std::move(values));
     }
     return Status::success();
@@ -306,6 +312,19 @@ std::string texts_of(const kernel::Table& table, const std::vector<kernel::Colum
   return list;
 }
 
+// An evicted string or hash is just missing. An evicted sorted set would come back with only the
+// members that change later.
+Status check_no_eviction(Client& client, const kernel::Table& table) {
+  const auto policy = client.command({"CONFIG", "GET", "maxmemory-policy"}).wait();
+  if (policy.ok() && !policy->items.empty() && policy->items.back().text.starts_with("allkeys")) {
+    return Status(Code::kInvalidArgument,
+                  "table " + table.name +
+                      ": its keyspace evicts keys, so the sorted set could "
+                      "lose members. Choose another one with the option keyspace");
+  }
+  return policy.status().code() == Code::kPermissionDenied ? Status::success() : policy.status();
+}
+
 Result<std::unique_ptr<Sink>> open_keys(Client& client, const Fence& fence, kernel::Engine& engine,
                                         const kernel::Table& table,
                                         const std::vector<kernel::Column>& columns) {
@@ -320,6 +339,11 @@ Result<std::unique_ptr<Sink>> open_keys(Client& client, const Fence& fence, kern
       engine.compile(columns, "SELECT " + texts_of(table, columns, layout) + " FROM edge");
   RETURN_IF_ERROR(encode);
   layout.encode = std::move(*encode);
+  if (columns.back().marks_deletion) {
+    layout.prefix = key_range_of(table).prefix;
+    RETURN_IF_ERROR(layout.type == KeySink::Type::kSortedSet ? check_no_eviction(client, table)
+                                                             : Status::success());
+  }
   return std::unique_ptr<Sink>(
       std::make_unique<KeySink>(client, fence, table.name, std::move(layout)));
 }

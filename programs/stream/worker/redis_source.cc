@@ -23,13 +23,14 @@ constexpr auto kStreamPollInterval = std::chrono::milliseconds(20);
 // Returns the counters of the stream and the entries in a range of ids. A script reads both from
 // the same state, so a concurrent trim is never mistaken for a loss.
 constexpr const char* kReadScript = R"lua(
-if redis.call('EXISTS', KEYS[1]) == 0 then return {0, 0, '0-0', {}, '', '0-0'} end
-local reply, info = redis.call('XINFO', 'STREAM', KEYS[1]), {}
-for i = 1, #reply, 2 do info[reply[i]] = reply[i + 1] end
-local before = redis.call('XREVRANGE', KEYS[1], ARGV[1], '-', 'COUNT', 1)[1]
+if redis.call('EXISTS', KEYS[1]) == 0 then return {0, 0, '0-0', {}, 0} end
+local info = {}
+for _, reply in ipairs({redis.call('XINFO', 'STREAM', KEYS[1]),
+                        redis.call('KV.GET', KEYS[1], 'NOVALUE')}) do
+  for i = 1, #reply, 2 do info[reply[i]] = reply[i + 1] end
+end
 return {info['entries-added'], info['length'], info['last-generated-id'],
-        redis.call('XRANGE', KEYS[1], '(' .. ARGV[1], ARGV[2], 'COUNT', ARGV[3]),
-        before and before[1] or '', info['max-deleted-entry-id']}
+        redis.call('XRANGE', KEYS[1], '(' .. ARGV[1], ARGV[2], 'COUNT', ARGV[3]), info['created']}
 )lua";
 
 struct StreamPage {
@@ -37,17 +38,8 @@ struct StreamPage {
   uint64_t length = 0;  // entries that it has now
   std::string last_id;
   std::vector<Reply> entries;  // each is an id and a list of fields and values
-  std::string id_before;       // the last entry at or before the position; empty if there is none
-  std::string deleted_id;      // the highest id that XDEL has removed
+  uint64_t created = 0;        // the revision that created the key; 0 if it is missing
 };
-
-// Returns the two numbers of an id, for comparisons.
-std::pair<uint64_t, uint64_t> numbers_of_id(std::string_view id) {
-  std::pair<uint64_t, uint64_t> numbers;
-  (void)read_whole(id.substr(0, id.find('-')), numbers.first);
-  (void)read_whole(id.substr(id.find('-') + 1), numbers.second);
-  return numbers;
-}
 
 // Returns the value of a field as JSON for a column of this type. Redis has only strings.
 std::string json_of_field(const std::string& text, const std::string& type) {
@@ -74,11 +66,7 @@ class RedisSource final : public Source {
     RETURN_IF_ERROR(page);
     const bool is_at_end = option(table_, "start") == "latest";
     last_id_ = is_at_end ? page->last_id : "0-0";
-    if (is_at_end) {  // after XSETID, the last id may be one that no entry ever had
-      const auto end = fetch(1);
-      RETURN_IF_ERROR(end);
-      last_id_ = end->id_before.empty() ? last_id_ : end->id_before;
-    }
+    created_ = page->created;
     passed_ = is_at_end ? page->added : page->added - page->length;
     starts_at_oldest_ = !is_at_end;
     if (option(table_, "stop") == "latest") {
@@ -124,6 +112,7 @@ class RedisSource final : public Source {
     writer.varint(stop_);
     writer.bytes(stop_id_);
     writer.varint(skipped());
+    writer.varint(created_);
     return bytes;
   }
 
@@ -135,6 +124,7 @@ class RedisSource final : public Source {
     stop_id_ = reader.bytes();
     starts_at_oldest_ = false;
     skipped_before_ = reader.varint();
+    created_ = reader.left() > 0 ? reader.varint() : 0;  // early builds did not save it
     return reader.done() ? Status::success()
                          : Status(Code::kCorrupted, "the position in a stream is damaged");
   }
@@ -149,25 +139,12 @@ class RedisSource final : public Source {
       return reply.status().saying("the stream " + key_ + ": " + reply.status().message());
     }
     std::vector<Reply>& parts = reply->items;
-    if (parts.size() != 6) {
+    if (parts.size() != 5) {
       return Status(Code::kCorrupted, "the stream " + key_ + ": unexpected response");
     }
     return StreamPage{static_cast<uint64_t>(parts[0].integer),
-                      static_cast<uint64_t>(parts[1].integer),
-                      std::move(parts[2].text),
-                      std::move(parts[3].items),
-                      std::move(parts[4].text),
-                      std::move(parts[5].text)};
-  }
-
-  // A stream has no identity, and its replacement may have the same counters. But the entry at the
-  // position must still exist, unless XDEL has removed it or all entries up to it are gone.
-  [[nodiscard]] bool is_replaced(const StreamPage& page) const {
-    const auto position = numbers_of_id(last_id_);
-    if (page.id_before.empty()) {
-      return numbers_of_id(page.last_id) < position || page.length + passed_ > page.added;
-    }
-    return page.id_before != last_id_ && numbers_of_id(page.deleted_id) < position;
+                      static_cast<uint64_t>(parts[1].integer), std::move(parts[2].text),
+                      std::move(parts[3].items), static_cast<uint64_t>(parts[4].integer)};
   }
 
   // Fails unless the stream still has every entry after the position.
@@ -183,15 +160,18 @@ class RedisSource final : public Source {
       passed_ = page->added - page->length;
     }
     const uint64_t found = page->entries.size();
-    if (is_replaced(*page) || page->added < passed_ + found ||
+    if ((created_ != 0 && page->created != created_) || page->added < passed_ + found ||
         page->length < page->added - passed_ ||
         (found < count_ && passed_ + found < std::min(page->added, stop_))) {
-      return Status(Code::kNotFound,
-                    "entries of the stream " + key_ + " after " + last_id_ +
-                        " were trimmed or deleted before the job read them, or the stream was "
-                        "replaced. To accept the loss, start the job without its state (no "
-                        "--from). It then reads the entries that are left");
+      return Status(
+          Code::kNotFound,
+          "entries of the stream " + key_ + " after " + last_id_ +
+              " were trimmed or deleted before the job read them, or the stream was "
+              "replaced. To accept the loss, empty the sinks, and submit the script under a new "
+              "name, without --from. It then reads the entries that are left. A topic with a key "
+              "must be a new one, and `run` needs new sinks and checkpoints");
     }
+    created_ = page->created;
     return page;
   }
 
@@ -257,6 +237,7 @@ class RedisSource final : public Source {
   std::unique_ptr<Decoder> decoder_;
   std::vector<SkippedLine> skipped_entries_;
   std::string last_id_ = "0-0";
+  uint64_t created_ = 0;                    // identifies the stream; 0 until it exists
   uint64_t passed_ = 0;                     // the entries that were added up to last_id_
   uint64_t stop_ = UINT64_MAX;              // the value of passed_ at which the source ends
   std::string stop_id_ = "+";               // the id of the last entry before stop_

@@ -6,7 +6,9 @@
 
 #include "base/codec.h"
 #include "base/crc.h"
+#include "base/hash.h"
 #include "base/text.h"
+#include "programs/stream/connectors/names.h"
 #include "programs/stream/connectors/options.h"
 #include "programs/stream/connectors/sink.h"
 #include "programs/stream/kafka/client.h"
@@ -14,48 +16,138 @@
 namespace quorate::stream {
 namespace {
 
-constexpr const char* kMarkPrefix = "stream/mark/";
+constexpr const char* kMarksKey = "stream/mark/tables";
+constexpr const char* kAcceptedMark = "accept";
+// A table has this mark from its claim until its first rows.
+constexpr const char* kFirstMark = "00000000000000000000";
+// A claim needs two rounds, and more only while other jobs claim the same tables.
+constexpr int kClaimRoundsMax = 8;
 
-// Replaces the mark ARGV[1] with ARGV[2]. Returns 0 if the key has neither of them.
+// The arguments are triples of a field, its expected value and its new value. The script changes
+// all fields, or returns 0. It may be retried.
 constexpr const char* kMarkScript = R"lua(
-local mark = redis.call('GET', KEYS[1]) or ''
-if mark == ARGV[2] then return 1 end
-if mark ~= '' and mark ~= ARGV[1] then return 0 end
-redis.call('SET', KEYS[1], ARGV[2])
+for i = 1, #ARGV, 3 do
+  local value = redis.call('HGET', KEYS[1], ARGV[i]) or ''
+  if value ~= ARGV[i + 1] and value ~= ARGV[i + 2] then return 0 end
+end
+for i = 1, #ARGV, 3 do
+  if ARGV[i + 2] == '' then redis.call('HDEL', KEYS[1], ARGV[i])
+  else redis.call('HSET', KEYS[1], ARGV[i], ARGV[i + 2]) end
+end
 return 1
 )lua";
 
-// Names the data that a sink writes, such as "kafka/orders".
-std::string destination_of(const kernel::Table& table) {
-  const std::string key = option(table, "key");
-  std::string name = table.name;
-  if (!has_named_rows(table)) {
-    name = is_in_kafka(table)     ? kafka::topic_of(table)
-           : is_in_cluster(table) ? name_in_cluster(table)
-                                  : option(table, "path");
-  } else if (key.find('\'') != std::string::npos) {
-    name = std::to_string(crc32c(key));  // a literal, such as a prefix, identifies the keys
-  }
-  return option(table, "connector") + "/" + percent_encode(name);
+// Marks have the same length, so that replacing one needs no room in a full keyspace.
+std::string random_mark() {
+  std::random_device random;
+  return std::to_string(uint64_t{random()} << 32 | random() | uint64_t{3} << 62);
 }
 
-Status mark_error(const std::string& table, const std::string& key, const Status& status) {
+// The value of a field is "MARK OWNER", and the subject of an updating table is "NAME CHECKSUM".
+std::string before_space(const std::string& text) { return text.substr(0, text.find(' ')); }
+std::string after_space(const std::string& text) { return text.substr(text.find(' ') + 1); }
+
+// Names the data of a table: "kafka/TOPIC", for example, or "keys/KEY/TABLE" or
+// "keys/PREFIX*/TABLE" for strings, hashes and sorted sets.
+std::string destination_of(const kernel::Table& table) {
+  if (has_named_rows(table)) {
+    const KeyRange keys = key_range_of(table);
+    return "keys/" + percent_encode(keys.prefix) + (keys.is_one_key ? "/" : "*/") +
+           percent_encode(table.name);
+  }
+  return option(table, "connector") + "/" +
+         percent_encode(is_in_kafka(table)     ? kafka::topic_of(table)
+                        : is_in_cluster(table) ? name_in_cluster(table)
+                                               : option(table, "path"));
+}
+
+// Returns true if the destination `wide` includes all keys of `narrow`.
+bool includes_keys(const std::string& wide, const std::string& narrow) {
+  return wide.starts_with("keys/") &&
+         narrow.starts_with(wide.substr(0, std::min(wide.find('*'), wide.rfind('/') + 1)));
+}
+
+// An updating query writes only changes, so its state is valid only for one table, and only while
+// the location and the form of the rows stay the same.
+std::string subject_of_updates(const kernel::Table& table) {
+  std::string layout = destination_of(table) + "\n" + key_expression(table);
+  for (const char* name : {"connector", "keyspace", "score", "value"}) {
+    layout += "\n" + option(table, name);
+  }
+  for (const kernel::Column& column : table.columns) {
+    layout += "\n" + column.name;
+  }
+  return percent_encode(table.name) + " " + std::to_string(crc32c(layout));
+}
+
+// Returns one existing key of the range, or "".
+Result<std::string> find_key_in(Client& client, const KeyRange& keys) {
+  if (keys.is_one_key) {
+    const auto count = client.read({"EXISTS", keys.prefix}).wait();
+    RETURN_IF_ERROR(count);
+    return count->integer == 0 ? std::string() : keys.prefix;
+  }
+  std::string after;
+  do {
+    const auto page =
+        client.scan({.prefix = keys.prefix, .after = after, .keys_only = true}).wait();
+    RETURN_IF_ERROR(page);
+    for (const auto& item : page->items) {
+      if (item.key != kMarksKey) {
+        return item.key;
+      }
+    }
+    after = page->resume;
+  } while (!after.empty());
+  return std::string();
+}
+
+// Returns a key that no job creates, and whose hash slot is in the range.
+std::string unused_key_in(int64_t first_slot, int64_t last_slot) {
+  for (uint64_t number = 0;; ++number) {
+    std::string key = kMarksKey + std::to_string(number);
+    if (const int64_t slot = slot_of(key); slot >= first_slot && slot <= last_slot) {
+      return key;
+    }
+  }
+}
+
+Status mark_error(const std::string& table, const Status& status) {
   if (status.code() == Code::kResourceExhausted || status.code() == Code::kQuotaExceeded) {
     return Status(Code::kQuotaExceeded, "the keys of table " + table +
                                             " have no room: " + status.message() +
                                             ". The job continues when there is room");
   }
-  return status.saying("table " + table + " needs the key " + key + ": " + status.message());
+  return status.saying("table " + table + " needs the key " + kMarksKey + ": " + status.message());
 }
 
 }  // namespace
 
+KeyRange key_range_of(const kernel::Table& table) {
+  const std::string key = option(table, "key");
+  if (key.empty()) {
+    return option(table, "connector") == "sorted_set" ? KeyRange{table.name, true}
+                                                      : KeyRange{table.name + ":"};
+  }
+  const size_t open = key.find('\'');
+  const size_t close = key.find('\'', open + 1);
+  if (close == std::string::npos) {
+    return {};
+  }
+  std::string form = lower_case(key.substr(0, open) + key.substr(close));  // ' is the literal
+  std::erase_if(form, [](char letter) { return letter == ' ' || letter == '\n'; });
+  const bool is_prefix = form == "'" || form.starts_with("'||") || form.starts_with("concat(',");
+  return is_prefix ? KeyRange{key.substr(open + 1, close - open - 1), form == "'"} : KeyRange{};
+}
+
 TableMarks::TableMarks(ClientOf client_of, const Assignment* assignment)
     : client_of_(std::move(client_of)),
-      job_(assignment == nullptr
-               ? std::string()
-               : percent_encode(assignment->worker.pool) + "/" + percent_encode(assignment->job)),
-      is_in_flink_(assignment != nullptr && !assignment->runner.empty()) {}
+      assignment_(assignment),
+      job_(assignment == nullptr ? std::string()
+                                 : percent_encode(assignment->worker.pool) + "/" +
+                                       percent_encode(assignment->job) + "/"),
+      owner_(assignment == nullptr ? random_mark()
+                                   : job_ + std::to_string(assignment->submitted_at_ms)) {}
 
 Status TableMarks::open(const std::vector<kernel::Statement>& statements, std::string_view saved) {
   std::map<std::string, const kernel::Table*> tables;
@@ -72,7 +164,8 @@ Status TableMarks::open(const std::vector<kernel::Statement>& statements, std::s
     for (const kernel::Node& node : statement.plan.nodes) {
       if (!job_.empty() && tables.contains(node.table) &&
           option(*tables.at(node.table), "connector") == "queue") {
-        RETURN_IF_ERROR(add_queue_source(*tables.at(node.table)));
+        const std::string subject = "read/" + destination_of(*tables.at(node.table));
+        add(*tables.at(node.table), "job/" + job_ + subject, subject).is_source = true;
       }
     }
   }
@@ -81,42 +174,31 @@ Status TableMarks::open(const std::vector<kernel::Statement>& statements, std::s
 
 // A result that updates by key belongs to one query, whatever the name of its job. Several jobs may
 // append to one sink, so each has its own mark. The other sinks need none: final rows overwrite
-// their keys, and a single file is truncated to the position of the checkpoint.
+// their keys, and a single file is truncated to the position of the checkpoint, except in Flink.
 void TableMarks::add_sink(const kernel::Table& table, bool is_updating) {
   const std::string destination = destination_of(table);
-  const bool has_keys =
-      has_named_rows(table) || (is_in_kafka(table) && !key_expression(table).empty());
+  const std::string subject = is_updating ? subject_of_updates(table) : destination;
+  const bool is_in_flink = assignment_ != nullptr && !assignment_->runner.empty();
   const bool appends = is_in_kafka(table)     ? option(table, "delivery") != "at_least_once"
                        : is_in_cluster(table) ? !has_named_rows(table)
-                                              : table.rotate > 0 || is_in_flink_;
-  // The query of a renamed table has lost its state, so it cannot retract its earlier rows.
-  const std::string subject = destination + (is_updating ? " " + table.name : "");
-  if (is_updating && has_keys) {
+                                              : table.rotate > 0 || is_in_flink;
+  if (is_updating && has_named_rows(table)) {
+    add(table, destination, subject).keys = key_range_of(table);
+  } else if (is_updating && is_in_kafka(table) && !key_expression(table).empty()) {
     add(table, destination, subject);
   } else if (appends && !job_.empty()) {
-    add(table, job_ + "/" + destination, subject);
+    add(table, "job/" + job_ + destination, subject);
   }
 }
 
-// A job without state may begin with the messages that are left, so it adopts the current mark.
-Status TableMarks::add_queue_source(const kernel::Table& table) {
-  const std::string subject = "read/" + destination_of(table);
-  Mark& mark = add(table, job_ + "/" + subject, subject);
-  const auto client = client_of_(mark.keyspace);
-  RETURN_IF_ERROR(client);
-  const auto reply = (*client)->read({"GET", mark.key}).wait();
-  if (!reply.ok()) {
-    return mark_error(table.name, mark.key, reply.status());
-  }
-  mark.before = mark.after = reply->text;
-  return Status::success();
-}
-
-TableMarks::Mark& TableMarks::add(const kernel::Table& table, const std::string& key,
+TableMarks::Mark& TableMarks::add(const kernel::Table& table, const std::string& field,
                                   const std::string& subject) {
-  const Mark added{
-      .keyspace = option(table, "keyspace"), .key = kMarkPrefix + key, .subject = subject};
-  Mark& mark = marks_.try_emplace(std::pair(added.keyspace, added.key), added).first->second;
+  const Mark added{.keyspace = option(table, "keyspace"),
+                   .field = field,
+                   .subject = subject,
+                   .before = kFirstMark,
+                   .after = kFirstMark};
+  Mark& mark = marks_.try_emplace(std::pair(added.keyspace, field), added).first->second;
   mark.tables.insert(table.name);
   return mark;
 }
@@ -124,19 +206,27 @@ TableMarks::Mark& TableMarks::add(const kernel::Table& table, const std::string&
 // The state may come from a job with another name. Its marks are then advanced along with ours, so
 // that only one job can continue from that state.
 Status TableMarks::restore(std::string_view saved) {
+  const auto declared = marks_;
   Reader reader(saved);
   while (reader.ok() && reader.left() > 0) {
-    Mark mark;
-    for (std::string* field :
-         {&mark.keyspace, &mark.key, &mark.subject, &mark.before, &mark.after}) {
-      *field = reader.bytes();
+    Mark mark{.is_restored = true};
+    for (std::string* text :
+         {&mark.keyspace, &mark.field, &mark.subject, &mark.before, &mark.after}) {
+      *text = reader.bytes();
     }
-    const auto same = std::ranges::find_if(marks_, [&mark](const auto& one) {
-      return one.second.keyspace == mark.keyspace && one.second.subject == mark.subject;
-    });
-    if (same != marks_.end()) {
-      mark.tables = same->second.tables;
-      marks_[std::pair(mark.keyspace, mark.key)] = mark;
+    for (const auto& [name, own] : declared) {
+      if (own.subject == mark.subject && own.keyspace == mark.keyspace) {
+        mark.tables = own.tables;
+        mark.keys = own.keys;
+        marks_[std::pair(mark.keyspace, mark.field)] = mark;
+      } else if (own.subject != mark.subject &&
+                 before_space(own.subject) == before_space(mark.subject)) {
+        return Status(Code::kPreconditionFailed,
+                      "the table " + *own.tables.begin() +
+                          " has changed its destination, key or values since the checkpoint, so "
+                          "its earlier rows would be missing or stale. Undo the change, or empty "
+                          "the sinks and submit the script under a new name, without --from");
+      }
     }
   }
   return reader.ok() ? Status::success() : Status(Code::kCorrupted, "the checkpoint is damaged");
@@ -145,11 +235,7 @@ Status TableMarks::restore(std::string_view saved) {
 void TableMarks::advance(const std::string& table, uint64_t value) {
   for (auto& [name, mark] : marks_) {
     if (mark.tables.contains(table)) {
-      std::random_device random;
-      // Random marks have the same length, so that replacing one needs no room in a full keyspace.
-      mark.after = std::to_string(
-          value != 0 ? value : uint64_t{random()} << 32 | random() | uint64_t{3} << 62);
-      mark.is_published = false;
+      mark.after = value != 0 ? std::to_string(value) : random_mark();
     }
   }
 }
@@ -157,47 +243,208 @@ void TableMarks::advance(const std::string& table, uint64_t value) {
 std::string TableMarks::save() const {
   std::string bytes;
   for (const auto& [name, mark] : marks_) {
-    for (const std::string* field :
-         {&mark.keyspace, &mark.key, &mark.subject, &mark.before, &mark.after}) {
-      Writer(bytes).bytes(*field);
+    for (const std::string* text :
+         {&mark.keyspace, &mark.field, &mark.subject, &mark.before, &mark.after}) {
+      Writer(bytes).bytes(*text);
     }
   }
   return bytes;
 }
 
 Status TableMarks::publish() {
-  std::vector<std::pair<Mark*, Pending<Reply>>> calls;
-  for (auto& [name, mark] : marks_) {
-    if (!mark.is_published) {
-      const auto client = client_of_(mark.keyspace);
-      RETURN_IF_ERROR(client);
-      calls.emplace_back(
-          &mark,
-          (*client)->write({"EVAL", kMarkScript, "1", mark.key, mark.before, mark.after}, 3));
+  Changes changes;
+  for (const auto& [name, mark] : marks_) {
+    if (mark.before != mark.after) {
+      changes[mark.keyspace][mark.field] = {mark.before + " " + owner_, mark.after + " " + owner_};
     }
   }
-  std::string commands;
-  for (auto& [mark, call] : calls) {
-    const auto reply = call.wait();
+  const Result<bool> is_written = has_claimed_ ? write(changes) : Result<bool>(false);
+  RETURN_IF_ERROR(is_written);
+  RETURN_IF_ERROR(*is_written ? Status::success() : claim());
+  for (auto& [name, mark] : marks_) {
+    mark.before = mark.after;
+  }
+  has_claimed_ = true;
+  return Status::success();
+}
+
+// The last round changes nothing. It detects a concurrent claim of overlapping keys.
+Status TableMarks::claim() {
+  const auto client = client_of_("");
+  RETURN_IF_ERROR(client);
+  for (int round = 0; round < kClaimRoundsMax; ++round) {
+    const auto changes = plan_claim();
+    if (!changes.ok() || changes->empty()) {
+      return changes.status();
+    }
+    // A stale attempt must not take the tables back from its successor.
+    RETURN_IF_ERROR(job_.empty() ? Status::success() : check_assignment(**client, *assignment_));
+    RETURN_IF_ERROR(write(*changes));
+  }
+  return Status(Code::kUnavailable, "other jobs are starting with the same tables");
+}
+
+Result<TableMarks::Changes> TableMarks::plan_claim() {
+  Changes changes;
+  std::string refusals;
+  for (auto& [name, mark] : marks_) {
+    const auto fields = read_fields(mark);
+    RETURN_IF_ERROR(fields);
+    // A job without state may begin with the messages that are left in a queue.
+    if (const std::string current = before_space(fields->at(mark.field));
+        mark.is_source && !has_claimed_ && !current.empty() && current != kAcceptedMark) {
+      mark.before = mark.after = current;
+    }
+    for (const auto& [field, value] : *fields) {
+      RETURN_IF_ERROR(check_owner(mark, after_space(value)));
+      // The marks of overlapping tables are deleted, so that their jobs cannot resume.
+      const std::string wanted = field == mark.field ? mark.after + " " + owner_ : "";
+      if (value != wanted) {
+        changes[mark.keyspace][field] = {value, wanted};
+      }
+    }
+    const auto mismatch = find_mismatch(mark, *fields);
+    RETURN_IF_ERROR(mismatch);
+    if (!mismatch->empty()) {
+      refusals += "\n  table " + *mark.tables.begin() + ": " + *mismatch + ": `HSET " + kMarksKey +
+                  " " + mark.field + " " + kAcceptedMark + "`" +
+                  (mark.keyspace.empty() ? "" : " in the keyspace " + mark.keyspace);
+    }
+  }
+  if (refusals.empty()) {
+    return changes;
+  }
+  return Status(Code::kPreconditionFailed,
+                "the state of this job does not match its tables, so rows could be repeated, stale "
+                "or missing.\nTo start over, empty the sinks, run the commands below, remove the "
+                "job, and start it without state (no --from).\nTo accept the tables as they are, "
+                "run only the commands, and resume the job." +
+                    refusals);
+}
+
+// All jobs write the keyspaces in the same order, so one of two concurrent claims gets all tables.
+Result<bool> TableMarks::write(const Changes& changes) {
+  for (const auto& [keyspace, fields] : changes) {
+    std::vector<std::string> words = {"EVAL", kMarkScript, "1", kMarksKey};
+    for (const auto& [field, values] : fields) {
+      words.insert(words.end(), {field, values.first, values.second});
+    }
+    const auto client = client_of_(keyspace);
+    RETURN_IF_ERROR(client);
+    const auto reply = (*client)->write(words, 3).wait();
     if (!reply.ok()) {
-      return mark_error(*mark->tables.begin(), mark->key, reply.status());
+      return mark_error(*marks_.lower_bound({keyspace, ""})->second.tables.begin(), reply.status());
     }
     if (reply->integer == 0) {
-      commands += "\n  table " + *mark->tables.begin() + ": `DEL " + mark->key + "`" +
-                  (mark->keyspace.empty() ? "" : " in the keyspace " + mark->keyspace);
+      return false;
     }
-    mark->before = mark->after;
-    mark->is_published = true;
   }
-  return commands.empty()
-             ? Status::success()
-             : Status(
-                   Code::kPreconditionFailed,
-                   "the state of this job does not include what another run did to the tables "
-                   "below, so rows could be repeated, stale or missing. To start over, empty these "
-                   "sinks, run the commands below, and start the job without state (no --from). To "
-                   "accept the tables as they are, run only the commands, and resume the job." +
-                       commands);
+  return true;
+}
+
+Result<TableMarks::Fields> TableMarks::read_fields(const Mark& mark) const {
+  const auto client = client_of_(mark.keyspace);
+  RETURN_IF_ERROR(client);
+  const auto all = (*client)->read({"HGETALL", kMarksKey}).wait();
+  if (!all.ok()) {
+    return mark_error(*mark.tables.begin(), all.status());
+  }
+  Fields fields = {{mark.field, ""}};
+  for (size_t i = 0; i + 1 < all->items.size(); i += 2) {
+    const std::string& field = all->items[i].text;
+    const bool overlaps = includes_keys(field, mark.field) || includes_keys(mark.field, field);
+    if (field == mark.field || (overlaps && !marks_.contains({mark.keyspace, field}))) {
+      fields[field] = all->items[i + 1].text;
+    }
+  }
+  return fields;
+}
+
+// Fails if the owner is another job of the cluster that has not ended.
+Status TableMarks::check_owner(const Mark& mark, const std::string& owner) const {
+  const size_t first = owner.find('/');
+  const size_t last = owner.rfind('/');
+  if (first == last || owner.substr(0, last + 1) == job_) {
+    return Status::success();
+  }
+  const std::string pool = percent_decode(owner.substr(0, first)).value_or("");
+  const std::string name = percent_decode(owner.substr(first + 1, last - first - 1)).value_or("");
+  const auto client = client_of_("");
+  RETURN_IF_ERROR(client);
+  const auto job = ask(**client, verbs::Info{name, pool}).wait();
+  const std::string use =
+      "table " + *mark.tables.begin() + " is in use by the job " + name + " of the pool " + pool;
+  if (!job.ok() && job.status().code() != Code::kNotFound) {
+    return job.status().saying(use + ", whose status is unknown: " + job.status().message());
+  }
+  if (!job.ok() || !is_active(job->course.state)) {
+    return fence_off(mark, pool, name);
+  }
+  if (std::to_string(job->course.submitted_at.millis()) != owner.substr(last + 1)) {
+    return Status::success();
+  }
+  return Status(Code::kPreconditionFailed,
+                use +
+                    ". To replace that job, cancel it, remove this one, and submit it again with "
+                    "--from " +
+                    name +
+                    (mark.keys ? ". To run both, begin their keys with different literals, and "
+                                 "start without --from"
+                               : ""));
+}
+
+// A suspended worker may still hold rows of a job that has ended. An empty write under that job's
+// lock makes each partition reject them. Within a pool, our token is lower than those of the job's
+// future attempts, so the job can still resume.
+Status TableMarks::fence_off(const Mark& mark, const std::string& pool,
+                             const std::string& job) const {
+  if (!mark.keys || assignment_ == nullptr || assignment_->worker.pool != pool) {
+    return Status::success();
+  }
+  const auto client = client_of_(mark.keyspace);
+  RETURN_IF_ERROR(client);
+  const Fence fence = fence_of({.worker = {.pool = pool}, .job = job, .token = assignment_->token});
+  const auto partitions = (*client)->command({"KV.SLOTS"}).wait();
+  Status status = partitions.status();
+  for (size_t i = 0; status.ok() && i < partitions->items.size(); ++i) {
+    const std::vector<Reply>& slots = partitions->items[i].items;
+    const std::string key = unused_key_in(slots.at(0).integer, slots.at(1).integer);
+    status = (*client)->remove(key, &fence).wait().status();
+  }
+  return under_fence(status).code() == Code::kLeaseLost
+             ? Status(Code::kUnavailable, "the job " + job + " has run since this attempt began")
+             : status;
+}
+
+Result<std::string> TableMarks::find_mismatch(const Mark& mark, const Fields& fields) const {
+  const std::string current = before_space(fields.at(mark.field));
+  if (current == mark.before || current == mark.after || current == kAcceptedMark) {
+    return std::string();
+  }
+  const bool is_new = !mark.is_restored && !has_claimed_;
+  if (!is_new || !mark.keys) {
+    // A running job knows that its state is current. But its keys may be gone along with the mark.
+    const bool may_be_missing = is_new || (has_claimed_ && !mark.keys);
+    return std::string(!current.empty() ? "another run has changed it"
+                       : may_be_missing ? ""
+                                        : "its mark was deleted or evicted, or taken over");
+  }
+  for (const auto& [field, value] : fields) {
+    if (value.find(' ') != std::string::npos && value.find('/') == std::string::npos &&
+        before_space(value) != kFirstMark) {
+      return std::string("`quorate stream run` has written it, and may still be running");
+    }
+  }
+  const auto client = client_of_(mark.keyspace);
+  RETURN_IF_ERROR(client);
+  const auto key = find_key_in(**client, *mark.keys);
+  if (!key.ok() || key->empty()) {
+    return key;
+  }
+  return "the key " + as_text(*key) + " already exists" +
+         (mark.keys->prefix.empty()
+              ? " (all keys count, unless the option key begins with a literal)"
+              : "");
 }
 
 }  // namespace quorate::stream

@@ -142,10 +142,14 @@ Exit list(Session& session) {
     std::vector<std::vector<std::string>> rows = {
         {"NAME", "STATE", "WORKER", "ROWS", "CHECKPOINT", "FAILURES", "ERROR"}};
     for (const auto& [name, pool, course, progress] : page.jobs) {
+      std::string error(course.error.substr(0, course.error.find('\n')));
+      if (error.size() < course.error.size()) {
+        error += " See: quorate stream status " + shown(name) +
+                 (pool == jobs::Info().pool ? "" : " --pool " + shown(pool));
+      }
       rows.push_back({shown(name), word_for(course.state), shown(course.worker),
                       std::to_string(progress.rows), std::to_string(progress.checkpoint),
-                      std::to_string(course.failures),
-                      std::string(course.error.substr(0, course.error.find('\n')))});
+                      std::to_string(course.failures), error});
     }
     return table(rows, 2);
   });

@@ -4,9 +4,10 @@
 #include <algorithm>
 #include <string>
 #include <utility>
+#include <vector>
 
 #include "base/text.h"
-#include "service/stream/state.h"
+#include "service/stream/api/guarded_api.h"
 #include "verb/service_info.h"
 
 namespace quorate::service {
@@ -80,10 +81,25 @@ void report_jobs(const Led& led, Metrics& metrics) {
   }
 }
 
+// A submission reads before it writes, so it must not overlap with other commands of a Redis
+// pipeline. The flag makes it run alone.
+std::span<const verb::VerbInfo> guarded_verbs() {
+  static const std::vector<verb::VerbInfo> kVerbs = [] {
+    std::vector<verb::VerbInfo> rows;
+    for (const verb::VerbInfo& row : verb::verbs_of<stream::Guarded>()) {
+      rows.emplace_back(row).is_ordered_by_scope = row.verb.name == stream::Submit::kVerb.name;
+    }
+    return rows;
+  }();
+  return kVerbs;
+}
+
 }  // namespace
 
 ServiceInfo describe_stream() {
   ServiceInfo info = describe<stream::State>();
+  info.verbs = guarded_verbs;
+  info.make_api = verb::AnyApi::make<stream::Guarded>;
   info.report_objects = report_jobs;
   info.live = [](const Hosted& machine, Stamp now) -> LiveView {
     const stream::Usage usage = stats_of<stream::State>(machine, now);

@@ -8,8 +8,8 @@
 #include "http/arguments.h"
 #include "http/bind_verbs.h"
 #include "http/json_fields.h"
+#include "service/stream/api/guarded_api.h"
 #include "service/stream/api/http_form.h"
-#include "service/stream/state.h"
 
 namespace quorate::http {
 
@@ -37,7 +37,7 @@ std::string id_of(std::string_view script) {
 }
 
 struct RouteContext {
-  verb::Api<stream::State>& api;
+  stream::GuardedApi& api;
   const env::Clock& clock;
 };
 
@@ -117,7 +117,7 @@ constexpr RouteRow<RouteContext> kRows[] = {
 void bind_stream(const ServiceParts& parts, Router& router) {
   add_routes(kRows,
              std::make_shared<RouteContext>(
-                 RouteContext{verb::api_of<stream::State>(parts.services), parts.clock}),
+                 RouteContext{verb::api_of<stream::Guarded>(parts.services), parts.clock}),
              router);
 }
 
