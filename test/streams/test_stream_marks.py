@@ -6,6 +6,7 @@ import subprocess
 import pytest
 import redis
 
+from cluster import BINARY, STEADY, Cluster
 from kafka_broker import Broker
 from test_stream import ENGINE
 from test_stream_cluster import Workers, pytestmark, quorate, status, wait_until
@@ -198,6 +199,34 @@ def test_a_running_job_keeps_its_tables(tmp_path, cluster, client, jobs):
     assert quorate(cluster, "resume", "first").returncode == 0
     assert "in use by the job second" in wait_until(lambda: status(cluster, "first").get("error"))
     lead(client, "a", 2, total=3)
+
+
+def test_a_takeover_that_cannot_fence_needs_a_confirmation(tmp_path, cluster, client, jobs):
+    assert not jobs.start("earlier", BOARD)
+    lead(client, "a", 1)
+    assert quorate(cluster, "cancel", "earlier").returncode == 0
+    script = BOARD.replace("'stream'", "'stream', stop = 'latest'")
+    error = run(cluster, tmp_path, script).stderr
+    assert "suspended worker of the earlier job earlier" in error
+    client.execute_command(*re.search("`(HSET .*)`", error)[1].split())
+    assert "the key board already exists" in run(cluster, tmp_path, script).stderr
+    client.delete("board")
+    assert run(cluster, tmp_path, script).returncode == 0 and client.zrange("board", 0, -1) == ["a"]
+
+
+def test_a_job_continues_in_a_restored_cluster(tmp_path, cluster, client, jobs):
+    def call(command, node):
+        subprocess.run([BINARY, command, tmp_path / "all.qb", "--node", f"127.0.0.1:{node.http}"],
+                       check=True, timeout=120)
+    assert not jobs.start("saved", BOARD)
+    lead(client, "a", 1)
+    call("backup", cluster.nodes[1])
+    with Cluster(tmp_path / "target", 1, settings=STEADY) as target, \
+            Workers(target.start(), tmp_path) as workers:
+        call("restore", target.nodes[1])
+        workers.start()
+        assert quorate(target, "resume", "saved").returncode == 0
+        lead(redis.Redis(port=target.nodes[1].resp, decode_responses=True), "a", 2, total=3)
 
 
 def test_another_spelling_names_the_same_keys(cluster, client, jobs):

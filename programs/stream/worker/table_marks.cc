@@ -112,6 +112,13 @@ std::string unused_key_in(int64_t first_slot, int64_t last_slot) {
   }
 }
 
+// Returns the command with which a user sets a field, for an error message.
+std::string set_command(const std::string& keyspace, const std::string& field,
+                        const std::string& value) {
+  return std::string("`HSET ") + kMarksKey + " " + field + " " + value + "`" +
+         (keyspace.empty() ? "" : " in the keyspace " + keyspace);
+}
+
 Status mark_error(const std::string& table, const Status& status) {
   if (status.code() == Code::kResourceExhausted || status.code() == Code::kQuotaExceeded) {
     return Status(Code::kQuotaExceeded, "the keys of table " + table +
@@ -296,7 +303,7 @@ Result<TableMarks::Changes> TableMarks::plan_claim() {
       mark.before = mark.after = current;
     }
     for (const auto& [field, value] : *fields) {
-      RETURN_IF_ERROR(check_owner(mark, after_space(value)));
+      RETURN_IF_ERROR(check_owner(mark, field, value));
       // The marks of overlapping tables are deleted, so that their jobs cannot resume.
       const std::string wanted = field == mark.field ? mark.after + " " + owner_ : "";
       if (value != wanted) {
@@ -306,9 +313,8 @@ Result<TableMarks::Changes> TableMarks::plan_claim() {
     const auto mismatch = find_mismatch(mark, *fields);
     RETURN_IF_ERROR(mismatch);
     if (!mismatch->empty()) {
-      refusals += "\n  table " + *mark.tables.begin() + ": " + *mismatch + ": `HSET " + kMarksKey +
-                  " " + mark.field + " " + kAcceptedMark + "`" +
-                  (mark.keyspace.empty() ? "" : " in the keyspace " + mark.keyspace);
+      refusals += "\n  table " + *mark.tables.begin() + ": " + *mismatch + ": " +
+                  set_command(mark.keyspace, mark.field, kAcceptedMark);
     }
   }
   if (refusals.empty()) {
@@ -360,8 +366,10 @@ Result<TableMarks::Fields> TableMarks::read_fields(const Mark& mark) const {
   return fields;
 }
 
-// Fails if the owner is another job of the cluster that has not ended.
-Status TableMarks::check_owner(const Mark& mark, const std::string& owner) const {
+// Fails if the owner is another job of the cluster that has not ended, or that may still write.
+Status TableMarks::check_owner(const Mark& mark, const std::string& field,
+                               const std::string& value) const {
+  const std::string owner = after_space(value);
   const size_t first = owner.find('/');
   const size_t last = owner.rfind('/');
   if (first == last || owner.substr(0, last + 1) == job_) {
@@ -377,11 +385,21 @@ Status TableMarks::check_owner(const Mark& mark, const std::string& owner) const
   if (!job.ok() && job.status().code() != Code::kNotFound) {
     return job.status().saying(use + ", whose status is unknown: " + job.status().message());
   }
-  if (!job.ok() || !is_active(job->course.state)) {
-    return fence_off(mark, pool, name);
-  }
-  if (std::to_string(job->course.submitted_at.millis()) != owner.substr(last + 1)) {
-    return Status::success();
+  const bool has_ended = !job.ok() || !is_active(job->course.state);
+  if (has_ended || std::to_string(job->course.submitted_at.millis()) != owner.substr(last + 1)) {
+    if (!mark.keys) {
+      return Status::success();
+    }
+    if (has_ended && assignment_ != nullptr && assignment_->worker.pool == pool) {
+      return fence_off(mark, pool, name);
+    }
+    // Our token cannot fence that job off. The command removes the owner, but keeps the mark.
+    return Status(Code::kPreconditionFailed,
+                  "a suspended worker of the earlier job " + name + " of the pool " + pool +
+                      " could still overwrite keys.\nMake sure that there is none, run this "
+                      "command, and start or resume this job.\n  table " +
+                      *mark.tables.begin() + ": " +
+                      set_command(mark.keyspace, field, before_space(value)));
   }
   return Status(Code::kPreconditionFailed,
                 use +
@@ -398,9 +416,6 @@ Status TableMarks::check_owner(const Mark& mark, const std::string& owner) const
 // future attempts, so the job can still resume.
 Status TableMarks::fence_off(const Mark& mark, const std::string& pool,
                              const std::string& job) const {
-  if (!mark.keys || assignment_ == nullptr || assignment_->worker.pool != pool) {
-    return Status::success();
-  }
   const auto client = client_of_(mark.keyspace);
   RETURN_IF_ERROR(client);
   const Fence fence = fence_of({.worker = {.pool = pool}, .job = job, .token = assignment_->token});

@@ -82,7 +82,8 @@ class TableMarks {
 
   // Reads the field of the mark, and the fields of other jobs' tables whose keys overlap with it.
   [[nodiscard]] Result<Fields> read_fields(const Mark& mark) const;
-  [[nodiscard]] Status check_owner(const Mark& mark, const std::string& owner) const;
+  [[nodiscard]] Status check_owner(const Mark& mark, const std::string& field,
+                                   const std::string& value) const;
   [[nodiscard]] Status fence_off(const Mark& mark, const std::string& pool,
                                  const std::string& job) const;
   // Returns why the job's state does not match the table, or "" if it does.
