@@ -26,6 +26,10 @@
 namespace quorate::stream {
 namespace {
 
+constexpr const char* kUndoOrStartOver =
+    "Undo the change, or start over: empty the sinks, and submit the script under a new name, "
+    "without --from (for `run`, use a new folder of checkpoints)";
+
 using Kind = kernel::Statement::Kind;
 
 // A large window is closed in steps. After each step, the job reads input for this many times the
@@ -862,17 +866,27 @@ Status Job::restore(const Checkpoint& checkpoint) {
                       ", and this engine has " + kernel::engine_version() +
                       ". Start the job without it, or resume it with the release that wrote it");
   }
+  const auto added = std::ranges::find_if(feeds_, [&](const auto& feed) {
+    return std::ranges::count(image->sources, feed.first, &Image::Source::table) == 0;
+  });
   for (const Image::Source& source : image->sources) {
     const std::string name(source.table);
     const auto feed = feeds_.find(name);
+    if (feed == feeds_.end() && added != feeds_.end()) {
+      return Status(Code::kPreconditionFailed,
+                    "the source " + name + " is gone and " + added->first +
+                        " is new. If it was renamed, its rows would be read twice. " +
+                        kUndoOrStartOver);
+    }
     if (feed == feeds_.end()) {
       continue;
     }
     if (shape_of(tables_.at(name)) != source.shape) {
-      return Status(Code::kPreconditionFailed,
-                    "the table " + name +
-                        " has changed since the checkpoint, so its saved position cannot be used. "
-                        "Give the new table another name");
+      return Status(
+          Code::kPreconditionFailed,
+          "the table " + name +
+              " has changed since the checkpoint, so its saved position cannot be used. " +
+              kUndoOrStartOver);
     }
     RETURN_IF_ERROR(feed->second.restore(source.state));
     RETURN_IF_ERROR(feed->second.release(source.state));
@@ -905,7 +919,8 @@ Status Job::restore_queries(const Checkpoint& checkpoint, const Image& image) {
       return Status(Code::kPreconditionFailed,
                     "the table " + std::string(query.target) +
                         " has changed its connector, delivery or rotation since the checkpoint, so "
-                        "its saved rows cannot be written. Give the new table another name");
+                        "its saved rows cannot be written. " +
+                        kUndoOrStartOver);
     }
     if (*found != nullptr) {
       // The saved description (`shape`) is empty for a stateless query. Such a query may have been
@@ -949,7 +964,8 @@ Status Job::check_new_queries(const std::vector<const Running*>& restored) const
         return Status(Code::kPreconditionFailed,
                       "the materialized view " + node.table +
                           " emits updates, so it can only resume with the queries that read it "
-                          "at the checkpoint. Give the view another name");
+                          "at the checkpoint. " +
+                          kUndoOrStartOver);
       }
     }
   }
@@ -973,8 +989,8 @@ Result<const Job::Running*> Job::find_query(std::string_view target, std::string
   if (has_target) {
     return Status(Code::kPreconditionFailed,
                   "the query into " + (target.empty() ? "standard output" : std::string(target)) +
-                      " has changed since the checkpoint, so its saved state cannot be used. Write "
-                      "to another table, or start the job without its state");
+                      " has changed since the checkpoint, so its saved state cannot be used. " +
+                      kUndoOrStartOver);
   }
   return nullptr;
 }

@@ -255,6 +255,19 @@ def test_a_result_that_updates_cannot_move(client, jobs):
     assert not jobs.start("moved", totals(""), "--from", "moved")
 
 
+def test_a_renamed_source_is_not_read_twice(client, jobs):
+    def copy(source):
+        return (f"CREATE TABLE {source} (n BIGINT) WITH (connector = 'stream', stream = 'numbers');"
+                + views(copy=("connector = 'stream'", f"SELECT n FROM {source}")))
+    client.xadd("numbers", {"n": 1})
+    assert not jobs.start("renamed", copy("first"))
+    wait_until(lambda: client.exists("copy"))
+    with pytest.raises(AssertionError, match="read twice"):
+        jobs.start("renamed", copy("second"), "--from", "renamed")
+    assert not jobs.start("renamed", copy("first"), "--from", "renamed")
+    assert client.xlen("copy") == 1
+
+
 def test_a_lost_mark_is_noticed(client, jobs):
     assert not jobs.start("lost", BOARD)
     lead(client, "a", 1)

@@ -191,7 +191,8 @@ class KeySink final : public Sink {
     }
     if (!has_names) {
       return Status(Code::kInvalidArgument, std::string("the key of a row is NULL or empty") +
-                                                (names == 1 ? "" : ", or its member is NULL"));
+                                                (names == 1 ? "" : ", or its member is NULL") +
+                                                ". Exclude such rows with WHERE");
     }
     for (auto& [name, values] : rows) {
       if (!Reader(name).bytes().starts_with(layout_.prefix)) {

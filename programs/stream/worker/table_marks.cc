@@ -401,14 +401,15 @@ Status TableMarks::check_owner(const Mark& mark, const std::string& field,
                       *mark.tables.begin() + ": " +
                       set_command(mark.keyspace, field, before_space(value)));
   }
-  return Status(Code::kPreconditionFailed,
-                use +
-                    ". To replace that job, cancel it, remove this one, and submit it again with "
-                    "--from " +
-                    name +
-                    (mark.keys ? ". To run both, begin their keys with different literals, and "
-                                 "start without --from"
-                               : ""));
+  return Status(
+      Code::kPreconditionFailed,
+      use +
+          ". To replace that job, cancel it, and submit this script under a new name with "
+          "--from " +
+          name +
+          (mark.keys ? ". To run both, begin their keys with different literals, and "
+                       "start without --from"
+                     : ""));
 }
 
 // A suspended worker may still hold rows of a job that has ended. An empty write under that job's
