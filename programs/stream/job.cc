@@ -667,42 +667,7 @@ uint64_t Job::rows_read() const {
   return rows;
 }
 
-// The format of a checkpoint:
-//
-//   version u8, engine
-//   number of sources, for each: table, its shape, Feed::save()
-//   number of queries, for each: target, the kind of its sink, the query's shape, Sink::seal()
-//   StateLog::add(), whose states are Graph::save() of each query
-//
-// The "shape" of a table or query is a text that describes its definition, as far as that affects
-// the saved state. A modified script can resume from the checkpoint if the tables and queries that
-// both scripts have in common still have the same shapes.
-
-// Image is a parsed checkpoint. Its fields are views into the checkpoint's bytes.
-struct Job::Image {
-  struct Source {
-    std::string_view table;
-    std::string_view shape;
-    std::string_view state;
-  };
-  struct Query {
-    std::string_view target;
-    std::string_view sink;
-    std::string_view shape;
-    std::string_view rows;
-  };
-  std::string_view engine;
-  uint64_t taken_at = 0;   // wall clock time of the checkpoint; 0 (very old) if it was not saved
-  std::string_view marks;  // the result of Cluster::save_marks()
-  std::vector<Source> sources;
-  std::vector<Query> queries;
-  std::string_view log;
-  [[nodiscard]] static Result<Image> read(std::string_view bytes);
-};
-
 namespace {
-
-constexpr uint8_t kVersion = 7;
 
 std::string shape_of(const kernel::Table& table) {
   std::string text;
@@ -773,45 +738,12 @@ std::string Job::kind_of_sink(const Running& query) const {
          (option(table, "delivery") == "at_least_once" ? " at least once" : "");
 }
 
-Result<Job::Image> Job::Image::read(std::string_view bytes) {
-  Reader reader(bytes);
-  Image image;
-  if (reader.u8() != kVersion) {
-    return Status(Code::kPreconditionFailed,
-                  "the checkpoint was written by another release of Quorate. Start the job without "
-                  "it, or resume it with that release");
-  }
-  image.engine = reader.bytes();
-  image.sources.resize(reader.count(3));
-  for (Image::Source& source : image.sources) {
-    for (std::string_view* const field : {&source.table, &source.shape, &source.state}) {
-      *field = reader.bytes();
-    }
-  }
-  if (!image.sources.empty() && image.sources.front().table.empty()) {
-    image.taken_at = Reader(image.sources.front().state).u64();
-    image.marks = image.sources.front().shape;
-    image.sources.erase(image.sources.begin());
-  }
-  image.queries.resize(reader.count(4));
-  for (Image::Query& query : image.queries) {
-    for (std::string_view* const field : {&query.target, &query.sink, &query.shape, &query.rows}) {
-      *field = reader.bytes();
-    }
-  }
-  image.log = reader.rest();
-  if (!reader.ok()) {
-    return Status(Code::kCorrupted, "the checkpoint is damaged");
-  }
-  return image;
-}
-
 // Captures everything that belongs to the checkpoint. The returned function serializes the state
 // while the job continues.
 Result<Barriers::Fill> Job::save() {
   std::string bytes;
   Writer writer(bytes);
-  writer.u8(kVersion);
+  writer.u8(CheckpointImage::kVersion);
   writer.bytes(kernel::engine_version());
   writer.varint(feeds_.size() + 1);
   writer.bytes("");  // a nameless dummy source holds the marks and the time
@@ -858,7 +790,7 @@ Result<Barriers::Fill> Job::save() {
 
 // Tables and queries that are new in the script start empty. The state of removed ones is dropped.
 Status Job::restore(const Checkpoint& checkpoint) {
-  const auto image = Image::read(checkpoint.bytes);
+  const auto image = CheckpointImage::read(checkpoint.bytes);
   RETURN_IF_ERROR(image);
   if (image->engine != kernel::engine_version()) {
     return Status(Code::kPreconditionFailed,
@@ -867,9 +799,9 @@ Status Job::restore(const Checkpoint& checkpoint) {
                       ". Start the job without it, or resume it with the release that wrote it");
   }
   const auto added = std::ranges::find_if(feeds_, [&](const auto& feed) {
-    return std::ranges::count(image->sources, feed.first, &Image::Source::table) == 0;
+    return std::ranges::count(image->sources, feed.first, &CheckpointImage::Source::table) == 0;
   });
-  for (const Image::Source& source : image->sources) {
+  for (const CheckpointImage::Source& source : image->sources) {
     const std::string name(source.table);
     const auto feed = feeds_.find(name);
     if (feed == feeds_.end() && added != feeds_.end()) {
@@ -895,11 +827,11 @@ Status Job::restore(const Checkpoint& checkpoint) {
   return restore_queries(checkpoint, *image);
 }
 
-Status Job::restore_queries(const Checkpoint& checkpoint, const Image& image) {
+Status Job::restore_queries(const Checkpoint& checkpoint, const CheckpointImage& image) {
   const auto read = [&](const std::string& name) -> Result<std::string> {
     const auto bytes = checkpoint.read(name);
     RETURN_IF_ERROR(bytes);
-    const auto other = Image::read(*bytes);
+    const auto other = CheckpointImage::read(*bytes);
     RETURN_IF_ERROR(other);
     return std::string(other->log);
   };
@@ -907,7 +839,7 @@ Status Job::restore_queries(const Checkpoint& checkpoint, const Image& image) {
   RETURN_IF_ERROR(states);
   std::vector<Reader> readers(states->begin(), states->end());
   std::vector<const Running*> restored;
-  for (const Image::Query& query : image.queries) {
+  for (const CheckpointImage::Query& query : image.queries) {
     std::vector<std::string_view> of_query;
     for (Reader& reader : readers) {
       of_query.push_back(reader.bytes());
@@ -1017,7 +949,8 @@ Status Job::export_state(const Checkpoint& checkpoint, const std::string& direct
 }
 
 Status Job::check_marks(const std::optional<Checkpoint>& checkpoint) {
-  const auto image = checkpoint ? Image::read(checkpoint->bytes) : Result<Image>(Image());
+  const auto image = checkpoint ? CheckpointImage::read(checkpoint->bytes)
+                                : Result<CheckpointImage>(CheckpointImage());
   RETURN_IF_ERROR(image);
   return cluster_->check_marks(statements_, image->marks);
 }
@@ -1039,13 +972,13 @@ std::string Job::save_marks() {
 
 Status Job::publish() {
   RETURN_IF_ERROR(has_marks() ? cluster_->publish_marks() : Status::success());
-  const auto image = Image::read(*head_);
+  const auto image = CheckpointImage::read(*head_);
   RETURN_IF_ERROR(image);
   for (size_t i = 0; i < running_.size(); ++i) {
     const Running& query = running_[i];
     RETURN_IF_ERROR(query.at_sink(query.sink->put_out(image->queries[i].rows)));
   }
-  for (const Image::Source& source : image->sources) {
+  for (const CheckpointImage::Source& source : image->sources) {
     RETURN_IF_ERROR(feeds_.at(std::string(source.table)).release(source.state));
   }
   return Status::success();
@@ -1077,7 +1010,7 @@ Result<Job::Joined> Job::join(const std::vector<CheckpointName>& files) const {
   for (const CheckpointName& file : files) {
     const auto bytes = barriers_->store().read(file.text());
     RETURN_IF_ERROR(bytes);
-    const auto image = Image::read(*bytes);
+    const auto image = CheckpointImage::read(*bytes);
     RETURN_IF_ERROR(image);
     RETURN_IF_ERROR(StateLog::read_states(image->log, states));
     head = bytes->substr(0, bytes->size() - image->log.size());

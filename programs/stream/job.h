@@ -12,6 +12,7 @@
 #include <vector>
 
 #include "programs/stream/barriers.h"
+#include "programs/stream/checkpoint_image.h"
 #include "programs/stream/connectors/cluster.h"
 #include "programs/stream/connectors/options.h"
 #include "programs/stream/connectors/sink.h"
@@ -86,8 +87,7 @@ class Job {
   }
 
  private:
-  class Copy;    // the copy of this job that a reader thread runs
-  struct Image;  // a parsed checkpoint
+  class Copy;  // the copy of this job that a reader thread runs
   struct Running {
     // These two functions add context to an error. at() prefixes it with the query's position in
     // the script, and at_sink() with the name of the table that the query writes.
@@ -174,7 +174,7 @@ class Job {
     size_t bytes = 0;  // size of the compacted state
   };
   [[nodiscard]] Result<Joined> join(const std::vector<CheckpointName>& files) const;
-  [[nodiscard]] Status restore_queries(const Checkpoint& checkpoint, const Image& image);
+  [[nodiscard]] Status restore_queries(const Checkpoint& checkpoint, const CheckpointImage& image);
   [[nodiscard]] bool add_shape(const kernel::Plan& plan, std::string& text) const;
   [[nodiscard]] std::string shape_of_query(const Running& query) const;
   // These functions keep the job from starting with a state that is older than its sinks.

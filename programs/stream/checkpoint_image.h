@@ -1,0 +1,47 @@
+// SPDX-License-Identifier: Apache-2.0
+// CheckpointImage: a parsed checkpoint. Its fields are views into the checkpoint's bytes.
+//
+// Job::save() writes this format:
+//
+//   version u8, engine
+//   number of sources, for each: table, its shape, Feed::save()
+//   number of queries, for each: target, the kind of its sink, the query's shape, Sink::seal()
+//   StateLog::add(), whose states are Graph::save() of each query
+//
+// The "shape" of a table or query is a text that describes its definition, as far as that affects
+// the saved state. A modified script can resume from the checkpoint if the tables and queries that
+// both scripts have in common still have the same shapes.
+#pragma once
+
+#include <cstdint>
+#include <string_view>
+#include <vector>
+
+#include "base/status.h"
+
+namespace quorate::stream {
+
+struct CheckpointImage {
+  static constexpr uint8_t kVersion = 7;
+
+  struct Source {
+    std::string_view table;
+    std::string_view shape;
+    std::string_view state;
+  };
+  struct Query {
+    std::string_view target;
+    std::string_view sink;
+    std::string_view shape;
+    std::string_view rows;
+  };
+  std::string_view engine;
+  uint64_t taken_at = 0;   // wall clock time of the checkpoint; 0 (very old) if it was not saved
+  std::string_view marks;  // the result of Cluster::save_marks()
+  std::vector<Source> sources;
+  std::vector<Query> queries;
+  std::string_view log;
+  [[nodiscard]] static Result<CheckpointImage> read(std::string_view bytes);
+};
+
+}  // namespace quorate::stream
