@@ -139,7 +139,7 @@ TEST_F(BlockedPopTest, a_new_pop_does_not_overtake_one_that_has_not_heard_of_the
 }
 
 TEST_F(BlockedPopTest, a_client_that_has_left_with_more_commands_in_its_pipeline_takes_nothing) {
-  rig_.ask("BLMOVE q q LEFT LEFT 0\r\nLPOP q", "c");
+  rig_.ask("BLMOVE q {q}taken LEFT LEFT 0\r\nGET q", "c");
   const auto pop = blpop();
   rig_.peer("c").hang_up();
   push();
