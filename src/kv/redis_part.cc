@@ -181,7 +181,8 @@ Answer RedisPart::run(const Run& command, const ApplyContext& context) {
                          .now = context.at,
                          .yielder = context.yielder,
                          .steps_max = budget_.steps,
-                         .memory_bytes_max = budget_.memory_bytes};
+                         .memory_bytes_max = budget_.memory_bytes,
+                         .is_clock_skewed = command.is_clock_skewed};
   const bool is_atomic = command.kind == Run::Kind::kAtomic;
   if (!is_speculative && !is_atomic) {
     Result<Ran> ran = perform(command, session);
@@ -262,7 +263,6 @@ Result<Ran> RedisPart::perform(const Run& run, redis::Session& session) {
   session.db = run.db;
   session.level = run.level;
   session.seed = run.seed;
-  session.is_clock_skewed = run.is_clock_skewed;
   session.may_block = run.kind == Run::Kind::kBlocking && session.effects == nullptr;
   has_unacked_pop_ = false;
   const uint64_t decompressed_bytes = decompressed_by_compares(run, session.now);
