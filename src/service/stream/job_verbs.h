@@ -49,7 +49,8 @@ struct Submit {
       .http = "POST /v1/jobs/{job...}/submit",
       .reply = "ok",
       .said = "submitted",
-      .version = 1,
+      .version = 2,
+      .levels = {0, 0, 1},
       .details =
           "A worker checks the script. If it is invalid, the job fails and its status shows the "
           "error."};
@@ -87,6 +88,7 @@ struct Submit {
                                      "existing job is not replaced. Submit it again to run it.",
                                  .example = R"("restored from a backup")",
                                  .since = 1};
+  static constexpr Rule kKeepsCheckpoint = {.since = 2, .internal = true};
 
   std::string_view job = {};
   std::string_view script = {};
@@ -98,6 +100,9 @@ struct Submit {
   uint64_t parallel = 1;
   std::string_view runner = {};
   std::string_view held = {};
+  // Refuses the submission if it would discard the only copy of an ended job's checkpoint. A worker
+  // may still reject the new job, and the user then needs the old state.
+  bool keeps_checkpoint = false;
   static void fields(auto& self, auto& io) {
     io("job", self.job, kJobName);
     io("script", self.script, kScript);
@@ -109,6 +114,7 @@ struct Submit {
     io("parallel", self.parallel, kParallel);
     io("runner", self.runner, kRunner);
     io("held", self.held, kHeld);
+    io("keeps_checkpoint", self.keeps_checkpoint, kKeepsCheckpoint);
   }
   void need(auto& needs) const {
     needs.name(rights::kWrite, job);

@@ -165,6 +165,9 @@ Answer State::run(const Submit& command, const ApplyContext& context) {
                   is_held ? "a job with this name exists"
                           : "a job with this name exists and has not ended; cancel it first");
   }
+  if (command.keeps_checkpoint) {
+    RETURN_IF_ERROR(check_checkpoint_is_kept(command));
+  }
   if (!exists && jobs_ >= limits::kStreamJobsMax) {
     return full("jobs");
   }
@@ -187,6 +190,35 @@ Answer State::run(const Submit& command, const ApplyContext& context) {
   table_.put(key_of(Kind::kSpec, address), encoded(spec));
   save(address, job);
   return Submitted{true};
+}
+
+// Fails if the submission replaces a job that has a checkpoint, unless the new job continues from
+// that checkpoint or a savepoint has a copy of it.
+Status State::check_checkpoint_is_kept(const Submit& command) const {
+  const Address address{command.pool, command.job};
+  Spec old;
+  // Flink keeps the state of its own jobs.
+  if ((command.from == command.job && command.savepoint == 0) || !find(Kind::kSpec, address, old) ||
+      !old.runner.empty()) {
+    return Status::success();
+  }
+  const auto checkpoint = table_.find(key_of(Kind::kCheckpoint, address));
+  if (!checkpoint.has_value()) {
+    return Status::success();
+  }
+  const std::string savepoints = savepoints_of(address);
+  for (Table::Cursor at = table_.at_or_after(savepoints);
+       at.valid() && at.key().starts_with(savepoints); at.next()) {
+    if (at.record() == *checkpoint) {
+      return Status::success();
+    }
+  }
+  const std::string job(command.job);
+  return Status(Code::kPreconditionFailed,
+                "this submission would discard the checkpoint of the job " + job +
+                    ". To continue from the checkpoint, submit with --from " + job +
+                    " and no savepoint. Otherwise choose another name, or first make a savepoint "
+                    "of the job or remove it");
 }
 
 Status State::check_room(uint64_t bytes, std::initializer_list<std::string> replaced) const {

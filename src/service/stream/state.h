@@ -110,6 +110,7 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   // Fails if adding `bytes` and removing the records `replaced` would exceed the size limit.
   [[nodiscard]] Status check_room(uint64_t bytes,
                                   std::initializer_list<std::string> replaced = {}) const;
+  [[nodiscard]] Status check_checkpoint_is_kept(const Submit& command) const;
   [[nodiscard]] Status begin_with(const Submit& command, const Address& job, JobRecord& record);
   [[nodiscard]] std::vector<std::string_view> needed_places(const Address& job) const;
   void save_report(const Address& job, const Complete& command, Stamp at);

@@ -42,7 +42,8 @@ class StreamScript final : public MachineScript<State> {
                     .from = text_of(line, "from"),
                     .savepoint = line.option_number("savepoint", 0),
                     .parallel = line.option_number("parallel", 1),
-                    .held = text_of(line, "held")};
+                    .held = text_of(line, "held"),
+                    .keeps_checkpoint = line.option_number("guarded", 0) != 0};
     }
     if (line.verb == "rescale") {
       return Rescale{.job = line.arg(0), .parallel = testing::parse_number(line.arg(1))};

@@ -27,6 +27,8 @@ std::vector<Golden<Command>> commands() {
       {Submit{"j", "x", "p", kSecond, 2, "f", 3, 4, "r"}, "00016a01780170c0843d02016603040172"},
       {Submit{"j", "x", "p", kSecond, 2, "f", 3, 4, "r", "h"},
        "40016a01780170c0843d020166030401720168"},
+      {Submit{"j", "x", "p", kSecond, 2, "f", 3, 4, "r", "", true},
+       "80016a01780170c0843d020166030401720001"},
       {Cancel{"j", "p"}, "01016a0170"},
       {Remove{"j", "p"}, "02016a0170"},
       {Savepoint{"j", "p", 4}, "03016a017004"},
