@@ -265,7 +265,10 @@ class Api {
       return done(Result<typename V::Answer>(Status(Reason::kShortOfMemory)), Origin{});
     }
     if (has_absolute_expiry(command) && proposer_.is_clock_skewed()) {
-      return done(Result<typename V::Answer>(redis::parse_error(redis::kClockSkewed)), Origin{});
+      // The error must be retryable: this also happens briefly after a restart, and the request
+      // may be the retry of a write that was applied before the restart.
+      const Status refusal(Code::kUnavailable, redis::parse_error(redis::kClockSkewed).message());
+      return done(Result<typename V::Answer>(refusal), Origin{});
     }
     // Take the buffer out of the member, because a callback may reenter this function.
     std::string body = std::exchange(scratch_, {});

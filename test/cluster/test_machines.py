@@ -1,12 +1,13 @@
 # SPDX-License-Identifier: Apache-2.0
 """Nodes whose wall clock jumps while they run, and nodes with a slow disk."""
 import re
+import subprocess
 import time
 
 import pytest
 import redis
 
-from cluster import STEADY, Cluster
+from cluster import BINARY, STEADY, Cluster
 from load import Load
 from machine import Machine, build
 
@@ -109,7 +110,7 @@ def test_absolute_expiry_times_are_refused_after_most_clocks_have_jumped(machine
         client.pipeline().set("k", "new").expireat("k", at).execute()
     answer = node.client(30).post(
         "/v1/kv:put_many", {"items": [{"key": "k", "value": "new", "expires_at_ms": at * 1000}]})
-    assert answer.status == 400 and b"absolute expiry" in answer.body
+    assert answer.status == 503 and b"absolute expiry" in answer.body
     assert (client.get("k"), client.ttl("k"), client.hget("h", "f")) == (b"old", -1, b"old")
     assert client.execute_command("ONCE", "first", "INCR", "n") == 1
     assert client.expire("k", 600)
@@ -118,6 +119,24 @@ def test_absolute_expiry_times_are_refused_after_most_clocks_have_jumped(machine
     notice(cluster, of, 0)
     cluster.wait(lambda: "" if accepts_absolute_expiry(client) else "EXAT is still refused")
     cluster.wait_healthy()
+
+
+def test_a_key_whose_expiry_time_is_refused_is_not_restored(machines, tmp_path):
+    """The key must not appear with the TTL of the temporary key under which it was built."""
+    cluster, of = machines
+    node = cluster.nodes[1]
+    client = redis.Redis(port=node.resp, protocol=2)
+    client.pipeline().hset("h", "f", "old").expire("h", 720 * HOUR).execute()
+    arguments = [tmp_path / "night.qb", "--node", f"127.0.0.1:{node.http}"]
+    subprocess.run([BINARY, "backup", *arguments], check=True, timeout=120)
+    client.hset("h", "f", "new")
+    notice(cluster, of, 2 * HOUR)
+    cluster.wait(lambda: "EXAT is still accepted" if accepts_absolute_expiry(client) else "")
+    done = subprocess.run([BINARY, "restore", *arguments, "--prefix", "h", "--force"],
+                          capture_output=True, text=True, check=False, timeout=120)
+    assert client.ttl("h") > 719 * HOUR and client.hget("h", "f") == b"new"
+    assert done.returncode == 1 and "absolute expiry" in done.stdout + done.stderr
+    assert not client.keys("*quorate-restore*")
 
 
 @pytest.mark.parametrize("ahead", [2 * HOUR, -2 * HOUR])

@@ -270,7 +270,7 @@ class AtomicWriter final : public KeySink {
     }
     const Result<std::vector<ReplyTree>> ttls = target_.run(std::exchange(commands, {}));
     RETURN_IF_ERROR(ttls);
-    std::map<size_t, const Staged*> renames;  // by the index of the RENAME in `commands`
+    std::vector<const Staged*> ready;
     for (size_t at = 0; at < all.size(); ++at) {
       const Staged& staged = all[at];
       const bool is_whole = staged.is_created && (*ttls)[at].number > kRemainderTtlMillis;
@@ -278,20 +278,49 @@ class AtomicWriter final : public KeySink {
         failures.emplace(staged.key, "it was evicted or has expired while it was being copied");
       }
       if (is_whole && !failures.contains(staged.key)) {
-        commands.push_back(
-            staged.expires_millis == 0
-                ? Strings{"PERSIST", staged.name}
-                : Strings{"PEXPIREAT", staged.name, std::to_string(staged.expires_millis)});
-        renames[commands.size()] = &staged;
-        commands.push_back({keeps_existing_ ? "RENAMENX" : "RENAME", staged.name, staged.key});
+        ready.push_back(&staged);
       }
+    }
+    // The cluster may refuse PEXPIREAT, for example after a clock jump. Its reply is checked before
+    // the RENAME, which would otherwise publish the key with the TTL of the temporary key.
+    std::vector<const Staged*> expiring;
+    for (const Staged* staged : ready) {
+      if (staged->expires_millis != 0) {
+        expiring.push_back(staged);
+        commands.push_back({"PEXPIREAT", staged->name, std::to_string(staged->expires_millis)});
+      }
+    }
+    RETURN_IF_ERROR(run_for(expiring, std::exchange(commands, {})));
+    // PERSIST is sent together with RENAME, so that an interrupted restore does not leave a
+    // temporary key without a TTL.
+    std::vector<const Staged*> owners;
+    for (const Staged* staged : ready) {
+      if (failures.contains(staged->key)) {
+        continue;
+      }
+      if (staged->expires_millis == 0) {
+        commands.push_back({"PERSIST", staged->name});
+      }
+      commands.push_back({keeps_existing_ ? "RENAMENX" : "RENAME", staged->name, staged->key});
+      owners.resize(commands.size(), staged);
+    }
+    for (const Staged& staged : all) {
       commands.push_back({"DEL", staged.name});
+    }
+    return run_for(owners, commands);
+  }
+
+  // Runs the commands, and records an error of `commands[i]` as a failure of the key `owners[i]`.
+  Status run_for(const std::vector<const Staged*>& owners, const std::vector<Strings>& commands) {
+    if (commands.empty()) {
+      return Status::success();
     }
     const Result<std::vector<ReplyTree>> replies = target_.run(commands);
     RETURN_IF_ERROR(replies);
-    for (const auto& [at, staged] : renames) {
-      if ((*replies)[at].is_error() && !staged->has_expired()) {
-        failures.emplace(staged->key, (*replies)[at].text);
+    for (size_t at = 0; at < owners.size(); ++at) {
+      const bool is_gone = commands[at].front().starts_with("RENAME") && owners[at]->has_expired();
+      if ((*replies)[at].is_error() && !is_gone) {
+        failures.emplace(owners[at]->key, (*replies)[at].text);
       }
     }
     return Status::success();
