@@ -30,11 +30,11 @@ class Cache(Connected):
         self._region = Region(region, self._keys)
 
     def get(self, key: Text) -> Optional[bytes]:
-        """The newest value, or None."""
+        """Returns the newest value, or None."""
         return self._transport.ask(self._region.get(key))
 
     def get_item(self, key: Text) -> Optional[Item]:
-        """The newest value with its version, which cas() needs; or None."""
+        """Returns the newest value with its version, which cas() needs; or None."""
         return self._transport.ask(self._region.get_item(key))
 
     def put(self, key: Text, value: Text, *, ttl: Optional[float] = None) -> int:
@@ -79,7 +79,7 @@ class Cache(Connected):
         while time.monotonic() < end:
             try:
                 found = self._transport.ask(self._region.load(key, lease, lease), lease + 5)
-            except (Unavailable, UnknownOutcome):  # the next attempt asks for the right again
+            except (Unavailable, UnknownOutcome):  # ask again for the right to load the key
                 time.sleep(0.05)
                 continue
             if found.value is not None:

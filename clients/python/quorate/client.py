@@ -46,7 +46,7 @@ class Client(Connected):
     def get(self, key: Text, default: D) -> Union[Item, D]: ...
 
     def get(self, key: Text, default: Any = None) -> Any:
-        """The Item, or `default` if there is no such key."""
+        """Returns the Item, or `default` if there is no such key."""
         return self._ask(self._keys.get(key, default))
 
     def put(self, key: Text, value: Text, *, ttl: Optional[float] = None, keep_ttl: bool = False,
@@ -61,7 +61,7 @@ class Client(Connected):
         return self._ask(self._keys.put(key, value, expiry(ttl, keep_ttl), condition))
 
     def delete(self, key: Text, **condition: Unpack[Condition]) -> bool:
-        """True if the key existed. Conditions and fence as for put()."""
+        """Returns True if the key existed. Conditions and `fence` work as for put()."""
         return self._ask(self._keys.delete(key, condition))
 
     def exists(self, key: Text) -> bool:
@@ -72,7 +72,7 @@ class Client(Connected):
         return self._ask(self._keys.touch(key, expiry(ttl)))
 
     def persist(self, key: Text) -> bool:
-        """Removes the expiry; True if there was one."""
+        """Removes the TTL of the key. Returns True if it had one."""
         return self._ask(self._keys.touch(key, {"persist": "true"}))
 
     def increment(self, key: Text, by: int = 1, *, ttl: Optional[float] = None,
@@ -104,7 +104,7 @@ class Client(Connected):
         return self._ask(self._keys.put_many(items, ttl, fence)) if items else 0
 
     def get_many(self, keys: Iterable[Text]) -> List[Optional[Item]]:
-        """Items in the order of the keys; None for a key that does not exist."""
+        """Returns the items in the order of the keys, with None for a key that does not exist."""
         keys = many(keys, "keys")
         return self._ask(self._keys.get_many(keys)) if keys else []
 
@@ -138,16 +138,16 @@ class Client(Connected):
     # ---- indexes --------------------------------------------------------------------------------
 
     def create_index(self, index: str, field: str, *, unique: bool = False) -> bool:
-        """An index over a field of JSON values ("user.age"), built in the background. True if it is
-        new, False if it exists with the same settings."""
+        """Creates an index on a field of JSON values ("user.age"), and builds it in the background.
+        Returns True if it is new, and False if it exists with the same settings."""
         return self._ask(self._keys.create_index(index, field, unique))
 
     def drop_index(self, index: str) -> bool:
-        """True if it existed."""
+        """Removes the index. Returns True if it existed."""
         return self._ask(self._keys.drop_index(index))
 
     def indexes(self) -> List[Dict[str, Any]]:
-        """Dictionaries with index, field, unique, state and entries."""
+        """Returns a dictionary for each index, with index, field, unique, state and entries."""
         return self._ask(self._keys.indexes())
 
     def find(self, index: str, **how: Unpack[Finding]) -> Iterator[Item]:
@@ -215,17 +215,17 @@ class Client(Connected):
         return self._ask(listings.keyspace(name))
 
     def keyspaces(self) -> Iterator[Dict[str, Any]]:
-        """All keyspaces in the order of their names, with their settings."""
+        """Lists all keyspaces with their settings, sorted by name."""
         return self._pages(listings.keyspaces())
 
     def queues(self, prefix: Text = b"") -> Iterator[Dict[str, Any]]:
-        """Queues in the order of their names, with their counts."""
+        """Lists the queues with their counts, sorted by name."""
         return self._pages(listings.queues(prefix))
 
     def caches(self) -> Iterator[Dict[str, Any]]:
-        """The regions of the cache that have settings."""
+        """Lists the cache regions that have settings."""
         return self._pages(listings.caches())
 
     def jobs(self, prefix: Text = b"") -> List[Dict[str, Any]]:
-        """The stream jobs of all pools, in the order of their names."""
+        """Lists the stream jobs of all pools, sorted by name."""
         return self._ask(listings.jobs(prefix))

@@ -469,7 +469,7 @@ def _set_value(future: Future[Any], result: TaskResult) -> None:
 
 
 class _Chunk:
-    """Several calls of a function as one."""
+    """Runs several calls of a function as one task."""
 
     def __init__(self, function: Callable[..., Any]) -> None:
         self.func = function
@@ -507,7 +507,8 @@ def connected(**otherwise: Any) -> Executor:
 
 
 def environment() -> Dict[str, Any]:
-    """The cluster and the options of a client, from the variables that the command line reads."""
+    """Returns the nodes and the client options from the environment variables that the command line
+    reads."""
     names = {"nodes": "QUORATE_NODES", "token": "QUORATE_TOKEN", "user": "QUORATE_USER",
              "password": "QUORATE_PASSWORD", "authority": "QUORATE_TLS_AUTHORITY"}
     found = {option: os.environ[name] for option, name in names.items() if os.environ.get(name)}

@@ -450,7 +450,7 @@ class LockSession:
 
     def _lower(self, key: bytes, count: int) -> None:
         self._taken[key] -= count or self._taken[key]
-        self._taken += Counter()  # drops those that are at 0
+        self._taken += Counter()  # removes the locks whose count is 0
 
     def forget(self, held: Held, gone: Set[bytes], count: int) -> None:
         """Forgets a Held that is being released. `gone` names its locks that were broken."""
@@ -576,7 +576,8 @@ class LockSession:
         return 0
 
     def _fate(self, claim: Claim, transport: Transport) -> Tuple[int, int]:
-        """The token if the claim was granted, and the ticket of its wait if it still waits."""
+        """Returns the token if the claim was granted, and the ticket of its wait if it still
+        waits."""
         try:
             held, ticket = self._look(transport)
             return (0, ticket) if ticket else (claim.token_in(held), 0)

@@ -83,7 +83,8 @@ class Queue(Connected):
             time.sleep(0.05)
 
     def ack(self, *receipts: str, fence: Optional[Fence] = None) -> List[str]:
-        """Returns the receipts that were stale; LeaseLost if all were."""
+        """Acknowledges messages, and returns the stale receipts. Raises LeaseLost if all are
+        stale."""
         return self.settle("ack", *receipts, fence=fence)
 
     def peek(self, *, dead: bool = False) -> Iterator[Peeked]:
@@ -99,7 +100,7 @@ class Queue(Connected):
         return self._transport.ask(self._messages.purge(dead))
 
     def drop(self) -> None:
-        """Removes the queue with its settings; PreconditionFailed while it has messages."""
+        """Removes the queue and its settings. Raises PreconditionFailed if it has messages."""
         self._transport.ask(self._messages.drop())
 
     def configure(self, **settings: Unpack[Configuration]) -> bool:
@@ -114,7 +115,7 @@ class Queue(Connected):
         return self._transport.ask(self._messages.partitions())
 
     def stats(self) -> Dict[str, Any]:
-        """Settings and counts; NotFound before the first message."""
+        """Returns the settings and counts. Raises NotFound if the queue does not exist yet."""
         return self._transport.ask(self._messages.stats())
 
     def settle(self, verb: str, *receipts: str, fence: Optional[Fence] = None,

@@ -73,7 +73,8 @@ class Election(Fencing):
 
     @property
     def fence(self) -> Tuple[Text, int, int]:
-        """Lock, token and domain; LeaseLost for a candidate that was not elected."""
+        """Returns the lock, token and domain. Raises LeaseLost if this candidate was not
+        elected."""
         return self._elected().fence
 
     def _elected(self) -> Held:
@@ -87,7 +88,7 @@ class Election(Fencing):
             held.release()
 
     def leader(self) -> Optional[Tuple[str, int]]:
-        """(owner, term) of the current leader, or None."""
+        """Returns (owner, term) of the current leader, or None."""
         try:
             holders = self._session.info(self._name)["holders"]
         except NotFound:
@@ -118,8 +119,9 @@ class Barrier:
         self._arrival = 0  # the count at the arrival of this party; 0: it is not waiting
 
     def wait(self, timeout: Optional[float] = None) -> int:
-        """The number of this party in its round, from 0; TimedOut if the others do not arrive.
-        After an error this party still counts as arrived, and the next call goes on waiting."""
+        """Waits for the other parties, and returns this party's position in the round, from 0.
+        Raises TimedOut if they do not arrive. After an error, this party still counts as arrived,
+        and the next call continues the wait."""
         deadline = deadline_of(timeout)
         self._arrival = self._arrival or self._client.increment(self._key)
         number = (self._arrival - 1) % self._parties

@@ -309,7 +309,7 @@ class Job:
             needs=(f"CREATE TABLE {_quoted(name)} ({_declared(typed)}) {_with(options)};",)))
 
     def sql(self) -> str:
-        """The script, which `quorate stream` can explain, validate, run or submit."""
+        """Returns the script, which `quorate stream` can explain, validate, run or submit."""
         return self._script(self._results)
 
     def run(self, *, checkpoints: Union[str, os.PathLike[str], None] = None,
@@ -537,15 +537,15 @@ class KeyedStream:
         return replace(self, _window=window)
 
     def aggregate(self, **aggregates: Aggregate) -> Stream:
-        """A row for each group: its keys, window_start and window_end, and these columns. Without
-        a window, the row of a key is updated as events come."""
+        """Yields a row for each group, with its keys, window_start, window_end and these columns.
+        Without a window, the row of a key is updated as events arrive."""
         needs: List[str] = []
         values = {name: self._value_of(one, needs) for name, one in aggregates.items()}
         return self._group(values, needs)
 
     def reduce(self, function: Callable[[Row, Row], Row]) -> Stream:
-        """A row for each group, which results from combining its rows pairwise in event-time order.
-        The job keeps all rows of a group until its window closes, as for apply()."""
+        """Yields a row for each group, by combining its rows pairwise in event-time order. The job
+        keeps all rows of a group until its window closes, as for apply()."""
         needs: List[str] = []
         kind = f"STRUCT({_declared(self._rows.columns)})"
         call = self._call(_code_of("reduce", function), "_step_reduce(_call_0, row)", kind, needs)
@@ -592,7 +592,7 @@ class KeyedStream:
         return f"{name}(list({_packed(rows.columns)}{order}))"
 
     def _value_of(self, aggregate: Aggregate, needs: List[str]) -> Tuple[str, str]:
-        """An expression and its type."""
+        """Returns the SQL expression of an aggregate, and its type."""
         rows = self._rows
         if not isinstance(aggregate.function, str):
             kind, code = str(aggregate.kind), _code_of("apply", aggregate.function)

@@ -74,7 +74,7 @@ class Run:
                 yield result
 
     def info(self) -> Dict[str, Any]:
-        """State and counts; NotFound before the first task."""
+        """Returns the state and counts. Raises NotFound if the run does not exist yet."""
         return self._tasks.ask(self._tasks.calls.info(self.name))
 
     def configure(self, **plan: Unpack[Plan]) -> None:
@@ -121,7 +121,7 @@ class Tasks(Connected):
 
     def runs(self, prefix: Text = b"", *, which: str = "all",
              limit: int = BATCH) -> List[Dict[str, Any]]:
-        """The newest runs of the pool, the newest first; `which`: running, failed, passed,
+        """Returns the latest runs of the pool, newest first. `which` is running, failed, passed,
         cancelled or all."""
         return self.ask(self.calls.runs(prefix, which, limit))
 

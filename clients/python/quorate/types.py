@@ -97,11 +97,11 @@ class Fencing:
 
     @property
     def fence(self) -> Tuple[Text, int, int]:
-        """Name of the lock, token and domain."""
+        """Returns the name of the lock, its token and its domain."""
         raise NotImplementedError
 
     def check(self) -> None:
-        """LeaseLost if the lock is no longer held."""
+        """Raises LeaseLost if the lock is no longer held."""
         raise NotImplementedError
 
 

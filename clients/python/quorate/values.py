@@ -129,7 +129,7 @@ def _add_input(future: Any, inputs: Inputs) -> int:
 # ---- pickle -------------------------------------------------------------------------------------
 
 def cloudpickle() -> Any:
-    """The module that pickles a function of the main program with its code."""
+    """Returns the module that pickles a function of the main program with its code."""
     try:
         return importlib.import_module("cloudpickle")
     except ImportError as error:
@@ -179,7 +179,7 @@ def unpickle_call(data: bytes, inputs: Sequence[bytes]) -> Any:
 
 def _pickle(value: Any, inputs: Inputs = None, definitions: Optional[Definitions] = None,
             called: Any = None) -> bytes:
-    """Without `definitions`, the value is a result."""
+    """Pickles a call, or the result of a task if `definitions` is not given."""
     file = io.BytesIO()
     _pickler_class()(file, inputs, definitions, called).dump(value)
     return zlib.compress(file.getbuffer(), 1)

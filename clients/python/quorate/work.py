@@ -120,19 +120,19 @@ class Task(Generic[R]):
         return connected().submit(self, *args, **kwargs)
 
     def using(self, **needs: Unpack[Needs]) -> Task[R]:
-        """The same function with other needs: shrink.using(cpu=4, after=[first]).submit(path)."""
+        """Returns a copy with other needs: shrink.using(cpu=4, after=[first]).submit(path)."""
         only(needs, Needs.__optional_keys__)
         return Task(self.function, self.name, {**self.needs, **needs}, self.retry_on)
 
     def of(self, /, *args: Any, **kwargs: Any) -> Work:
-        """A call of the function, for Run.submit()."""
+        """Returns a call of the function, for Run.submit()."""
         work = self.work(args, kwargs, None)
         if not all(isinstance(other, int) for kind in AFTER for other in work.needs.get(kind, ())):
             raise TypeError("a task of a named run must name others by their places")
         return work
 
     def work(self, args: Sequence[Any], kwargs: Mapping[str, Any], inputs: Inputs) -> Work:
-        """A call whose arguments may be futures, which are appended to `inputs`."""
+        """Returns a call whose arguments may be futures, which are appended to `inputs`."""
         payload = {"function": self.name, "args": to_json(list(args), inputs),
                    "kwargs": to_json(dict(kwargs), inputs)}
         return Work(self.name, payload, with_label(self.needs, self.label), summary(args, kwargs))
@@ -269,7 +269,7 @@ class Runs:
         return self.post(_path(run, "cancel"), body, lambda answer: int(answer.json()["count"]))
 
     def retry(self, run: Text, places: Iterable[int]) -> Call[bytes]:
-        """The name of the new run."""
+        """The result is the name of the new run."""
         return self.post(_path(run, "retry"), {"tasks": list(places)},
                          lambda answer: take_bytes(answer.json(), "run") or b"")
 
@@ -293,7 +293,8 @@ class Runs:
         return self.get(_path(run, "end"), {"wait": duration(wait)}, _end)
 
     def ends(self, run: Text, after: int, wait: float) -> Call[Tuple[List[TaskResult], bool]]:
-        """Tasks that ended after that sequence, and whether these are the last."""
+        """The result has the tasks that ended after the sequence number `after`, and whether they
+        are the last of the run."""
         query = {"after": after, "only_ends": "true", "values": "true", "wait": duration(wait)}
         return self.get(_path(run, "events"), query, lambda answer: (
             [TaskResult.of(row) for row in answer.json()["tasks"]], answer.json()["ended"]))

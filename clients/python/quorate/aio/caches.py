@@ -63,7 +63,7 @@ class Cache(Connected):
         while time.monotonic() < end:
             try:
                 found = await self._transport.ask(self._region.load(key, lease, lease), lease + 5)
-            except (Unavailable, UnknownOutcome):  # the next attempt asks for the right again
+            except (Unavailable, UnknownOutcome):  # ask again for the right to load the key
                 await asyncio.sleep(0.05)
                 continue
             if found.value is not None:

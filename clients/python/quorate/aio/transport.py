@@ -55,7 +55,7 @@ class Link(asyncio.Protocol):
 
     @property
     def is_clean(self) -> bool:
-        """Whether it can carry another request."""
+        """Returns True if the connection can carry another request."""
         return self.is_open and not self._came
 
     def send(self, data: bytes) -> None:
