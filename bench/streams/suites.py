@@ -38,7 +38,7 @@ NAME = r"([\w\"`.]+)"
 NESTED = r"(?:[^()]|\((?:[^()]|\((?:[^()]|\([^()]*\))*\))*\))*"  # text with balanced parentheses
 # `make` writes the input files into a directory, and returns the script. `is_right` gets its rows.
 Case = collections.namedtuple("Case", "name make is_right")
-# The reasons why cases have other rows, by the start of their names.
+# The reasons why cases return different rows, by the prefix of their names.
 EMPTY_GROUP = "ksqlDB keeps a group without rows, with the count 0"
 ONE_WINDOW = "the test expects only one of three windows, and the end of our input closes all"
 OPEN_WINDOW = "the end of our input closes all windows"
@@ -286,7 +286,8 @@ def risingwave_table(directory, name, columns, statements, used):
 
 
 def words_of(value):
-    """The expected rows are text, in which neither columns nor nested values have clear limits."""
+    """Splits a value into words, because the expected rows are text without clear delimiters
+    between columns or nested values."""
     if isinstance(value, (list, dict)):
         values = value.values() if isinstance(value, dict) else value
         return [word for one in values for word in words_of(one)]
@@ -402,7 +403,7 @@ KSQL_MACROS = {
 
 
 def ksql_millis(found):
-    """ksqlDB reads the start of a time as that time, if it is compared with ROWTIME or a bound."""
+    """ksqlDB completes a partial timestamp that is compared with ROWTIME or a window bound."""
     if not re.search("ROWTIME|WINDOW(START|END)", found.string, FLAGS):
         return found[0]
     time = found[1] + "0000-01-01T00:00:00"[len(found[1]):]

@@ -294,7 +294,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has halted a group, because it cannot apply its log"
           action: "quorate cluster status has the reason. If a command crashes the node, see 'A group is halted' in docs/operations/failures.md. If its release is too old, upgrade it."
-  # The names under which dashboards of other stream platforms look for these series.
+  # These rules add the metric names that dashboards of other stream platforms expect.
   - name: quorate-stream-names
     rules:
       - record: records_processed_total

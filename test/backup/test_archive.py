@@ -282,7 +282,7 @@ def test_an_archive_notices_that_its_cluster_has_lost_writes(directory, tmp_path
         shutil.rmtree(node.data)
         shutil.copytree(tmp_path / "copy", node.data)
         with http_to(source.start()) as http:
-            for _ in range(writes_since):  # they and the archive's reports reuse the indexes
+            for _ in range(writes_since):  # these writes and the archive's reports reuse indexes
                 write(http, "PUT", "/v1/kv/a", content=b"other")
                 write(http, "PUT", "/cluster/backup/archives/other", json={"indexes": []})
         done = run(source, "backup", "follow", str(archive), "--once")

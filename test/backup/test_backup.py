@@ -174,7 +174,7 @@ def test_queues_go_on_where_they_were(source, directory, tmp_path, shape):
         assert restored.returncode == 0, restored.stderr
         assert b", 1 queue, " in restored.stdout
         with http_to(target) as http:
-            if not shape:  # the message is still in flight, and its consumer can give it back
+            if not shape:  # the message is still in flight, and its consumer can nack it
                 assert http.post("/v1/queues/jobs/nack", json={"receipts": [receipt]}).is_success
             after = http.get("/v1/queues/jobs").json()
             assert after["settings"] == before["settings"]

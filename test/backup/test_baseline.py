@@ -67,8 +67,8 @@ def write_services(cluster, http, part):
 
 
 def observe(cluster):
-    """Returns the data that a restore keeps whichever way it takes, and the data that it keeps only
-    if it installs the images of the groups."""
+    """Returns the data that every restore keeps, and the data that a restore keeps only if it
+    installs the images of the groups."""
     def fields(items, *names):
         return [[item[name] for name in names] for item in items]
 

@@ -12,7 +12,7 @@ import pytest
 from cluster import BINARY, STEADY, Cluster
 from locking import nodes_of, quorate
 
-from quorate import aio  # found by locking  # isort: skip
+from quorate import aio  # locking.py sets sys.path  # isort: skip
 
 
 @pytest.fixture(scope="module")

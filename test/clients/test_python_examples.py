@@ -16,7 +16,7 @@ import pytest
 from cluster import STEADY, Cluster
 from locking import PACKAGE, nodes_of, quorate
 
-from quorate import aio  # found by locking  # isort: skip
+from quorate import aio  # locking.py sets sys.path  # isort: skip
 
 EXAMPLES = pathlib.Path(PACKAGE) / "examples"
 

@@ -18,7 +18,7 @@ import typing_extensions
 from cluster import STEADY, Cluster
 from locking import nodes_of, quorate
 
-from quorate import aio, calls, streams, types, work  # found by locking  # isort: skip
+from quorate import aio, calls, streams, types, work  # locking.py sets sys.path  # isort: skip
 
 WRONG = {int: [1.9, True, "1", float("nan")],
          float: ["1", "10m", True, float("nan"), float("inf"), 10 ** 400],

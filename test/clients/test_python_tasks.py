@@ -23,7 +23,7 @@ from locking import PACKAGE, nodes_of, quorate
 from task_functions import (Declined, crash, double, echo, fan_out, hold_the_interpreter,
                             raise_error, say, total, wait_for, where, worker_of)
 
-from quorate import values  # found by locking  # isort: skip
+from quorate import values  # locking.py sets sys.path  # isort: skip
 
 WITHIN = 120
 

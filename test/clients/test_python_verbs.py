@@ -16,7 +16,7 @@ import redis
 from cluster import STEADY, Cluster
 from locking import nodes_of, quorate
 
-from quorate import aio, calls, streams  # found by locking  # isort: skip
+from quorate import aio, calls, streams  # locking.py sets sys.path  # isort: skip
 
 API = json.loads((pathlib.Path(__file__).resolve().parents[2] / "docs/openapi.json").read_text())
 ROUTES = [f"{method.upper()} {path}" for path, methods in API["paths"].items()

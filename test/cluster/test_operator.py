@@ -154,7 +154,8 @@ def test_at_the_limit_a_value_may_shrink_and_freed_memory_returns_to_the_system(
 
 
 def test_writers_are_slowed_down_when_snapshots_fall_behind(directory):
-    """A turn of the loop writes one small piece of a snapshot, but a batch of each writer."""
+    """Snapshots fall behind because each turn of the loop writes a batch from every writer, but
+    only one small piece of a snapshot."""
     with Cluster(directory, count=1, settings={"storage.snapshot_log_bytes": "1MiB"}) as cluster:
         node = cluster.start().nodes[1]
         is_over = threading.Event()

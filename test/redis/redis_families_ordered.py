@@ -51,7 +51,8 @@ def sized(chance):
     return "x" * size + str(chance.randrange(6))
 
 
-# These grow beyond their heads and shrink into them again. LINSERT and LREM split and empty blocks.
+# These lists outgrow the inline storage in their head, and shrink until they fit again.
+# LINSERT and LREM split and empty blocks.
 LONG_LISTS = ({
     **NUMBERS, "key": ["long1", "long2"], "element": sized, "side": ["LEFT", "RIGHT"],
     "elements": lambda chance: [sized(chance) for _ in range(chance.randrange(1, 40))],
@@ -118,7 +119,7 @@ SORTED_SETS = ({
     "ZREM key member ...",
     "ZCARD key",
     "ZSCORE key member",
-    "! ( ZRANK | ZREVRANK ) key member",  # Redis 7.0 has another error for a further word
+    "! ( ZRANK | ZREVRANK ) key member",  # Redis 7.0 has a different error for extra arguments
     "ZMSCORE key member ...",
     "( ZRANGE | ZREVRANGE ) key index index [ REV ] [ WITHSCORES ]",
     "ZRANGE key index index LIMIT count count",

@@ -10,7 +10,7 @@ from redis_random import ONE_GROUP, Connection, parsed
 def nodes(tmp_path_factory):
     with Cluster(tmp_path_factory.mktemp("fields") / "nodes", settings=ONE_GROUP) as cluster:
         yield cluster.start().nodes
-        cluster.wait_healthy()  # which compares the replicas
+        cluster.wait_healthy()  # also compares the replicas
 
 
 def test_expired_fields_are_removed_with_notifications(nodes):

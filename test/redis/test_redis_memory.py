@@ -201,7 +201,7 @@ def test_a_restart_does_not_evict_for_an_earlier_limit(directory):
         client.execute_command("CONFIG", "SET", "maxmemory-policy", "allkeys-lru")
         for limit in ("10mb", "100mb"):
             client.execute_command("CONFIG", "SET", "maxmemory", limit)
-            time.sleep(1.5)  # the earlier goal of the eviction ends
+            time.sleep(1.5)  # the previous eviction target expires
             write_mebibytes(client, limit, 20)
         keys = client.dbsize()
         for node in cluster.running():

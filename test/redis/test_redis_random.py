@@ -23,7 +23,7 @@ def ports(tmp_path_factory):
     directory = tmp_path_factory.mktemp("random")
     with Cluster(directory / "nodes", settings=ONE_GROUP) as cluster, real_redis(directory) as port:
         yield cluster.start().nodes[2].resp, port
-        cluster.wait_healthy()  # which compares the replicas
+        cluster.wait_healthy()  # also compares the replicas
 
 
 @pytest.mark.parametrize("family", [*load_families((7, 0))[0], "all"])

@@ -14,7 +14,7 @@ from test_stream_cluster import (QUERY, SOURCE, TABLES, Workers, pytestmark, quo
                                  undisturbed, wait_for, wait_until)
 from test_stream_jobs import produce, submit
 
-assert pytestmark  # imported to skip under the same condition
+assert pytestmark  # skips these tests if the stream engine is not built
 
 # Each row has its own key, so that the state grows to several megabytes.
 MANY = """

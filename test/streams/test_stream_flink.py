@@ -29,7 +29,7 @@ from test_stream_jobs import submit
 sys.path.append(str(pathlib.Path(__file__).resolve().parents[2] / "bench/streams"))
 import flink  # noqa: E402  pylint: disable=wrong-import-position
 
-assert pytestmark  # imported to skip under the same condition
+assert pytestmark  # skips these tests if the stream engine is not built
 
 QUERIES_PER_JOB = 50
 WITHIN = 1800  # seconds; only a job that hangs takes this long

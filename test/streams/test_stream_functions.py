@@ -6,7 +6,7 @@ import pytest
 
 from test_stream import pytestmark, run
 
-assert pytestmark  # imported to skip under the same condition
+assert pytestmark  # skips these tests if the stream engine is not built
 
 SAMPLES = {
     "VARCHAR": "'year'", "BLOB": "'ab'", "BOOLEAN": "true", "DOUBLE": "0.5", "FLOAT": "0.5",

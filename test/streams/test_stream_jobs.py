@@ -17,7 +17,7 @@ from s3_store import Store
 from test_stream_cluster import (QUERY, SOURCE, TABLES, Workers, accept_tables, pytestmark, quorate,
                                  read_results, status, undisturbed, wait_for, wait_until)
 
-assert pytestmark  # imported to skip under the same condition
+assert pytestmark  # skips these tests if the stream engine is not built
 
 
 def submit(cluster, directory, name, script, *options):

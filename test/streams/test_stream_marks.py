@@ -35,7 +35,8 @@ class Jobs:
         self.name = None
 
     def start(self, name, script, *options):
-        """Returns the command for each table that the job is refused for. Empty: the job runs."""
+        """Submits a job. For each table that causes a refusal, returns the command that the error
+        suggests. The result is empty if the job runs."""
         if self.name:
             assert quorate(self.cluster, "cancel", self.name).returncode == 0
         self.name = name

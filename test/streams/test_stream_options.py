@@ -9,7 +9,7 @@ import pytest
 from cluster import BINARY
 from test_stream import pytestmark, rows, run
 
-assert pytestmark  # imported to skip under the same condition
+assert pytestmark  # skips these tests if the stream engine is not built
 
 STDIN = "CREATE TABLE e (n BIGINT) WITH (connector = 'stdin');"
 

@@ -14,7 +14,7 @@ from kafka_broker import Broker
 from test_stream_cluster import Workers, pytestmark, status, wait_until
 from test_stream_python import streams
 
-assert pytestmark  # imported to skip under the same condition
+assert pytestmark  # skips these tests if the stream engine is not built
 
 RECORDS = 10_000
 BEGIN_MILLIS = 1_767_225_600_000

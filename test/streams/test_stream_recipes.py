@@ -10,7 +10,7 @@ import time
 from stream_recipes import ARROYO, COOKBOOK
 from test_stream_random import ENGINE, current_rows, pytestmark
 
-assert pytestmark  # imported to skip under the same condition
+assert pytestmark  # skips these tests if the stream engine is not built
 
 COLUMNS = ("kind VARCHAR, id BIGINT, customer BIGINT, item VARCHAR, amount BIGINT, note VARCHAR, "
            "tags VARCHAR[], t TIMESTAMP")

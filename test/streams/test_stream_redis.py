@@ -19,7 +19,7 @@ from test_stream_cluster import Workers, pytestmark, quorate, status, wait_for, 
 from test_stream_failures import processes_of, send
 from test_stream_jobs import submit
 
-assert pytestmark  # imported to skip under the same condition
+assert pytestmark  # skips these tests if the stream engine is not built
 
 
 @pytest.fixture(scope="module")
@@ -129,8 +129,8 @@ def test_a_restart_without_its_counter_is_refused(tmp_path, cluster, client, cho
 
 
 def age_checkpoints(directory, days):
-    """Moves back the time in each checkpoint, which follows the version of DuckDB. Without
-    `days`, it removes the time, which early builds did not write."""
+    """Backdates each checkpoint; its timestamp is stored after the DuckDB version. Without `days`,
+    it removes the timestamp, which early builds did not write."""
     for path in directory.glob("checkpoint*"):
         body = bytearray(path.read_bytes()[4:])
         at = body.index(b"\0\0\x08") + 3
@@ -144,7 +144,7 @@ def age_checkpoints(directory, days):
 
 @pytest.mark.parametrize("choice, days", [("write", 8), ("skip", None)])
 def test_a_queue_gets_no_rows_that_it_may_have_forgotten(tmp_path, cluster, client, choice, days):
-    """Another queue stands for one that has forgotten the job."""
+    """A second queue simulates one whose deduplication record for the job has expired."""
     def run_job(options):
         return run(cluster, tmp_path, f"""
           CREATE MATERIALIZED VIEW out WITH (connector = 'queue'{options})

@@ -13,7 +13,7 @@ import pytest
 from test_stream import ENGINE, pytestmark
 from test_stream_random import current_rows
 
-assert pytestmark  # imported to skip under the same condition
+assert pytestmark  # skips these tests if the stream engine is not built
 
 COLUMNS = "id BIGINT PRIMARY KEY, k VARCHAR, n BIGINT, m DECIMAL(9, 2)"
 

@@ -10,7 +10,7 @@ import pytest
 
 from test_stream import ENGINE, pytestmark, rows, run
 
-assert pytestmark  # imported to skip under the same condition
+assert pytestmark  # skips these tests if the stream engine is not built
 
 PRICES = """CREATE TABLE prices (item INT PRIMARY KEY, price BIGINT, since TIMESTAMP)
               WITH (connector = 'file', path = 'prices', watermark = 'since', {});"""

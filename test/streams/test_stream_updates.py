@@ -17,7 +17,7 @@ from test_stream_jobs import kill_one, produce, submit
 from test_stream_plans import FIVE, HOP, engine, run, table
 from test_stream_random import current_rows
 
-assert pytestmark  # imported to skip under the same condition
+assert pytestmark  # skips these tests if the stream engine is not built
 
 ORDERS = ("CREATE TABLE orders (who VARCHAR, n BIGINT, t TIMESTAMP) "
           "WITH (connector = 'stdin', timestamps = 's', watermark = 't'{});\n")

@@ -9,7 +9,7 @@ import pytest
 
 from test_stream import ENGINE, pytestmark, rows, run
 
-assert pytestmark  # imported to skip under the same condition
+assert pytestmark  # skips these tests if the stream engine is not built
 
 EVENTS = """CREATE TABLE e (n BIGINT, t TIMESTAMP) WITH (connector = 'generator', watermark = 't',
               rows = 3000, rows_per_second = {}, values = 'n, make_timestamp(n * 10000)');"""

@@ -15,7 +15,7 @@ from cluster import BINARY, STEADY, Cluster
 from locking import PACKAGE, nodes_of, quorate
 from proxy import Proxy
 
-from quorate import aio  # locking sets the path  # isort: skip
+from quorate import aio  # locking.py sets sys.path  # isort: skip
 
 # A worker process. Each function call appends a line to the file `calls`.
 WORKER = r"""

@@ -238,7 +238,7 @@ class Upgrades:
         for writer in self.writers:
             writer.must_stop = True
             writer.join()
-        self.cluster.wait_healthy()  # which fails if the digests of the replicas differ
+        self.cluster.wait_healthy()  # fails if the digests of the replicas differ
         for node in self.nodes:
             self.unequal += count_unequal(node)
         with connect(self.nodes[0]) as client:

@@ -63,7 +63,7 @@ class Launcher:
         return process, directory
 
     def probe(self):
-        """Returns why each thing that a fault may need is missing here."""
+        """Returns the prerequisites of faults that this machine lacks, each with the reason."""
         process, directory = self.start({})
         if process.wait() != 0:
             sys.exit((directory / "log").read_text())

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The workloads of ./dev verify: clients that use redis-py and record what they were told.
+"""The workloads of ./dev verify: clients that use redis-py and record their responses.
 
 The client library never repeats a command. An operation that has certainly failed is left out of
 the history, and one with an unknown outcome has no end. checker/models.go has the rules.
@@ -89,9 +89,9 @@ class Clients:
         self.nodes, self.connect, self.workloads = list(nodes), connect, workloads
         self.histories = collections.defaultdict(list)  # by "model:name"
         self.round = 0  # each round has its own lists, which keeps their histories short
-        self.transactions = 0  # the number of acknowledged ones
+        self.transactions = 0  # counts only acknowledged transactions
         self._names = map(str, itertools.count(1))
-        self._abandoned = set()  # owners that may have got a lock without being told
+        self._abandoned = set()  # owners that may hold a lock after a lost response
         self._hurries = {workload: threading.Event() for workload in workloads}
         self._draining, self._stopped = threading.Event(), threading.Event()
         self._is_drained = False
@@ -110,7 +110,7 @@ class Clients:
 
     @contextlib.contextmanager
     def hurry(self, workload):
-        """Lets a workload run without pauses, so that a fault meets writes in progress."""
+        """Runs a workload without pauses, so that writes are in flight during a fault."""
         self._hurries[workload].set()
         try:
             yield
@@ -301,8 +301,8 @@ class Clients:
                 client.execute_command("QUEUE.ACK", "mails", message[b"receipt"])
 
     def _lock(self, client):
-        """A grant that its owner never heard of is not recorded. That only makes the lock appear
-        free for longer than it was."""
+        """A grant whose response was lost is not recorded. That only makes the lock appear free for
+        longer than it was."""
         lock, owner = f"lock-{random.randrange(LOCKS)}", f"owner-{next(self._names)}"
         begin = time.monotonic_ns()
         try:
@@ -322,8 +322,8 @@ class Clients:
         self._release(client, lock, owner)
 
     def _release(self, client, lock, owner):
-        """Repeats the release until it gets an answer. All attempts are one operation, which begins
-        with the first one that may have been executed."""
+        """Retries the release until it gets a response. All attempts count as one operation, which
+        begins with the first attempt that may have been executed."""
         is_in_doubt = False
         while True:
             if not is_in_doubt:

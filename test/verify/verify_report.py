@@ -40,7 +40,7 @@ def table(head, rows):
 
 
 class Totals:
-    """The sums of some sessions."""
+    """The results of several sessions, added up."""
 
     def __init__(self, sessions):
         self.sessions = sessions

@@ -101,7 +101,7 @@ class Quorate(Cluster):
             if not node.running:
                 raise Defect(f"node {node.number} has ended with code {node.process.returncode}")
         found = super().complaint(voters, reached)
-        # A later fault could wipe the replica that differs, so this must not be waited out.
+        # A later fault could wipe the replica that differs, so report the difference now.
         if reached is not None and "unequal state" in found:
             raise Defect(found)
         return found

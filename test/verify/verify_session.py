@@ -44,7 +44,7 @@ IO_URING_SETUP = 425
 
 
 def poll(is_done, within):
-    """Polls often enough to meet states that last for milliseconds."""
+    """Polls often enough to observe states that last only milliseconds."""
     deadline = time.monotonic() + within
     while not is_done() and time.monotonic() < deadline:
         time.sleep(0.001)
@@ -64,7 +64,7 @@ def has_file(node, suffix):
 
 
 def activities(node):
-    """Returns what the files and the log of a stopped node show it to be doing."""
+    """Returns what a node was doing when it stopped, according to its files and its log."""
     log = last_start(node)
     found = {"writing a snapshot": has_file(node, ".new"),
              "receiving a snapshot": has_file(node, ".part"),
@@ -113,7 +113,7 @@ class Session:
         for machine in self.system.machines.values():
             machine.make_syncs_take(random.choice([0, 0.001, 0.004]))
         if self.plan["settings"].get("storage.sync") == "never":
-            # Otherwise the first cut leaves nothing, and no cluster to ask what it has lost.
+            # Otherwise the first cut destroys the cluster, and lost writes cannot be counted.
             run("sync", "--file-system", *(disk.path for disk in self.disks.values()))
         self.wait_for_transactions(3)
         time.sleep(random.uniform(0, 0.2))
@@ -268,8 +268,8 @@ class Session:
         self.rounds[-1]["cuts"].append({"nodes": len(nodes), "during": sorted(during)})
 
     def restore_power(self, nodes):
-        """Sometimes two nodes must serve before the third returns, so that its disk cannot make up
-        for a write that was on no other."""
+        """Sometimes two nodes must serve before the third returns, so that the third disk cannot
+        hide the loss of a write that only it has stored."""
         nodes = random.sample(nodes, len(nodes))
         if len(nodes) == 1:
             time.sleep(random.choice([0, self.system.outage_seconds[1] / 2]))
@@ -352,7 +352,7 @@ def run_session(plan, directory, memory):
 
 
 def probe(memory):
-    """Returns why each thing that a fault may need is missing here."""
+    """Returns the prerequisites of faults that this machine lacks, each with the reason."""
     def make_network():
         with Network(1):
             pass
@@ -378,7 +378,7 @@ def main():
     """The argument is a directory with plan.json. The result goes into result.json beside it."""
     directory = pathlib.Path(sys.argv[1])
     plan, memory = json.loads((directory / "plan.json").read_text()), None
-    sys.setswitchinterval(0.001)  # the clients must not delay a cut that is aimed
+    sys.setswitchinterval(0.001)  # the clients must not delay a precisely timed power cut
     random.seed(plan.get("seed"))
     if os.getpid() == 1:
         # The images and the names of network namespaces exist only in this mount namespace.
