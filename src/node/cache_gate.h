@@ -21,8 +21,8 @@ namespace quorate::node {
 
 class CacheGate {
  public:
-  // The origin of an entry: a batch of client commands, or an expiry command. One entry of each
-  // origin may wait at the gate.
+  // The origin of a log entry: a batch of client commands (kBatch), or a command that removes
+  // expired data (kDue). The gate can hold back one entry of each kind at a time.
   enum class EntrySource : uint8_t { kBatch, kDue };
 
   virtual ~CacheGate() = default;
@@ -44,8 +44,9 @@ class CacheGate {
   [[nodiscard]] virtual bool take_waiting() = 0;
 
   // ---- requests from other caches ---------------------------------------------------------------
-  // Appends to `answer` the coherence::Fill, a header that says whether and for how long the
-  // requesting node (`read.keeper`) may cache the response. `time` is the time of the read.
+  // Appends a header (coherence::Fill) to `answer`. The header tells the requesting node,
+  // `read.keeper`, whether it may cache the response, and for how long. `time` is the time of the
+  // read.
   virtual void write_fill(const WaitingRead& read, Stamp time, std::string& answer) = 0;
   // Marks the response as not cacheable, because another replica will serve the read.
   virtual void forbid_caching(WaitingRead& read) = 0;
@@ -59,9 +60,10 @@ class CacheGate {
   virtual void restart(Instant now) = 0;
   // The replica is about to be destroyed.
   virtual void close(Instant now) = 0;
-  // Returns true if the leadership may be transferred now. Returns false while cached values that
-  // only this node has are being written back to their store; tick() starts the transfer when that
-  // is done. Returns an error if a recent attempt to write them back has failed.
+  // Returns true if the leadership may be transferred now. A write-back cache must first save its
+  // unsaved values, because no other node has them. In that case the function returns false, and
+  // tick() starts the transfer once the values are saved. It returns an error if a recent attempt
+  // to save them has failed.
   [[nodiscard]] virtual Result<bool> prepare_transfer(NodeId target, Instant now) = 0;
   // Called when a leadership transfer begins.
   virtual void on_transfer() = 0;

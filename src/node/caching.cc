@@ -36,8 +36,8 @@ void Caching::read(const coherence::Read& read, state::Done done) {
     return;
   }
   const GroupId group = read.query.group;
-  // The lease is checked against a clock reading taken after the request arrived. If the lease is
-  // valid then, no client has seen a newer value, so the read is linearizable.
+  // Read the clock now, after the request has arrived. If the cache lease is still valid at this
+  // time, no client can have seen a newer value than the cached one, so the read is linearizable.
   const Instant now = ports_.now();
   if (std::string answer; hit(read, answer)) {
     done(Status(), answer, state::Origin{group, {}, {}, settings_.self});
@@ -64,7 +64,8 @@ bool Caching::hit(const coherence::Read& read, std::string& answer) {
   return line != nullptr;
 }
 
-// Reads an unlogged value from the memory of the group's leader, bypassing this node's cache.
+// Reads a cache value that is not replicated and exists only in the memory of the group's leader.
+// The read bypasses this node's own cache.
 void Caching::read_home(const state::Query& query, state::Done done) {
   if (!settings_.is_on) {
     return refuse(query.group, std::move(done));
@@ -134,7 +135,7 @@ void Caching::on_fetched(coherence::Holder::RequestId request, const Status& sta
     reader.mapped().done(said, found, origin);
   };
   const Instant now = ports_.now();
-  // These readers cannot use the result of this fetch, and need a new one.
+  // The fetched response may be too old for these readers, so retry their reads.
   for (const coherence::Holder::ReaderId id : filled.again) {
     if (readers_.at(id).deadline > now) {
       ask(id);
@@ -154,8 +155,8 @@ void Caching::on_fetched(coherence::Holder::RequestId request, const Status& sta
 coherence::Fill Caching::fill(GroupId group, const coherence::Keepable& answer, NodeId reader) {
   const Instant now = ports_.now();
   coherence::Fill fill;
-  // Grant the reading node's cache lease first. That may change its lease session number, and the
-  // response must be cached under the new number.
+  // Grant the reading node a cache lease before recording that it caches the response. Granting a
+  // lease may give that node a new session number, and the response must carry the new number.
   if (!home_.is_leased(reader, now)) {
     const std::optional<coherence::Grant> grant = home_.renew(reader, {}, now, ports_);
     fill.lease = grant.has_value() ? grant->lease : Duration();
@@ -205,8 +206,8 @@ void Caching::hand_on(HomeCall call) {
   if (call.changes) {
     return ports_.change(query, std::move(call.done));
   }
-  // The new leader will not know which node asked, and could not invalidate that node's copy. So
-  // the response must not be cached.
+  // Forward the read to the new leader, and mark the response as not cacheable. That leader will
+  // not know which node originally asked, so it could not invalidate a copy cached there.
   read_home(query, without_keeping(std::move(call.done)));
 }
 

@@ -8,7 +8,7 @@
 //                |
 //               miss --> fetch: a query to the leader --> Queries::serve() --> fill()
 //                                                              |
-//   done <-- Holder <------------- answer behind a Fill <------+
+//   done <-- Holder <------------- Fill header + response <----+
 //
 // A group's leader asks the Home to invalidate cached copies before it proposes a write
 // (cache_gate.h). Unlogged values are not replicated, and live only in the memory of their group's
@@ -41,9 +41,9 @@ class Caching final : public coherence::Front {
     Duration heartbeat;
     uint64_t incarnation;
     bool is_on;  // if false, this node caches nothing and lets no other node cache its responses
-    // The lock that protects the cache if other threads call hit(); otherwise null. Those threads
-    // cannot read the state machines directly, so the node then also caches responses of the groups
-    // that it leads.
+    // The lock that protects the cache if other threads call hit(); otherwise null. A node normally
+    // does not cache data of the groups that it leads, because it can read their state machines.
+    // Other threads cannot, so if this lock is set, the node caches that data too.
     coherence::Exclusion* exclusion = nullptr;
   };
 
@@ -76,9 +76,9 @@ class Caching final : public coherence::Front {
   [[nodiscard]] bool may_keep(NodeId reader) const {
     return settings_.is_on && (reader != settings_.self || settings_.exclusion != nullptr);
   }
-  // Registers `reader` as caching a response that was read from committed state, and returns for
-  // how long it may do so. REQUIRES: this node leads the group under a valid lease, and the Home
-  // tracks the group's writes (Home::watches()).
+  // Records that the node `reader` will cache a response, and returns how long it may keep the
+  // response. REQUIRES: the response was read from committed state, this node leads the group under
+  // a valid lease, and the group's writes invalidate cached copies (Home::watches()).
   [[nodiscard]] coherence::Fill fill(GroupId group, const coherence::Keepable& answer,
                                      NodeId reader);
   // Wraps `done` for a read that is forwarded to another leader. The wrapper marks the response as
@@ -87,18 +87,18 @@ class Caching final : public coherence::Front {
   [[nodiscard]] static state::Done without_keeping(state::Done done);
   // Returns false if the message cannot be decoded.
   [[nodiscard]] bool on_message(NodeId from, std::string_view bytes);
-  // Serves a request for an unlogged value, which exists only in this node's memory. REQUIRES: this
-  // node leads the group.
+  // Serves a request for a cache value that is not replicated and exists only in this node's
+  // memory. REQUIRES: this node leads the group.
   void handle_call(HomeCall call);
   // Called when this node becomes the leader of the group in `term`. A zero `term` means that it
   // has lost the leadership.
   void restart(GroupId group, Term term, Instant now);
   // Retries the waiting requests for cache values that exist only in the leader's memory. It is
-  // called on every tick, because they may wait for a cache lease to expire.
+  // called on every tick, because a request may be waiting for a cache lease to expire.
   void advance();
   [[nodiscard]] bool has_calls() const { return !calls_.empty(); }
-  // Asks the nodes whose responses are cached here to extend the cache leases. Called once per
-  // heartbeat interval.
+  // Renews this node's cache leases with the leaders from which it has cached responses. Called
+  // once per heartbeat interval.
   void renew_leases();
   // Sends the cache invalidations that home_ has queued.
   void send_out();

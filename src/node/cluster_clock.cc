@@ -14,18 +14,20 @@ bool is_far(Duration off) {
   return off > ClusterClock::kAgreed || off < Duration() - ClusterClock::kAgreed;
 }
 
-// A peer's clock offset is lowered only after this many consecutive smaller readings, which take
-// 0.5 to 1 s. Meanwhile the nodes may slew towards different medians, so their cluster times may
-// drift apart by 1/8 of that period.
+// A delayed heartbeat makes a peer's clock appear to be behind. So the estimate of that clock is
+// lowered only after this many lower readings in a row, which takes 0.5 to 1 s. During that time
+// the nodes may adjust their cluster times towards different targets, and can drift apart by up to
+// 1/8 of the elapsed time.
 constexpr int kEnough = 10;
 
-// All nodes should slew their clocks together, so that a leader change causes no time jump. If this
-// node is more than kLeadMax ahead of a peer in that correction, it stops slewing for kWaitForPeer.
+// Clock errors are corrected gradually. All nodes should do so at the same pace, so that the time
+// does not jump when the leader changes. If this node's correction has progressed more than
+// kLeadMax further than a peer's, this node pauses its correction for kWaitForPeer.
 constexpr Duration kLeadMax = Duration::millis(30);
 constexpr Duration kWaitForPeer = Duration::millis(250);
 
 // `own_way` and `other_way` are the clock corrections that this node and a peer still have to make.
-// Returns true if the peer has noticeably further to go.
+// Returns true if the peer's remaining correction is noticeably larger.
 bool has_lead(Duration own_way, Duration other_way) {
   return is_far(own_way) &&
          (own_way > Duration() ? other_way > own_way + kLeadMax : other_way < own_way - kLeadMax);

@@ -51,8 +51,8 @@ class ClusterClock final : public env::Clock {
   // True if wall() differs from the median of the system clocks by more than kSkewMax.
   [[nodiscard]] bool is_skewed() const;
 
-  // Called when this node uses its time as the leader of a group. From then on the time never
-  // jumps, and other nodes may adopt it.
+  // Called when this node, as the leader of a group, relies on this clock for a timestamp. From
+  // then on the clock never jumps, and other nodes may adopt its time.
   void establish() {
     if (!settled_) {
       decide();
@@ -60,7 +60,8 @@ class ClusterClock final : public env::Clock {
     is_relied_on_ = true;
   }
 
-  // The offset of the cluster time from now(), or nothing if the node has no cluster time yet.
+  // Returns the cluster time minus the monotonic time, or nothing if the node has no cluster time
+  // yet.
   [[nodiscard]] std::optional<Duration> kept() const {
     return settled_ ? std::optional(steady_.offset()) : std::nullopt;
   }

@@ -56,7 +56,7 @@ struct Counters {
   uint64_t halts = 0;              // how often a replica stopped because it could not apply its log
   uint64_t start_damages = 0;      // places in log and snapshots that recovery found damaged
   uint64_t replicas_diverged = 0;  // replaced because the leader lacked committed entries
-  // How often a replica's state digest differed from the leader's after it had matched earlier.
+  // How often a replica's state stopped matching the leader's, according to their digests.
   uint64_t states_unequal = 0;
   uint64_t flush_failures = 0;
   uint64_t slow_disk_transfers = 0;  // leaderships given to a node with a faster disk
@@ -98,23 +98,24 @@ struct Context {
   ClusterClock clock;
   env::Timer& timer;
   const Options& options;
-  // The time at which the current event began to be handled. It is too stale for lease checks,
-  // which must read the clock.
+  // The time at which the node began to handle the current event. Lease checks must read the clock
+  // instead, because this value may be stale.
   Instant now;
   uint8_t active_level = 0;  // see Proposer::active_level()
   Counters counters;
   Retries retries;
-  // Scratch memory for the group that is being processed, so that thousands of groups need none of
-  // their own.
+  // Scratch memory that all groups use in turn, so that thousands of groups do not each need their
+  // own.
   raft::Ready ready;
   std::vector<wal::Record> records;
   Fibers fibers;
-  // The group that is now applying an entry that is suspected of crashing the node. Only one group
-  // may do so at a time; see crash_guard.h.
+  // The group, if any, that is retrying a log entry during which the previous process crashed. Only
+  // one group may do so at a time, so that another crash can be blamed on the right entry; see
+  // crash_guard.h.
   std::optional<GroupId> applies_suspect;
-  // The time that reads served on arrival have taken in this iteration of the event loop. Beyond a
-  // limit, further reads wait for later iterations, so that a client that reads much does not block
-  // the node.
+  // The time spent so far, in this iteration of the event loop, on serving reads immediately. Once
+  // it exceeds a limit, further reads are queued for later iterations, so that a client with many
+  // reads cannot block the node.
   Duration reads_took;
 };
 

@@ -8,7 +8,8 @@ namespace {
 
 constexpr uint32_t kCrashesToHalt = 2;
 
-// A signal handler has no arguments, so it finds the current CrashGuard::Scope here.
+// The crash record of the active CrashGuard::Scope. It is a thread-local variable because it cannot
+// be passed to a signal handler as an argument.
 thread_local CrashFile::Record* volatile record_in_scope = nullptr;
 thread_local volatile uint64_t index_in_scope = 0;
 
@@ -18,7 +19,8 @@ CrashFile::Record* crash_record_of(GroupId id, CrashFile* file) {
 
 }  // namespace
 
-// Unused records are not written, so that the kernel need not write their pages to disk.
+// The file is memory-mapped. Unused records are left untouched, so that their pages stay clean and
+// the kernel need not write them to disk.
 void CrashFile::on_start(uint64_t current_boot) {
   for (Record& record : groups) {
     if (record.running == 0 && record.suspect == 0) {

@@ -14,8 +14,8 @@
 //
 // A store to a memory-mapped file may block on the disk, so recording every entry would be too
 // slow. Only two kinds are recorded: entries that were already in the log when the process started,
-// and entries that have been running for kLongEntry. Any other entry is recorded by the handler of
-// the signal with which it crashes the process.
+// and entries that have been running for kLongEntry. If any other entry crashes the process, the
+// signal handler records that entry.
 #pragma once
 
 #include <array>
@@ -38,7 +38,8 @@ struct CrashFile {
     uint32_t crashes;  // the number of consecutive crashes while entry `suspect` was applied
   };
 
-  // Counts the crash of the previous process, if it had one. `current_boot` is Options::boot.
+  // Called at startup. If the previous process died while it was applying an entry, counts a crash
+  // for that entry. `current_boot` identifies the current boot of the machine (Options::boot).
   void on_start(uint64_t current_boot);
   void on_clean_stop();
 
@@ -69,14 +70,15 @@ class CrashGuard {
   CrashGuard(const CrashGuard&) = delete;
   CrashGuard& operator=(const CrashGuard&) = delete;
 
-  // Returns true if the entry may have crashed the previous process, or may contain a command to
-  // skip. The caller must then use the functions from must_wait() to record(). Any other entry
-  // needs only on_pause() and on_applied().
+  // Returns true if the entry needs special care, because it may have crashed the previous process
+  // or may contain a command that the operator wants skipped. Before applying such an entry, the
+  // caller must call the five functions below. Other entries need only on_pause() and on_applied().
   [[nodiscard]] bool watches(Index index) const { return index <= watched_until_; }
 
   // ---- before each part of a watched entry ------------------------------------------------------
-  // Returns true if this entry is suspected of a crash and another group is applying such an entry
-  // right now. They must take turns, so that a crash can be attributed to one of them.
+  // Returns true if this entry is suspected of having crashed the node, and another group is
+  // applying a suspected entry right now. The groups must take turns, so that another crash can be
+  // blamed on the right entry.
   [[nodiscard]] bool must_wait(Index index) const;
   [[nodiscard]] bool must_halt(Index index) const;
   // True if the operator has asked to skip this command (Options::skipped).

@@ -9,8 +9,8 @@
 namespace quorate::node {
 namespace {
 
-// If the expiry command needs a newer data format than the cluster has enabled, the leader tries
-// again after this time, until the upgrade has been finalized.
+// During a rolling upgrade, an expiry command may need a data format that the cluster has not
+// enabled yet. The leader then retries at this interval until the upgrade is finalized.
 constexpr Duration kUpgradePause = Duration::seconds(1);
 
 class HeardAt final : public state::Heard {

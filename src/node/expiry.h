@@ -6,8 +6,8 @@
 //
 // Clients renew leases with heartbeats, which are not logged (state/leases.h). A heartbeat that
 // arrives while an expiry command is in flight waits until the command is applied, because the
-// command may expire the owner that the heartbeat names. Later commands take the heartbeat into
-// account.
+// command may expire the very lease that the heartbeat renews. Later commands take the heartbeat
+// into account.
 #pragma once
 
 #include <utility>
@@ -26,15 +26,15 @@ class Expiry {
   explicit Expiry(const GroupState& state) : state_(state), next_(state.machine().next_due()) {}
 
   // ---- the command ------------------------------------------------------------------------------
-  // Returns false while an expiry command is in the log but not yet applied, or while the wait that
-  // make_command() has set is not over.
+  // Returns true if the leader may look for expired data now: the previous expiry command has been
+  // applied, and any delay set by make_command() has passed.
   [[nodiscard]] bool may_check(Instant now) const { return index_.none() && now >= again_; }
   // Returns true if a TTL or lease has run out at the leader's `time`, and no expiry command is
   // waiting to be proposed.
   [[nodiscard]] bool check(Stamp time, Instant now);
-  // Creates the expiry command. If client heartbeats have renewed everything that was due, it
-  // instead sets a time before which no check is needed. `level` is the active format level of
-  // the cluster (see state::kFormatLevel).
+  // Creates the command that removes expired data. If client heartbeats have renewed all leases
+  // that were about to expire, it creates no command and only schedules the next check. `level` is
+  // the newest data format that the cluster has enabled (see state::kFormatLevel).
   void make_command(Stamp time, Instant now, uint8_t level);
   // Returns the expiry command that waits to be proposed, or an empty buffer.
   [[nodiscard]] const Buffer& command() const { return command_; }
@@ -64,7 +64,7 @@ class Expiry {
   [[nodiscard]] bool must_beats_wait() const {
     return !index_.none() || !command_.empty() || state_.is_occupied();
   }
-  // Renews the leases that the heartbeat names. REQUIRES: !must_beats_wait().
+  // Renews the leases listed in a client's heartbeat. REQUIRES: !must_beats_wait().
   void hear(const WaitingRead& beat, Instant now);
   // Queues a client heartbeat that must wait (see must_beats_wait()), or rejects it if the queue is
   // full.

@@ -22,8 +22,9 @@
 namespace quorate::node {
 namespace {
 
-// boost::context::fiber notifies the sanitizers of a switch only with the ucontext backend, which
-// makes a system call per switch. So this file uses the low-level fcontext functions.
+// This file uses Boost's low-level fcontext functions instead of boost::context::fiber. The
+// sanitizers must be told about each stack switch, and that class tells them only with its ucontext
+// backend, which costs a system call per switch.
 namespace fcontext = boost::context::detail;
 
 // The size of the inaccessible region below the stack. It is large enough that no stack frame jumps

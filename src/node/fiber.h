@@ -37,8 +37,8 @@ class Fiber {
   void pause();
 
  private:
-  // The saved state of one of the two stacks between which a switch happens: the fiber's or its
-  // caller's. Only the sanitizers need the fields after `context`.
+  // The saved state of a stack, either the fiber's or its caller's. Only the sanitizers need the
+  // fields after `context`.
   struct Side {
     void* context = nullptr;
     const void* bottom = nullptr;
@@ -56,8 +56,8 @@ class Fiber {
   Side caller_;
 };
 
-// A pool of the node's unused fibers. Only a job that pauses keeps its fiber, so one is usually
-// enough.
+// A pool of the node's unused fibers. A job returns its fiber at once unless it pauses, so the pool
+// usually needs only one fiber.
 class Fibers {
  public:
   // Returns null if there is no memory for a new stack.

@@ -16,26 +16,26 @@ namespace quorate::node {
 namespace {
 
 constexpr uint8_t kForwardVersion = 2;
-// Timeouts and staleness bounds are capped at one day on the wire. A smaller value only makes the
-// request stricter.
+// Timeouts and staleness bounds are capped at one day on the wire. Capping is safe, because it only
+// makes the request stricter.
 constexpr int64_t kMicrosMax = int64_t{24} * 3600 * 1'000'000;
-// The kind byte of a request to a node itself (see encode_question()). ForwardKind leaves this
-// value out.
+// The value of the `kind` byte that marks a request addressed to a node and not to a Raft group
+// (see encode_question()). ForwardKind does not use this value.
 constexpr uint8_t kQuestion = 4;
 constexpr uint8_t kWantsNotification = 0x80;  // a flag in the request's consistency byte
 constexpr Duration kRetryPause = Duration::millis(20);
 constexpr uint32_t kImmediateRetries = 3;
-// A queue's first command is sent alone, to find the leader. This is its timeout if the receiver
-// has turned out not to be the leader. Such a node responds at once, so silence means that a
+// The timeout for a command that was sent to a guessed leader, once the guess is known to be wrong.
+// It can be short: a node that is not the leader rejects a command at once, so silence means that a
 // message was lost.
 constexpr Duration kStrayTimeout = Duration::millis(50);
 
 const Status kPassed(Code::kUnavailable,
                      "not applied: later commands have already gone to another leader");
 
-// Returns how long a group's queue waits for the response to its first command before it sends the
-// next. It is long enough for an election and a replication round. It also limits how long the
-// queue waits for the outcome of this node's own earlier proposals, which takes about as long.
+// Returns how long a group's retry queue waits for the response to its first command before it
+// sends the next command. The time allows for an election and a replication round. A former leader
+// uses the same timeout while it waits to learn whether its last proposals were committed.
 Duration probe_timeout(const ForwardRoutes& routes) {
   return Duration::millis(600) + routes.round_trip() * 6;
 }
@@ -52,10 +52,14 @@ bool deduplicated(const Forwarded& request) {
   return request.session.none() && !request.key.none();
 }
 
-// Marks a request whose earlier attempt may have been applied. It wraps `done`, so that a later
-// rejection, which would claim that nothing was done, becomes kUnknownOutcome. It also adds the
-// maximum age of the retry to the idempotency key, because the group may have forgotten the first
-// result. That age assumes that the retry is applied before its deadline.
+// Prepares the retry of a request that may already have been applied.
+//
+// The group remembers results only for a limited time. So the retry's maximum age (the time from
+// sending the request until its deadline) is stored in the idempotency key, and the group refuses
+// the retry if it may have forgotten the first attempt.
+//
+// If the retry is rejected, the caller must not conclude that nothing was done. So `done` is
+// wrapped to report kUnknownOutcome instead.
 void put_in_doubt(Forwarded& request) {
   if (std::exchange(request.in_doubt, true)) {
     return;
@@ -218,7 +222,7 @@ std::optional<std::string_view> decode_question(std::string_view bytes) {
 NodeId Targets::of(const Forwarded& request) {
   const bool may_be_old = request.mode.consistency == state::Consistency::kBounded ||
                           request.mode.consistency == state::Consistency::kEventual;
-  // A read that may be stale goes to a nearby replica first. Its retries go to the leader.
+  // A read that accepts stale data goes to a nearby replica first. Its retries go to the leader.
   if (may_be_old && request.attempts <= 1) {
     if (const NodeId near = routes_.nearer_holder_of(request.group); !near.none()) {
       return near;
@@ -237,8 +241,8 @@ NodeId Targets::of(const Forwarded& request) {
   return holders.empty() ? NodeId() : holders[request.attempts % holders.size()];
 }
 
-// A hint that points to this node is stale, since this node knows that it does not lead. It is
-// dropped, because it would never be tried and so never be corrected.
+// A leader hint that names this node must be stale, or this node would not be forwarding. Such a
+// hint is dropped: a node never forwards to itself, so no response would ever correct it.
 void Targets::learn(GroupId group, NodeId asked, NodeId leader) {
   if (leader.none() || leader == asked || leader == self_) {
     hints_.erase(group);
@@ -411,8 +415,9 @@ bool Forwarder::holds(GroupId group, Line& line) {
   return routes_.now() - line.held_since < probe_timeout(routes_);
 }
 
-// Sends the rest of the group's queue after a leader has accepted its first command. The queue
-// exists until its last request is sent, so that no new request overtakes them.
+// Sends the rest of the group's queue after a leader has accepted its first command. The queue is
+// removed only after its last request is sent, so that a new request cannot overtake the queued
+// requests.
 void Forwarder::follow(GroupId group) {
   const auto at = lines_.find(group);
   ASSERT(at != lines_.end() && at->second.probe == 0);
@@ -462,8 +467,8 @@ void Forwarder::tick(Instant now) {
   }
 }
 
-// Fails the timed-out requests in the group's queue, and retries the first of the others. The
-// callbacks of the failed requests may add new ones, which must go behind those that remain.
+// Fails the timed-out requests in the group's queue, and retries the first remaining request. The
+// callback of a failed request may submit new requests, which must go to the end of the queue.
 void Forwarder::maintain_line(GroupId group, Instant now) {
   const auto at = lines_.find(group);
   if (at == lines_.end()) {
@@ -519,8 +524,8 @@ void Forwarder::end_late(Requests& requests, Instant now) {
   }
 }
 
-// Fails the request. A failure does not show that the group has a leader, so the rest of its queue
-// is not released: the next command is again sent alone.
+// Fails the request. The commands queued behind it are not all sent now, because it is still
+// unknown whether the group has a leader. Only the next command is sent, to find that out.
 void Forwarder::end(Forwarded& request, const Status& status) {
   const GroupId group = request.group;
   request.done(status, {}, state::Origin{group, {}, {}, self_});
@@ -567,8 +572,8 @@ void Repeater::send(uint32_t number) {
   auto counts = [this, alive = alive_, number, attempt] {
     return *alive && slots_[number].attempt == attempt;
   };
-  // Try the local replica first. Even if no leader is known, a halted replica can fail the command
-  // at once.
+  // Try the local replica first, even if no leader is known: if that replica has halted, it may
+  // fail the command at once instead of letting it time out.
   if (leader == self_.node || leader.none()) {
     slot.target = leader;
     request.done = [this, number, counts](const Status& status, std::string_view answer,
@@ -616,14 +621,15 @@ void Repeater::on_answer(uint32_t number, const ForwardAnswer& answer) {
   Slot& slot = slots_[number];
   const Forwarded& request = *slot.request;
   const Code code = answer.status.code();
-  // A kUnknownOutcome that has a log index comes from the group's deduplication: the command was
-  // applied, but its answer is gone. A retry would get the same result. Without an index, a retry
-  // may still learn the outcome.
+  // Retry after kUnknownOutcome only if the response has no log index. An index means that the
+  // group recognised the command as already applied but no longer has its result, so another retry
+  // would get the same error.
   if (code == Code::kUnknownOutcome && answer.origin.index.none()) {
     return doubt(number, false);
   }
-  // These errors reject only this attempt. If an earlier attempt may have been applied, they must
-  // not be reported as the command's result, so it is retried.
+  // These errors only say that this attempt was rejected. If an earlier attempt may have been
+  // applied, reporting them would wrongly tell the caller that nothing was done, so the command is
+  // retried instead.
   const bool is_of_attempt = code == Code::kResourceExhausted || code == Code::kPreconditionFailed;
   if (code != Code::kNotLeader && code != Code::kUnavailable && code != Code::kTimeout &&
       !(is_of_attempt && request.in_doubt)) {

@@ -27,8 +27,8 @@
 // If the link breaks after a command was sent, the command is in doubt: it may have been applied.
 // Without an idempotency key it fails with kUnknownOutcome. With a key it is sent again, because
 // the group deduplicates it; the retry states the maximum age of the command. A rejection of such a
-// retry says nothing about the first attempt, so the caller gets kUnknownOutcome instead. Commands
-// in the session of a node are retried only by that node (see Repeater).
+// retry says nothing about the first attempt, so the caller gets kUnknownOutcome instead. A command
+// that carries a node's session id is retried only by that node (see Repeater).
 #pragma once
 
 #include <cstdint>
@@ -79,8 +79,8 @@ struct Forwarded {
   state::Done done;
   uint32_t attempts = 0;
   Instant sent_at;  // when it was last sent to another node
-  // Nonzero if the request was sent ahead of its group's queue to find the leader (a "probe"). The
-  // number identifies that attempt.
+  // While the leader is uncertain, only the first queued command of a group is sent, as a "probe".
+  // This field is the id of that probe, or zero if the request is not a probe.
   uint64_t probe = 0;
   bool in_doubt = false;  // an earlier attempt may have been applied; see put_in_doubt()
 };
@@ -118,9 +118,9 @@ class ForwardRoutes {
   // Serves the request on this node if possible. Otherwise returns false and leaves it unchanged.
   [[nodiscard]] virtual bool serve_here(Forwarded& request) = 0;
   // outcome_open() returns true if this node has lost the group's leadership and does not yet know
-  // whether its last proposals were committed. They may still need a retry, so later commands wait.
-  // overtake() reports that a later command has left this node all the same, so that those
-  // proposals must no longer be retried.
+  // whether its last proposals were committed. Those proposals may need a retry, so later commands
+  // should wait to keep the order. If a later command is forwarded anyway, overtake() is called,
+  // and the earlier proposals are then no longer retried.
   [[nodiscard]] virtual bool outcome_open(GroupId group) = 0;
   virtual void overtake(GroupId group) = 0;
   // The node that probably leads the group; zero if none is known.
@@ -146,7 +146,8 @@ class Targets {
   // Returns the node to try next: the group's leader if it is known, and otherwise a different
   // replica for each attempt. Returns zero if there is no other node to try.
   [[nodiscard]] NodeId of(const Forwarded& request);
-  // Records the leader hint from the node `asked`, which is not the leader. `leader` may be zero.
+  // Records that the node `asked` is not the leader and has named `leader` instead. `leader` is
+  // zero if that node knows no leader.
   void learn(GroupId group, NodeId asked, NodeId leader);
   void forget(GroupId group) { hints_.erase(group); }
 
@@ -194,8 +195,8 @@ class Forwarder {
     uint64_t probe = 0;  // the id of the probe in flight, or zero
     NodeId guessed;      // the probe's target, if it was not the known leader
     Instant probed_at;
-    // When the queue began to wait for the outcome of this node's own proposals; see
-    // outcome_open().
+    // When the queue began to wait until this node, a former leader, knows whether its last
+    // proposals were committed; see outcome_open().
     Instant held_since = Instant::never();
   };
   enum class AttemptResult : uint8_t { kTaken, kSent, kNobody };
@@ -237,8 +238,9 @@ class Forwarder {
   std::shared_ptr<bool> alive_ = std::make_shared<bool>(true);
 };
 
-// Repeater: forwards commands with kOwnSession, and retries each until it is applied exactly once.
-// A client of this node sees a leader failover only as a delay.
+// Repeater: forwards commands that are deduplicated by this node's session id (kOwnSession), and
+// retries each until it has been applied exactly once. A client of this node therefore sees a
+// leader failover only as a delay.
 //
 //   start() --> a slot (state/slots.h) --> sent --> answered: the slot is free
 //                       ^                    |

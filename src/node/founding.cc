@@ -35,7 +35,7 @@ Status Founding::begin(bool groups_unknown, Instant now) {
     }
     return Status::success();
   }
-  // Log damage may have erased a whole group, and there is no other node that could tell.
+  // Log damage may have erased a whole group, and there is no other node to ask whether it did.
   if (groups_unknown) {
     return Status(
         Code::kCorrupted,
@@ -62,9 +62,9 @@ std::string Founding::stage() const {
   return bytes;
 }
 
-// Returns true if this node's initial groups are durable. It must not announce that earlier,
-// because after a restart it would begin from scratch. A founder that holds no replicas has nothing
-// to make durable.
+// Returns true if this node's initial groups are durable. Until then the node must not tell the
+// other founders that it has created them, because a restart would make it begin from scratch. A
+// founder that holds no replicas has nothing to make durable.
 bool Founding::has_founded() const {
   return !is_pending_ && (storage_.identity().established || !site_.has_replicas());
 }
@@ -85,7 +85,8 @@ void Founding::on_stage(NodeId from, std::string_view bytes) {
   }
   if (!is_pending_) {
     if (has_founded() && (lived || (stage == Stage::kFounded && all_are_ready(from)))) {
-      // A founder that does not vote in the meta group still needs a replica of that group.
+      // Every node needs a replica of the meta group. Create it now if this node is not one of that
+      // group's initial voters.
       has_lived_ = site_.join();
     }
     return;
@@ -97,8 +98,9 @@ void Founding::on_stage(NodeId from, std::string_view bytes) {
                      static_cast<uint32_t>(partitions))) {
     return;
   }
-  // The cluster has already run, so this node has lost its data and must rejoin. This report is
-  // believed from any node, because all other founders may have been replaced since.
+  // The peer reports that the cluster is already in use, so this node must have lost its data and
+  // has to rejoin. Any node may report this, not just a founder, because all other founders may
+  // have been replaced by now.
   if (lived) {
     storage_.note(
         "the data directory is new, but its cluster has already run: rebuilding from other nodes");

@@ -16,11 +16,12 @@
 //             node has lived.
 //   lived     The replicas may have taken part in elections.
 //
-// So if a founder with an empty directory meets a node in the stage "lived", the founder must have
-// lost its data. A slow start or a restart cannot cause this combination.
+// So if a founder with an empty directory hears from a node in the stage "lived", the founder must
+// have lost its data. A slow start or a restart cannot cause this combination.
 //
-// The only founder of a cluster has no other founders to ask. But nodes that joined later keep
-// connecting to its address, so it listens briefly before it creates its groups.
+// If a cluster has a single founder, there are no other founders to ask. But if the cluster already
+// exists, the nodes that joined later keep connecting to the founder's address. So the founder
+// waits briefly for such a connection before it creates its groups.
 //
 // A suspect replica neither votes nor campaigns until a leader has brought it up to date. The mark
 // is stored in the identity file (storage.h), so it survives restarts.
@@ -67,7 +68,7 @@ class Founding {
   // Identity::established). Fails if log damage may have erased whole groups and there is no other
   // node to ask.
   [[nodiscard]] Status begin(bool groups_unknown, Instant now);
-  // Handles the bytes that stage() has produced on the node `from`.
+  // Handles the bootstrap progress that the node `from` has reported, as encoded by its stage().
   void on_stage(NodeId from, std::string_view bytes);
   void tick(Instant now);
   // Called when a local replica has seen an election, which shows that the cluster is in use.
@@ -88,7 +89,7 @@ class Founding {
   [[nodiscard]] std::optional<meta::Bootstrap> first_map() const;
 
  private:
-  // True if the first entries of the groups here are durable.
+  // True if the initial log entries of this node's groups are durable.
   [[nodiscard]] bool has_founded() const;
   // Records that `founder` has reached this node's bootstrap stage, and returns true if all
   // founders have.

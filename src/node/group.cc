@@ -12,16 +12,17 @@
 namespace quorate::node {
 namespace {
 
-// Applying is postponed for at most two iterations of the event loop. A follower needs one to write
-// its entries and one to acknowledge them.
+// The maximum number of event loop iterations by which a group postpones applying entries in favour
+// of replication. A follower needs one iteration to write new entries and another to acknowledge
+// them.
 constexpr int kSettleWaitsMax = 2;
 
-// The longest tick interval of an active group. Ticks also time out proposals and notice clock
-// changes.
+// An active group gets a tick at least this often, even if Raft needs none, because ticks also time
+// out proposals and detect clock changes.
 constexpr Duration kTickEvery = Duration::millis(50);
 
-// Each applied entry counts as this many bytes plus its payload against Options::apply_step_bytes,
-// so that many tiny entries are limited too.
+// A fixed cost in bytes that is added to each entry's size when it is counted against
+// Options::apply_step_bytes. It limits how many tiny entries are applied at once.
 constexpr size_t kEntryCost = 512;
 
 // Only this much of a payload is prefetched. For a longer payload, the cache miss matters little
@@ -61,8 +62,8 @@ Group::Group(GroupId id, uint64_t birth, const raft::Options& options, ReplicaSt
       sender_({context_, storage_, {turns_, *this}, log_, state_}, taker_),
       installer_({context_, storage_, {turns_, *this}, log_, state_}, taker_, *this) {}
 
-// A paused command refers to the entry and the Speculation, which are members. It must be aborted
-// before they are destroyed.
+// Abort a paused command first: it holds references to its log entry and to the Speculation, which
+// are destroyed with the group's members.
 Group::~Group() { state_.stop(); }
 
 // ---- inputs -------------------------------------------------------------------------------------
@@ -82,7 +83,7 @@ void Group::step_from(NodeId from, raft::Message message, Instant now) {
 }
 
 void Group::step(const raft::SingleAppend& append, NodeId from, Instant now) {
-  // Try the fast path first. If Raft declines it, step the append as a general message.
+  // Try the fast path first. If it does not apply, pass the append to Raft as an ordinary message.
   if (!log_.accept(append, from, now)) {
     return step_from(from, raft::to_message(append), now);
   }
@@ -113,7 +114,8 @@ void Group::after_step() {
 }
 
 void Group::query(WaitingRead read, state::ReadMode mode) {
-  // A request to stop a script must bypass the read queue, which that script blocks.
+  // A request to stop a running script is handled at once. In the read queue, it would wait for the
+  // very script that it is meant to stop.
   if (read.body == state::kStopSpeculationQuery && read.keeper.none()) {
     const bool was_running =
         writes_.speculation() != nullptr && writes_.speculation()->stop_command();
@@ -241,8 +243,9 @@ Instant Group::next_tick(Instant now) const {
   return leads() ? std::min(next, expiry_.next_check(now, kTickEvery)) : next;
 }
 
-// An idle group needs ticks only for pending background work. That includes a snapshot that must
-// replace an unreadable entry, which the WAL signals by reporting a size of UINT64_MAX.
+// An idle group needs ticks only if it has background work. For example, bytes_of() returns
+// UINT64_MAX if the WAL cannot read one of the group's entries, and a tick must then start a
+// snapshot to replace that entry.
 bool Group::wants_ticks() const {
   return !raft().quiet() || pending() != 0 || (leads() && expiry_.has_next()) ||
          gate_->wants_ticks() || taker_.is_requested() || taker_.is_behind() ||
@@ -386,8 +389,8 @@ void Group::fetch_ahead(int step) {
   if (step == 1) {
     return raft().prefetch();
   }
-  // The entry is prefetched in step kFetchToApply, so only later steps may read its payload
-  // pointer.
+  // Step kFetchToApply prefetches the entry itself. Its payload pointer is read only in later
+  // steps, when that no longer causes a cache miss.
   const raft::Entry* const entry = raft().entry_at(applied().next());
   std::string_view payload;
   if (step == kFetchToApply) {
@@ -456,7 +459,7 @@ bool Group::apply(Instant now) {
     log_.raft().on_applied(applied());
     gate_->on_applied();
     go_on();
-    // Clients that are blocked on another node are woken by the replica there when it applies the
+    // A client in a blocking call on a follower's node wakes up only when that follower applies the
     // entry. So send the commit index at once instead of with the next message.
     if (const uint64_t wake_count = machine().wake_count();
         std::exchange(wake_count_, wake_count) != wake_count) {

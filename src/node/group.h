@@ -73,9 +73,9 @@ struct PausedCommand {
 // a term that it has used before. The new entries then have the same index and term as the lost
 // ones, so Raft cannot tell them apart. Only the resulting state differs.
 //
-// A replica that has differed since its start has such a log, and is replaced. If a replica matched
-// earlier and differs now, the cause is a memory error or a bug. It is unknown which state is
-// right, so the mismatch is only reported.
+// If a replica's state has never matched the leader's since startup, the two logs have diverged in
+// this way, and the replica is replaced. If a replica matched earlier and differs now, the cause is
+// a memory error or a bug. It is unknown which state is right, so the mismatch is only reported.
 //
 //   mark = term varint, last index varint, applied index varint, digest u64
 
@@ -94,13 +94,13 @@ class StateCheck {
  public:
   enum class Verdict : uint8_t { kEqual, kOtherHistory, kMismatch };
 
-  // `recovered` is the commit index that the replica found on disk at startup. Every later leader's
-  // log must reach it.
+  // `recovered` is the commit index that the replica found on disk at startup. The log of any later
+  // leader must be at least that long.
   explicit StateCheck(Index recovered) : recovered_(recovered) {}
 
   // ---- leader -----------------------------------------------------------------------------------
-  // Returns true if the leader should now send its digest (a StateMark) to a follower: if its state
-  // has changed, or a repeat is pending.
+  // Returns true if the leader should now send its digest (a StateMark) to a follower, because the
+  // state has changed or because repeat() was called.
   [[nodiscard]] bool is_due(Index applied);
   // Makes the leader send its digest a few more times even if the state is unchanged, because a
   // follower may have restarted.
@@ -126,8 +126,8 @@ class StateCheck {
   bool was_equal_ = false;
 };
 
-// The initial state of a replica: its recovered log, and the state machine and timestamp as of the
-// snapshot with which that log begins.
+// The initial state of a replica: its recovered log, and the state machine and timestamp restored
+// from the snapshot that precedes this log.
 struct ReplicaState {
   raft::Restored log;
   std::unique_ptr<state::GroupMachine> machine;
@@ -139,9 +139,9 @@ class Group final : public Ticked, private SnapshotInstaller::Owner {
   // Receives the events that concern more than this group.
   class Owner {
    public:
-    // The role, leader, term or configuration of the group has changed.
+    // Called when the role, leader, term or configuration of the group has changed.
     virtual void on_group_changed(Group& group) = 0;
-    // The group's leader lacks entries that are committed here.
+    // Called if the group's leader lacks entries that this replica has committed.
     virtual void on_diverged(Group& group) = 0;
     virtual void on_halted(GroupId id, const std::string& why) = 0;
 
@@ -170,17 +170,18 @@ class Group final : public Ticked, private SnapshotInstaller::Owner {
   void on_persisted(const raft::PersistPoint& point, std::span<const raft::Message> after,
                     Instant now);
   void query(WaitingRead read, state::ReadMode mode);
-  // A linearizable query that renews the leases of the clients that it names. REQUIRES: leads().
+  // Handles a client's heartbeat: renews the leases listed in it, and answers it like a
+  // linearizable query. REQUIRES: leads().
   void heartbeat(WaitingRead beat);
   [[nodiscard]] Status propose_config(const raft::ConfigChange& change);
-  // These transfer the leadership. transfer() first writes back the cached values that only this
-  // node has; if their backing store does not respond, this node remains the leader.
-  // transfer_at_once() does not wait for that.
+  // Both functions transfer the leadership. transfer() first saves the unsaved values of write-back
+  // caches, which no other node has; if the backing store does not respond, this node remains the
+  // leader. transfer_at_once() skips that step.
   [[nodiscard]] Status transfer(NodeId target);
   [[nodiscard]] Status transfer_at_once(NodeId target);
   void wake(Instant now);
-  // Retries an entry that waits until other nodes have dropped their cached copies (cache_gate.h),
-  // for example after a node has acknowledged an invalidation.
+  // Tries again to propose an entry that is waiting for other nodes to drop their cached copies
+  // (cache_gate.h). It is called, for example, when a node acknowledges an invalidation.
   void go_on();
   void on_link(NodeId peer, bool up, Instant now);
   // Stops applying the log and serving requests; see GroupState::is_halted(). `why` is a message
@@ -273,8 +274,8 @@ class Group final : public Ticked, private SnapshotInstaller::Owner {
   Writes writes_;
   StateCheck state_check_;
   Instant ticked_at_;
-  // The last value seen of the machine's wake_count(). A change means that an entry may wake
-  // clients that are blocked on other nodes.
+  // The state machine's wake_count() when it was last checked. If the count has changed, an applied
+  // entry may unblock clients that are waiting on other nodes.
   uint64_t wake_count_ = 0;
   uint64_t fetch_hint_ = 0;  // passed from one step of fetch_ahead() to the next
   int settle_waits_ = 0;     // how many times in a row apply_committed() has been postponed

@@ -111,7 +111,8 @@ const raft::Entry* GroupLog::read_back(Index next, Instant now) {
 Result<raft::Entries> GroupLog::read_range(Index first, Index last, Instant now) {
   constexpr size_t kReadBytes = 1024 * 1024;
   raft::Entries entries;
-  // Try Raft's in-memory cache first. A backup that is not far behind then needs no disk read.
+  // Try Raft's in-memory cache first. A backup job that reads recent entries then needs no disk
+  // read.
   for (size_t bytes = 0; first + entries.size() <= last;) {
     const raft::Entry* const cached = raft_.entry_at(first + entries.size());
     bytes += cached == nullptr ? 0 : sizeof(*cached) + cached->payload.size();
@@ -161,9 +162,9 @@ void GroupLog::answer_reads(Instant now) {
   }
 }
 
-// Handles the status of a WAL read. If the entry is corrupted, Raft fetches it from a peer. After
-// an I/O error in a group without peers (kUnavailable), the node stops, and the next start tries to
-// read the entry again. Any other status is ignored.
+// Handles a failed WAL read. A corrupted entry is reported to Raft, which fetches it from a peer.
+// kUnavailable means an I/O error on an entry that no other node has: the node then stops, and
+// tries to read the entry again at its next start. Any other status is ignored.
 void GroupLog::on_unreadable(Index index, const Status& status, Instant now) {
   if (status.code() == Code::kUnavailable) {
     storage_.fail(status.saying("entry " + std::to_string(index.value()) + " of group " +

@@ -78,8 +78,9 @@ class GroupLog {
   void drop_replay() { replay_.clear(); }
 
   // ---- reading for backups ----------------------------------------------------------------------
-  // Reads some of the entries from `first` through `last`, and at least one. They may be older than
-  // Raft's log (log_retention.h). Fails like Wal::read().
+  // Reads the entries from `first` through `last`. It may stop early, but returns at least one
+  // entry. The range may include entries that Raft has compacted but that are retained for backups
+  // (log_retention.h). Fails like Wal::read().
   [[nodiscard]] Result<raft::Entries> read_range(Index first, Index last, Instant now);
 
   // ---- views ------------------------------------------------------------------------------------

@@ -77,7 +77,8 @@ class Slices final : public state::Pace, private state::Yielder, private Fiber::
   // resumed work finishes, the slice ends too, so that waiting reads are served before the next
   // long command starts.
   bool carry_out(state::LongWork& work) override;
-  // Aborts paused work, if there is any: maybe_yield() returns false until the work has finished.
+  // Aborts paused work, if there is any. The work is resumed, and each of its calls to
+  // maybe_yield() returns false, which tells it to give up.
   void stop();
 
   [[nodiscard]] bool is_paused() const { return fiber_ != nullptr; }
@@ -139,7 +140,8 @@ class GroupState {
   }
   // Skips the command at next_command() without applying it. REQUIRES: !is_occupied().
   void skip_command() { ++in_entry_; }
-  // Makes the group's clock continue from the newest applied timestamp, as of `now`; see GroupTime.
+  // Makes sure that the group's clock (GroupTime) is not behind the newest applied timestamp at the
+  // instant `now`.
   void learn_time(Instant now) { time_.learn(stamp_, now); }
   // Sets the applied index and the timestamp, after the machine was restored from a snapshot.
   void jump_to(Position at, Instant now) {
@@ -152,7 +154,8 @@ class GroupState {
     slices_.stop();
     in_entry_ = 0;
   }
-  // The time spent applying the entries since the newest snapshot: the cost of replay at a restart.
+  // Returns the time spent applying entries since the newest snapshot. This estimates how long a
+  // restart would take to replay the log.
   [[nodiscard]] Duration replay_time() const { return replay_time_; }
   void add_replay_time(Duration took) { replay_time_ = replay_time_ + took; }
   void forget_replay_time() { replay_time_ = Duration(); }
@@ -160,7 +163,7 @@ class GroupState {
   void set_rebuilding(bool is_rebuilding) { is_rebuilding_ = is_rebuilding; }
   [[nodiscard]] Slices& slices() { return slices_; }
   [[nodiscard]] state::GroupMachine& machine() { return *machine_; }
-  // The time with which this replica stamps entries as the leader.
+  // Returns the timestamp that this replica, as the leader, gives to a new entry.
   [[nodiscard]] Stamp leader_time(Instant now) {
     context_.clock.establish();
     return time_at(now);

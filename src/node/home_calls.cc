@@ -52,9 +52,10 @@ bool HomeCalls::begin(GroupId id, Group& group, Queue& finished) {
   const auto newest = std::prev(group.queue.end());
   const HomeRequest& request = newest->request;
   if (request.changes() && ++group.changes[std::string(request.key)] > 1) {
-    // An earlier write of this key is still queued, so the new write normally just waits. But the
-    // earlier write may be blocked by a client's claim (a short lock) on the key, which a write
-    // with Condition::kNumber can release. In that case the caller must scan the queue.
+    // An earlier write of this key is still queued, so the new write normally just waits behind it.
+    // The exception is a conditional write (Condition::kNumber): it may release a client's short
+    // lock ("claim") on the key, for which the earlier write may be waiting. So for such a write,
+    // tell the caller to scan the whole queue.
     return request.condition == HomeRequest::Condition::kNumber;
   }
   return may_serve(id, group, ports_.now()) &&
@@ -137,9 +138,9 @@ bool HomeCalls::pass(GroupId id, Group& group, Queue& finished) {
     const Step step = serve(id, group, at, blocked.contains(at->request.key), finished);
     has_changed = has_changed || step == Step::kChanged;
     if (step == Step::kWaits && at->is_open) {
-      // Only a write that has begun its invalidations blocks later writes of the key. A write that
-      // waits for a client's claim (a short lock) on the key must not block them, because one of
-      // them may end the claim.
+      // This write has begun to invalidate cached copies, so later writes of the key must wait for
+      // it. In contrast, a write that is still waiting for a client's short lock ("claim") on the
+      // key blocks nothing, because a later write may be the one that releases the lock.
       blocked.insert(at->request.key);
     }
     at = next;
@@ -202,9 +203,10 @@ bool HomeCalls::try_change(GroupId id, Waiting& waiting, Instant now) {
   const HomeRequest& request = waiting.request;
   const Stamp wall = ports_.wall();
   const HomeStore::Readiness readiness = store_.check(id, request, wall);
-  // A value that is written back to its store only later ("dirty") exists on this node alone. It
-  // may be accepted only once the log records the cache lease, which makes a new leader wait for
-  // that long. That wait gives this node time to save the value.
+  // A write-back ("dirty") value exists only on this node until it is saved. If the leader changes,
+  // this node needs time to save the value before the new leader serves the key. A new leader waits
+  // for the cache lease duration that it finds in the log. So accept such a value only once that
+  // duration is in the log, which may_be_kept() checks.
   if (readiness == HomeStore::Readiness::kBusy || (request.is_dirty() && !ports_.may_be_kept(id))) {
     return false;
   }

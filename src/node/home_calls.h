@@ -5,7 +5,7 @@
 // the cache leases that earlier leaders granted have expired. A write also waits until no other
 // node can serve the old value from its cache.
 //
-//   submit() --> certain? --> ready? --> holders have dropped the key? --> apply --> done
+//   submit() --> leading? --> ready? --> holders have dropped the key? --> apply --> done
 //                 ^            ^             ^
 //                 +------------+-------------+---- advance(): time has passed, or a message came
 //
@@ -50,7 +50,7 @@ class CachingPorts : public coherence::Leadership {
   virtual void send(NodeId peer, const coherence::Message& message) = 0;
   // Sends a query to the group's leader. The response starts with a coherence::Fill.
   virtual void fetch(const state::Query& query, state::Done done) = 0;
-  // Sends a write that the leader applies to its memory, without the log.
+  // Sends the leader a write of an unreplicated cache value. The write bypasses the Raft log.
   virtual void change(const state::Query& request, state::Done done) = 0;
   // Retries the group's log entries that wait for cached copies to be invalidated (cache_gate.h).
   virtual void go_on(GroupId group) = 0;

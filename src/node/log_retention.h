@@ -3,7 +3,8 @@
 // archivers that still need them have read them.
 //
 // Raft compacts its log as usual and never sees the retained entries. Only the compaction of the
-// WAL is postponed. It always happens at the index of a snapshot, whose term is known.
+// WAL is postponed. The WAL is always compacted up to the index of some snapshot (a "point" below),
+// because the term at that index is known.
 //
 //   | compacted |   retained for readers   | needed by Raft |
 //                       ^ point            ^ point: the newest snapshot
@@ -30,18 +31,19 @@ class LogRetention {
   LogRetention(wal::Wal& wal, bool awaits_readers)
       : wal_(wal), readers_(awaits_readers ? std::nullopt : std::optional(Readers())) {}
 
-  // A durable snapshot covers the log through `index`. Compacts the log now, or once no reader
-  // needs it. REQUIRES: the log has this entry, with this term.
+  // Called when a durable snapshot covers the log through `index`. Compacts the log now, or once no
+  // reader needs it. REQUIRES: the log has this entry, with this term.
   void release(GroupId group, Index index, Term term);
   // Must be called when the group's log was removed, or replaced by a snapshot from its leader.
   void forget(GroupId group) { groups_.erase(group); }
-  // Compacts what these readers do not need. If more than `bytes_max` are still retained, it also
-  // drops the oldest entries of the groups that retain most. Returns the groups in which a reader
-  // has lost entries since the last call.
+  // Sets the positions of the log readers, and compacts the entries that none of them needs. If
+  // more than `bytes_max` bytes are still retained, it also drops the oldest entries of the groups
+  // that retain the most. Returns the groups in which unread entries were dropped since the last
+  // call.
   [[nodiscard]] std::vector<GroupId> set_readers(Readers readers, uint64_t bytes_max);
 
   [[nodiscard]] uint64_t retained_bytes() const;
-  // Like Wal::bytes_of(), but without the retained entries.
+  // Like Wal::bytes_of(), but does not count entries that are kept only for backups and archivers.
   [[nodiscard]] uint64_t live_bytes_of(GroupId group) const;
 
  private:

@@ -89,8 +89,9 @@ void Node::shut_down() {
   replicas_.for_each([](Group& each) { each.abandon(); });
 }
 
-// Rejects a command that needs a newer data format than the cluster has enabled. The client's node
-// checks this instead of the leader, which may not know yet that the upgrade was finalized.
+// Rejects a command that needs a newer data format than the cluster has enabled. The check is made
+// on the node that the client is connected to, because the leader may not know yet that the upgrade
+// was finalized.
 void Node::propose(const state::Command& command, state::Done done) {
   if (command.level > context_.active_level && !MUTANT(newer_commands_need_one_node)) {
     return done(
@@ -236,8 +237,10 @@ void Node::tick() {
   ticks_.arm(requests_.is_idle() && !caching_.has_calls());
 }
 
-// A starting node does not know the newest timestamps until its replicas have caught up with their
-// leaders. It need not wait for that if a peer knows them.
+// Checks whether the log timestamps of any local replica are far ahead of the cluster's clock.
+// After a start, the result is kUnknown until the replicas have caught up with their leaders and so
+// have seen the newest timestamps. This wait is skipped if a live peer already reports a result of
+// its own, which is_skewed_with() takes into account.
 NodeReport::Timestamps Node::judge_timestamps() const {
   using enum NodeReport::Timestamps;
   const bool is_informed = is_clock_skewed_.has_value() || peers_.has_live_peer_with(kCurrent) ||
@@ -259,8 +262,9 @@ NodeReport::Timestamps Node::judge_timestamps() const {
   return std::ranges::any_of(ids, is_ahead) ? kAhead : kCurrent;
 }
 
-// A restarted node assumes the worst until it knows better. A new cluster has no earlier
-// timestamps.
+// Returns true if the cluster's time must be treated as wrong. `own` is the result of
+// judge_timestamps(). While that is kUnknown, a restarted node assumes that the time is wrong. A
+// node of a new cluster does not, because there are no earlier timestamps that could be ahead.
 bool Node::is_skewed_with(NodeReport::Timestamps own) const {
   using enum NodeReport::Timestamps;
   return own == kAhead || (own == kUnknown && is_restarted_) || context_.clock.is_skewed() ||
@@ -268,7 +272,8 @@ bool Node::is_skewed_with(NodeReport::Timestamps own) const {
 }
 
 void Node::check_clock_skew() {
-  // A node may have thousands of idle groups, so it does not visit them with every heartbeat.
+  // judge_timestamps() visits every group, and there may be thousands. So while all is well, it
+  // runs at this interval and not with every heartbeat.
   constexpr Duration kJudgeInterval = Duration::millis(500);
   NodeReport::Timestamps& own = peers_.own_report().timestamps;
   if (own != NodeReport::Timestamps::kCurrent || context_.now >= judge_timestamps_at_) {
@@ -368,7 +373,8 @@ void Node::on_item(NodeId from, const rpc::Item& item) {
     case rpc::ItemKind::kFounding: founding_.on_stage(from, bytes); break;
     case rpc::ItemKind::kState: replicas_.on_state_mark(from, item.group, bytes); break;
     case rpc::ItemKind::kHeartbeat:
-      // A joining node knows no peers yet. It adds the sender, so that it sends heartbeats back.
+      // A node that is joining the cluster knows no peers yet. Add the sender as a peer, so that
+      // the sender receives this node's heartbeats.
       if (const Group* const meta = group(GroupId(0)); meta != nullptr &&
                                                        meta->raft().config().voters.empty() &&
                                                        peers_.all().size() < limits::kNodesMax) {

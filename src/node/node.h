@@ -7,7 +7,7 @@
 //   turn():  work() of each dirty group               step Raft, collect Readys
 //            send_and_flush()                         one frame per peer (PeerOutboxes); then one
 //                                                     write and one sync for all groups (Storage)
-//            apply_committed() of each dirty group    apply and respond; last, as no peer waits
+//            apply_committed() of each dirty group    apply and respond (no peer waits for this)
 //   flushed(): on_persisted() of each group in it     acknowledgements go out, commits advance
 //   tick(), beat()                                    timeouts (Ticks); heartbeats (Peers)
 //
@@ -46,7 +46,7 @@ class Node final : public state::Proposer,
                    private Turns::Owner,
                    private Replicas::Host {
  public:
-  // Blocks while it reads the data directory and rebuilds every machine.
+  // Blocks while it reads the data directory and rebuilds every state machine.
   [[nodiscard]] static Result<std::unique_ptr<Node>> open(const World& world,
                                                           const Options& options);
   ~Node() override;
@@ -93,8 +93,8 @@ class Node final : public state::Proposer,
     context_.active_level = std::max(context_.active_level, level);
   }
 
-  // These set the services that must reject commands that would make their state larger, because
-  // memory or disk space is short.
+  // When memory or disk space is short, these functions select the services that must stop growing.
+  // Such a service rejects commands that would enlarge its state.
   using ServiceSet = std::bitset<state::kServicesMax>;
   void set_short_of_memory(ServiceSet services) { short_of_memory_ = services; }
   void set_memory_reserve(bool has_reserve) { has_memory_reserve_ = has_reserve; }
@@ -122,7 +122,7 @@ class Node final : public state::Proposer,
   // Returns the interface for reads that may be served from this node's cache.
   [[nodiscard]] Caching& cache() const { return caching_; }
   // Returns the clock with which this node timestamps log entries. The expiry times that clients
-  // see or set are times of this clock.
+  // see or set refer to this clock.
   [[nodiscard]] const ClusterClock& clock() const { return context_.clock; }
 
   // ---- views ------------------------------------------------------------------------------------
@@ -145,7 +145,7 @@ class Node final : public state::Proposer,
  private:
   Node(const World& world, Options settings);
 
-  // Replicas::Host
+  // The implementation of Replicas::Host.
   std::unique_ptr<Group> make_group(GroupId id, uint64_t birth, const raft::Options& options,
                                     ReplicaState state) override;
   void on_role_changed(GroupId id) override;
@@ -184,7 +184,8 @@ class Node final : public state::Proposer,
   ServiceSet short_of_memory_;
   ServiceSet short_of_disk_;
   bool has_memory_reserve_ = true;
-  // Updated with each heartbeat, so that writes read no clock. Empty while the node is starting.
+  // Whether the cluster's time is considered wrong. The value is refreshed with each heartbeat, so
+  // that a write can check it without reading a clock. Empty while the node is starting.
   std::optional<bool> is_clock_skewed_;
   Instant judge_timestamps_at_;
   bool is_restarted_ = false;     // the data directory belonged to a cluster at the start

@@ -80,8 +80,9 @@ void GroupGate::restart(Instant now) {
   handover_.end();
   caching_.restart(group_.id(), group_.leads() ? group_.raft().term() : Term(), now);
   term_ = OfTerm();
-  // Every cache lease that an earlier leader granted began before now, even one granted during the
-  // election. So this time plus the lease length is when all of them have expired.
+  // Record when this node became the leader. Earlier leaders granted all their cache leases before
+  // now, even those granted during the election. So all of them expire within one lease duration
+  // from now.
   term_.leads_since = group_.leads() ? context_.clock.now() : Instant();
 }
 
@@ -190,8 +191,8 @@ void GroupGate::write_fill(const WaitingRead& read, Stamp time, std::string& ans
   coherence::Fill fill;
   const state::Hosted* const machine = group_.machine().service(read.service);
   std::string_view query = read.body;
-  // Only a leader with a valid Raft lease may allow caching, and only if the query was routed with
-  // the group's current settings (state/routing.h).
+  // Allow caching only if this leader holds a valid Raft lease, and the sender routed the query
+  // with up-to-date routing settings (state/routing.h).
   if (group_.machine().is_current(state::take_routing(query)) && caching_.may_keep(read.keeper) &&
       machine != nullptr && group_.raft().lease_read(now).has_value()) {
     const std::optional<coherence::Keepable> keepable =
@@ -241,8 +242,8 @@ void GroupGate::tick(Instant now) {
   if (const NodeId heir = handover_.tick(store, group_.id(), now); !heir.none()) {
     (void)group_.transfer_at_once(heir);
   }
-  // During a leadership transfer, the cache holds back writes that would have to be written back
-  // later. Accept them again if the transfer has failed.
+  // Write-back caches accept no new unsaved values while a leadership transfer is being prepared or
+  // is in progress. This call lifts that block if the transfer has failed.
   store.hand_over(group_.id(), handover_.is_saving() || group_.raft().transferring());
 }
 

@@ -17,8 +17,8 @@
 
 namespace quorate::node {
 
-// Handover: before a leadership transfer, writes back the cached values of the group that only this
-// node has (service/cache/savings.h).
+// Handover: saves the unsaved values of a group's write-back caches before a leadership transfer,
+// because no other node has these values (service/cache/savings.h).
 //
 //   begin() --> nothing to save ------------------------------> the transfer begins
 //      \-----> all write-backs are due at once --> tick(): all is saved ----^
@@ -28,8 +28,8 @@ namespace quorate::node {
 class Handover {
  public:
   static constexpr Duration kTimeout = Duration::seconds(2);
-  // The time after a failed attempt during which no new one starts. It is long because an attempt
-  // may block writes to the cache.
+  // How long to wait after a failed handover before the next attempt. The wait is long because each
+  // attempt may block writes to the cache.
   static constexpr Duration kPause = Duration::seconds(30);
 
   enum class Step : uint8_t { kReady, kSaving, kRefused };

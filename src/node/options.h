@@ -28,10 +28,11 @@ struct CacheOptions {
   // The rules that say which responses may be cached. If empty, caching is off.
   coherence::Rules rules;
   // The lock that protects this node's cache if other threads of the program read it; otherwise
-  // null. With such threads, the node also caches responses of the groups that it leads.
+  // null. Those threads cannot read the state machines directly, so if this is set, the node also
+  // caches data of the groups that it leads.
   coherence::Exclusion* shared = nullptr;
 
-  // Returns the keys that a command may change. Without rules, these are all keys.
+  // Returns the keys that a command may change. If there are no rules, it assumes all keys.
   [[nodiscard]] TouchedKeys touched_by(state::ServiceId service, std::string_view body) const {
     TouchedKeys touched{.everything = rules.empty()};
     rules.add_touched(service, body, touched);
@@ -46,11 +47,13 @@ struct Peer {
   std::string resp_address;
 };
 
-// Functions that estimate how many bytes a request of one service makes a replica copy or read, so
-// that expensive requests can be throttled (pacer.h). A short APPEND to a large value is an
-// example. A Test is called for every request, so it must be fast. An Estimate may run while a long
-// command is paused halfway, and must then only look up single records. The estimate for a range
-// scan is never called during such a pause.
+// Functions that estimate how many bytes a replica must copy or read for a request to `service`, so
+// that expensive requests can be throttled (pacer.h). For example, a short APPEND may copy a large
+// value.
+//
+// The Test functions are called for every request, so they must be fast. The Estimate functions may
+// be called while a long command is paused halfway, when only lookups of single records are safe.
+// Range scans are therefore never estimated during such a pause.
 struct Costs {
   using Test = bool (*)(std::string_view request);
   using Estimate = uint64_t (*)(std::string_view request, const state::Hosted& machine, Stamp now);
@@ -84,18 +87,18 @@ struct Options {
   // The founders of a new cluster, including this node. Ignored if the data directory already
   // belongs to a cluster.
   std::vector<Peer> initial;
-  // How long the only founder of a cluster waits for other nodes to contact it before it creates
-  // the cluster. If one does, the cluster already exists, and this node has lost its data
-  // directory.
+  // If this node is the only founder, it waits this long before it creates the cluster. If another
+  // node connects meanwhile, the cluster must already exist, which means that this node has lost
+  // its data directory.
   Duration lone_founder_listens;
   // Addresses of nodes of an existing cluster to join, as an alternative to `initial`.
   std::vector<std::string> seeds;
   uint64_t cluster_id = 1;
   uint32_t groups = 12;
-  // The number of groups, counted from group 1, that hold the default keyspace. Zero means all.
+  // The default keyspace is stored in groups 1 to `partitions`. Zero means all groups.
   uint32_t partitions = 0;
   uint32_t replication_factor = 3;
-  // The version of this program, recorded in the data directory unless it is empty.
+  // The version of this program. If set, it is recorded in the data directory.
   std::string program;
   raft::Options raft;  // id, priority and seed are set per group
   wal::Options wal;
@@ -109,10 +112,11 @@ struct Options {
   // If true, the log is not compacted until LogRetention::set_readers() has said which entries the
   // backups and archivers still need.
   bool awaits_log_readers = false;
-  // Bytes of a snapshot written or restored per step. Bounds how long other groups wait.
+  // The number of snapshot bytes that are written or restored in one step. Other groups wait during
+  // a step, so this limits their delay.
   size_t snapshot_step_bytes = 128 * 1024;
-  // Bytes of entries that a group applies per iteration of the event loop. Bounds how long other
-  // groups wait.
+  // The maximum total size of the entries that a group applies in one iteration of the event loop.
+  // Other groups wait meanwhile, so this limits their delay.
   size_t apply_step_bytes = 4 * 1024 * 1024;
   // A long command pauses after this many calls of maybe_yield(), even if its time slice is not
   // over. The simulator needs this, because its clock stands still while a command runs.

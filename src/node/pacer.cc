@@ -18,17 +18,19 @@ std::string_view without_prefixes(const state::Command& command) {
   return state::without_stand_in(state::without_routing(command.body));
 }
 
-// A waiting request is rejected once less than this much of its timeout is left (or less than half
-// of the timeout, if that is shorter). If it were sent so late, it might time out in flight, and
-// its outcome would be unknown. kTimeToCommit applies in the leader's queue (kLog). kTimeToEnd
-// applies in the other queues, and is longer because a command may have to wait again at the
-// leader.
+// The minimum time that must remain until a request's deadline when the request leaves a queue.
+// With less time left, the request is rejected: it might time out in flight, and its outcome would
+// then be unknown. The minimum is capped at half of the request's timeout.
+//
+// kTimeToCommit applies to the leader's queue (kLog). kTimeToEnd applies to the other queues, and
+// is longer because a command may have to wait again at the leader.
 constexpr Duration kTimeToEnd = Duration::seconds(3);
 constexpr Duration kTimeToCommit = Duration::seconds(2);
 
 bool is_heavy(uint64_t work) { return work >= HeavyCommands::kHeavyBytes; }
 
-// The pause after a heavy command is proportional to its work, counted in units of this size.
+// The pause after a heavy command is proportional to the bytes that it writes or copies, counted in
+// units of this size.
 constexpr uint64_t kPartBytes = 64 * 1024;
 
 const Status kFull(Code::kResourceExhausted, "too many large commands wait at this node",
@@ -196,8 +198,8 @@ void Pacer::release(Queue queue, std::unique_ptr<Forwarded> request, uint64_t nu
   }
 }
 
-// A timer that is set earlier than necessary is left alone. When it fires, it finds nothing to do
-// and sets the next one.
+// If the timer is already set for an earlier time than necessary, it is left alone. It then fires,
+// finds nothing to do, and is set again.
 void Pacer::arm() {
   const Instant now = context_.clock.now();
   Instant at = Instant::never();
@@ -250,8 +252,8 @@ uint64_t HeavyCommands::send(uint64_t work, Instant now) {
   ++last_number_;
   if (work >= kHeavyBytes) {
     under_way_.push_back({last_number_, work, now});
-    // The state machine rejects a command that exceeds kKvWorkBytesMax without doing the work, so
-    // the pause need not be longer than for that limit.
+    // Cap the pause at the time for kKvWorkBytesMax bytes. A command that needs more is rejected by
+    // the state machine before the work is done.
     free_at_ = now + time_for(std::min(work, limits::kKvWorkBytesMax));
   }
   return last_number_;
@@ -264,8 +266,9 @@ Instant HeavyCommands::next_change(Instant now) const {
   if (may_go(waiting_.front().work, now)) {
     return now;
   }
-  // The first waiting command is blocked either by the pause until free_at_, or by the commands in
-  // flight, the oldest of which stops counting after kTimeout.
+  // The first waiting command is blocked either by the pause that ends at free_at_, or because too
+  // much work is in flight. In the second case, check again when the oldest command in flight
+  // reaches kTimeout and no longer counts towards the limit.
   Instant at = now < free_at_ ? free_at_ : under_way_.front().at + kTimeout;
   for (const Command& command : waiting_) {
     at = std::min(at, command.latest);

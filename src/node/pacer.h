@@ -12,8 +12,8 @@
 // be one queue: two nodes that forward to each other would deadlock, because each would hold back
 // the other's command until its own had finished.
 //
-// A command that waits here is in no log. If its deadline passes, it fails with kTimeout and has no
-// effect.
+// A command that waits here has not been proposed yet. If its deadline passes, it fails with
+// kTimeout and has no effect.
 #pragma once
 
 #include <array>
@@ -41,8 +41,8 @@ namespace quorate::node {
 // pauses between heavy commands, however many clients send them. Small commands overtake the
 // waiting ones, unless they touch the same keys.
 //
-// The longer a command took, the longer is the pause after it, because a slow disk or a busy
-// machine delays other clients as well.
+// The pause after a command grows with the time that the command took, because a slow disk or a
+// busy machine delays other clients as well.
 //
 // The class is pure: the caller passes in the time.
 class HeavyCommands {
@@ -54,18 +54,19 @@ class HeavyCommands {
   // The rate limit for this node's heavy commands. A replica copies several GiB per second, so even
   // the commands of several nodes take only a small share of its time.
   static constexpr uint64_t kBytesPerSecond = 256 * 1024 * 1024;
-  // The limit on the total work in flight; a single command may exceed it. It keeps large entries
-  // from piling up in the log when the network or a disk is slow.
+  // The maximum number of bytes that the heavy commands in flight may write or copy in total; a
+  // single command may exceed it. The limit keeps large entries from piling up in the log when the
+  // network or a disk is slow.
   static constexpr uint64_t kUnderWayMax = 8 * 1024 * 1024;
   // The limit on the total size of waiting commands; further ones are rejected. It is one second of
   // work at kBytesPerSecond.
   static constexpr uint64_t kWaitingBytesMax = 256 * 1024 * 1024;
-  // After a heavy command has finished, the next one waits. For a command of kUnderWayMax bytes,
-  // the pause equals the time that the command took; for a smaller one it is proportionally
-  // shorter. This is the upper limit of the pause.
+  // The longest pause between the end of a heavy command and the start of the next. After a command
+  // of kUnderWayMax bytes, the pause is as long as the command took. After a smaller command, it is
+  // proportionally shorter.
   static constexpr Duration kPauseMax = Duration::millis(250);
-  // The length of the pause after a heavy command. The leader's queue uses kHalf, because the
-  // clients' nodes have already throttled its commands.
+  // Selects the full pause after a heavy command, or half of it. The leader's queue uses kHalf,
+  // because its commands were already throttled on the nodes that received them from clients.
   enum class Pause : uint8_t { kWhole = 1, kHalf = 2 };
   // A command that has been sent stops counting as in flight after this time, even without a
   // result. Otherwise a group without a majority could block the heavy commands of all groups.
@@ -77,8 +78,8 @@ class HeavyCommands {
     uint64_t work = 0;         // the bytes that each replica writes and copies
     uint64_t size = 0;         // the memory that it needs while it waits
     Instant latest = {};       // it is rejected if it cannot be sent before this time
-    // Called once: with success and a number for ended() when the command may be sent, or with an
-    // error.
+    // Called exactly once, when the command may be sent or is rejected. If the command may be sent,
+    // `number` identifies it and must be passed to ended() when it has finished.
     UniqueFunction<void(const Status&, uint64_t number)> go = {};
   };
 

@@ -7,8 +7,8 @@
 namespace quorate::node {
 namespace {
 
-// kStrangersPause is the heartbeat interval for peers that this node rarely talks to. A peer gets
-// frequent heartbeats for kPartnerLasts after the last note_partner().
+// Peers that this node rarely talks to get a heartbeat only every kStrangersPause. Each call of
+// note_partner() switches a peer to frequent heartbeats for the duration kPartnerLasts.
 constexpr Duration kStrangersPause = Duration::seconds(1);
 constexpr Duration kPartnerLasts = Duration::seconds(3);
 
@@ -86,8 +86,9 @@ void Peers::add_heartbeat(rpc::Outbox& outbox, NodeId peer, bool has_lived) {
   });
   const bool is_frequent = is_partner(peer, has_lived);
   if (is_frequent) {
-    // This heartbeat tells the peer to expect the next one after the short interval. Record that,
-    // so that send_heartbeats() is on time even if the peer no longer needs frequent heartbeats.
+    // This heartbeat promises the peer another one after the short interval. Listing the peer in
+    // partners_ makes send_heartbeats() keep that promise, even if the peer no longer needs
+    // frequent heartbeats by then.
     partners_.try_emplace(peer);
   }
   const raft::Options& options = context_.options.raft;
@@ -175,9 +176,9 @@ bool Peers::take_partner_search() {
   return true;
 }
 
-// Marks the members with which this replica exchanges messages as needing frequent heartbeats.
-// Learners talk only to the leader. That matters in group 0, which has every node of the cluster as
-// a member, most of them as learners.
+// Enables frequent heartbeats to the group members that this replica exchanges messages with.
+// Learners talk only to the leader. This saves many heartbeats in group 0, where every node of the
+// cluster is a member, but most are learners.
 void Peers::note_partners(const raft::Config& members, NodeId leader, bool leads) {
   note_partner(leader);
   for (const NodeId member : raft::members(members)) {
@@ -200,10 +201,11 @@ bool Peers::is_partner(NodeId peer, bool has_lived) const {
          (partner != partners_.end() && context_.now < partner->second);
 }
 
-// A voter's "loyalty" is the time for which it refuses to vote after it has heard from the leader.
-// The leader's lease must not be longer than the loyalty of any voter. A peer reports its loyalty
-// before its first Raft response, so no lease depends on a voter whose value is unknown. That makes
-// it safe to lengthen the lease in a rolling restart.
+// Returns the longest round trip to the group's members, and the shortest "loyalty" of its voters.
+// Loyalty is how long a voter refuses to vote after hearing from the leader, so the leader's lease
+// must not exceed it. Each peer reports its loyalty before its first Raft response, so the value is
+// known before a lease relies on that peer. The lease therefore stays safe while nodes have
+// different settings, as in a rolling restart.
 raft::Timing Peers::timing_of(const raft::Config& members, bool leads) const {
   raft::Timing timing;
   for (const NodeId member : raft::members(members)) {

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Peers: the other nodes, and what their heartbeats tell: which peers are alive, their round-trip
-// times, and which release they run.
+// Peers: the other nodes, and what this node learns from their heartbeats: which peers are alive,
+// their round-trip times, and which release they run.
 //
 // In a large cluster most nodes never talk to each other. So only "partners" get a heartbeat in
 // every interval: nodes that share a group with this node or have recently sent it a request. All
@@ -42,7 +42,7 @@ class PeerOutboxes {
     return net_.queued_bytes(peer) > limits::kFrameBytesTarget ? express_ : ordered_;
   }
 
-  // The send() functions queue a Raft message. flush() sends all queued messages for one peer
+  // The send() functions only queue a Raft message. flush() sends all queued messages for one peer
   // together.
   void send(GroupId group, const raft::Message& message) {
     ++counters_.messages_sent;
@@ -87,10 +87,10 @@ struct NodeReport {
     uint64_t short_services = 0;  // one bit for each service that lacks the memory to grow
     bool has_reserve = true;      // see Proposer::has_memory_reserve()
   };
-  // How the timestamps of this node's replicas compare with the cluster's time.
+  // Says whether the log timestamps of this node's replicas are far ahead of the cluster's clock.
   enum class Timestamps : uint8_t {
     kCurrent = 0,
-    kAhead = 1,    // all machines have rebooted with clocks that were set back; see GroupTime
+    kAhead = 1,    // happens if all machines reboot with their clocks set back; see GroupTime
     kUnknown = 2,  // the node has just started
   };
 
@@ -116,7 +116,7 @@ class Peers {
   // With at most this many peers, all of them get a heartbeat in every interval.
   static constexpr size_t kFew = 8;
 
-  // `level` is the format level of this release (state/machine.h).
+  // `level` is the newest data format that this release supports (state/machine.h).
   Peers(Context& context, PeerOutboxes& outboxes, uint64_t incarnation, uint8_t level)
       : context_(context),
         outboxes_(outboxes),
@@ -136,7 +136,7 @@ class Peers {
   // is false), every peer gets one in each interval, because the founders wait for each other.
   // `stage` is Founding::stage(), which is sent with each heartbeat.
   void send_heartbeats(std::string_view stage, bool has_lived);
-  // This node's report for the next heartbeats.
+  // Returns the status that this node will send in its next heartbeats, for the caller to update.
   [[nodiscard]] NodeReport& own_report() { return own_report_; }
   // Sends one heartbeat through the ordered outbox, so that it arrives before the messages that are
   // queued after it.
@@ -150,9 +150,9 @@ class Peers {
   [[nodiscard]] std::vector<NodeId> take_lost() { return liveness_.take_lost(context_.now); }
 
   // ---- partners ---------------------------------------------------------------------------------
-  // Returns true, about once a second in a large cluster, if the set of peers that get frequent
-  // heartbeats ("partners") must be refreshed. The caller must then call note_partners() for each
-  // group.
+  // Returns true if it is time to recompute which peers get frequent heartbeats ("partners"). In a
+  // large cluster that happens about once a second. The caller must then call note_partners() for
+  // each group.
   [[nodiscard]] bool take_partner_search();
   void search_partners_soon() { search_at_ = Instant(); }
   void note_partners(const raft::Config& members, NodeId leader, bool leads);
@@ -177,7 +177,8 @@ class Peers {
     return is_any_rate_limited_ ? lowest_write_rate(members) : 0;
   }
   [[nodiscard]] bool has_live_peer_with(NodeReport::Timestamps timestamps) const;
-  // The format level of a node's release, according to its last heartbeat; 0 if there was none.
+  // Returns the newest data format (format level) that a node supports, according to its last
+  // heartbeat, or 0 if no heartbeat has arrived.
   [[nodiscard]] uint8_t level_of(NodeId node) const {
     return node == context_.options.id ? level_ : liveness_.level_of(node);
   }

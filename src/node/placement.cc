@@ -10,16 +10,16 @@
 namespace quorate::node {
 namespace {
 
-// The timeout of a command to the meta group. If it expires, a later pass sends the command again
-// if it is still needed.
+// The timeout of a command to the meta group. After a timeout, a later reconcile pass resends the
+// command if necessary.
 constexpr Duration kSayTimeout = Duration::seconds(2);
 
-// While hurry() makes passes more frequent, they use at most 1/kReconcileShare of the event loop's
-// time.
+// Reconcile passes may use at most 1/kReconcileShare of the event loop's time, even after hurry()
+// has made them more frequent.
 constexpr int kReconcileShare = 10;
 
-// At most 1/kBalanceShare of all groups, but at least one, change their leader at a time for
-// balance, because a transfer makes a group briefly unavailable.
+// Leader balancing transfers at most 1/kBalanceShare of all groups at a time (but at least one
+// group), because a transfer makes a group briefly unavailable.
 constexpr size_t kBalanceShare = 128;
 
 bool is_settled(const raft::Node& raft) {
@@ -38,16 +38,17 @@ raft::ConfigChange change_of(const meta::Step& step) {
   return change;
 }
 
-// True if the group has the wanted members and the map knows its current term and configuration.
-// Only a leadership transfer may remain.
+// Returns true if the group has the members that the cluster map asks for, and the map records the
+// group's current term and configuration. It does not check that the preferred node is the leader.
 bool is_as_wanted(const meta::Group& wanted, const raft::Node& raft) {
   const raft::Config& config = raft.config();
   return config.voters == wanted.wanted && config.learners == wanted.learners && is_settled(raft) &&
          wanted.reported.term == raft.term() && wanted.reported.config_index == raft.config_index();
 }
 
-// Returns the node that should lead the group, or zero for any. The map names none for the meta
-// group, whose leadership only moves if a live voter is in a better zone than the current `leader`.
+// Returns the node that should lead the group, or zero if there is no preference. The cluster map
+// has no preferred leader for the meta group. For that group, the result is a live voter whose zone
+// ranks higher in `leader_zones` than the current leader's zone, if there is such a voter.
 NodeId preferred_leader(const meta::Map& map, const meta::Group& wanted, NodeId leader) {
   const meta::Node* best = map.node(leader);
   if (wanted.id != meta::kMetaGroup || best == nullptr) {
@@ -293,9 +294,10 @@ bool Placement::removed() const {
          (self != nullptr && self->state == meta::NodeState::kRemoved);
 }
 
-// Returns false if this node was removed and may exit. After a forced removal, groups still count
-// the node as a voter until they have changed their configuration, and that change may need its
-// vote. Once a group has dropped the node, its replica here no longer knows a leader.
+// Returns false if this node was removed from the cluster and may exit. After a forced removal,
+// each group still counts the node as a voter until it has changed its configuration, and that
+// change may need this node's vote. So the node stays while one of its replicas is a voter and
+// still knows a leader, which is a sign that its group has not dropped the node yet.
 bool Placement::is_needed() const {
   if (!removed()) {
     return true;
@@ -386,8 +388,8 @@ void Placement::balance(const meta::Map& map) {
     ++at;
     balanced_last_ = id;
     // Do not transfer to a node that would be a slow leader, because it is receiving snapshots,
-    // replaying its log, or has a slow disk. The factor is smaller than the one at which a node
-    // with a slow disk gives its leaderships away (replicas.cc), so they do not move back and
+    // replaying its log, or has a slow disk. kSlowerFactor is below kSlowDiskFactor (replicas.cc),
+    // at which a node gives its leaderships away. The gap keeps a leadership from moving back and
     // forth.
     constexpr int64_t kSlowerFactor = 2;
     meta::Group target = *wanted;
@@ -522,9 +524,9 @@ void Placement::watch_nodes(const meta::Map& map) {
 }
 
 // Evicts a node that has been silent for evict_after, so that its replicas are recreated elsewhere.
-// It waits until the map's dead flags match the heartbeats of all nodes; otherwise may_evict()
-// could overlook a network partition that has just begun. A new leader of group 0 counts the
-// silence from when it took over.
+// Nothing is evicted until every node's `dead` flag in the cluster map is up to date. Otherwise
+// may_evict(), which sees only the map, could overlook a network partition that has just begun.
+// After a leader change in group 0, the evict_after period starts again.
 void Placement::evict(const meta::Map& map) {
   const bool is_map_behind = std::ranges::any_of(map.nodes, [this](const meta::Node& node) {
     const bool is_watched =
@@ -555,7 +557,8 @@ void Placement::say(const meta::Command& command) {
   }
 }
 
-// A failed command is only counted. A later pass sends it again if it is still needed.
+// A failed command to the meta group is counted but not retried here. A later reconcile pass
+// resends it if necessary.
 void Placement::note(const meta::Answer& answer) {
   if (!answer.ok()) {
     node_.note_retry("placement", answer.status());
@@ -563,8 +566,9 @@ void Placement::note(const meta::Answer& answer) {
 }
 
 // Enables a new data format. The cluster's active format level is the highest level of any entry in
-// the meta group's log. So it is enough to log a no-op (an empty report) at the new level. A node
-// with an older release halts at that entry, even if it has lost its data directory.
+// the meta group's log. So it is enough to log a no-op (an empty report) at the new level. This
+// also locks out older releases: even a node that starts with an empty data directory halts when it
+// reaches that entry.
 void Placement::finalize_upgrade(Done done) {
   const meta::Map* const known = map();
   if (known == nullptr) {

@@ -5,10 +5,10 @@
 // the meta group, so it needs no leader and no messages for that. It then does this node's share of
 // the work:
 //
-//   as any node             peers and routes from the map; create and destroy replicas; announce
+//   as any node             update peers and routes; create and destroy replicas; announce
 //                           itself (ActivateNode) after joining; report changed addresses and sites
 //   as a group's leader     one step at a time towards the goal (meta/plan.h); report
-//                           settled configurations and the own term to the meta group
+//                           committed configurations and its term to the meta group
 //   as group 0's leader     found the cluster (Bootstrap); report and evict nodes that are silent
 //
 // A reconcile pass compares the actual placement with the wanted one every `reconcile_interval`. It
@@ -50,8 +50,8 @@ struct PlacementOptions {
   meta::Site site;
   Duration reconcile_interval = Duration::millis(100);
   Duration hurry_interval = Duration::millis(10);
-  // How long the leader of group 0 must miss a node's heartbeats to mark it dead, and how long it
-  // must receive them to mark it alive again.
+  // The leader of group 0 marks a node as dead after missing its heartbeats for dead_after, and as
+  // alive again after receiving them for alive_after.
   Duration dead_after = Duration::seconds(10);
   Duration alive_after = Duration::seconds(1);
   // After this much silence, a node's replicas are recreated on other nodes. Zero means never.
@@ -59,8 +59,8 @@ struct PlacementOptions {
   Duration balance_after = Duration::seconds(3);
   Duration balance_interval = Duration::millis(300);
   Duration destroy_after = Duration::seconds(5);
-  // The number of groups that may move to or from one node at a time. Each move copies a whole
-  // state over the network.
+  // The maximum number of replicas that may move to or from one node at a time. Each move copies a
+  // group's whole state over the network.
   uint32_t moves_per_node = 2;
   // A removed node may exit once no group has needed it for this long.
   Duration dismissed_after = Duration::seconds(5);

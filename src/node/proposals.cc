@@ -106,17 +106,17 @@ void Proposals::proposed(Index index, Term term) {
   ASSERT(!taken_.empty());
   Flight flight{index, term, std::exchange(taken_payload_, {}), std::move(taken_)};
   taken_.clear();
-  // If proposals of an earlier term are still open, they must not be retried any more: they would
-  // end up behind this entry, out of order.
+  // Proposals from an earlier term may still have no outcome. Do not retry them from now on: a
+  // retry would be logged after this newer entry, out of order.
   if (!flights_.empty() && flights_.front().term < term) {
     overtake();
   }
   for (const Pending& pending : flight.commands) {
     flight.earliest = std::min(flight.earliest, pending.deadline);
   }
-  // This node leads again with a shorter log: another leader truncated our earlier proposals from
-  // this index on. Nothing is committed in their place yet, and they may survive in a third node's
-  // log (Figure 8 of the Raft paper), so their outcome is unknown.
+  // If earlier proposals of this node are at or after `index`, another leader has truncated them,
+  // and this node has since been elected again. They may survive in a third node's log and still be
+  // committed (Figure 8 of the Raft paper), so their outcome is unknown.
   std::vector<Pending> cut_off;
   while (!flights_.empty() && flights_.back().index >= index) {
     ASSERT(flights_.back().term < term, "a leader must not reuse a log index within its term");

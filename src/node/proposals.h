@@ -13,11 +13,13 @@
 //      meanwhile, that would reorder them, so they fail with kUnavailable, which is safe to retry.
 //   3. A command times out first, or a snapshot skips the index: kUnknownOutcome.
 //
-// A command with kOwnSession (state/slots.h) is logged without a session, because this replica
-// learns its outcome from the log index and needs no deduplication. Such commands are unordered, so
-// a displaced one is always given back for a retry, even if later commands have left this node.
+// A command with kOwnSession (state/slots.h) asks this node to retry it until it is applied exactly
+// once. If this node is the leader, the command is logged without a session id: the rules above
+// already reveal its outcome, so no deduplication is needed. Such commands need not keep their
+// order, so a displaced one is always retried, even if later commands have been forwarded.
 //
-// Losing the leadership completes no command, because the next leader may still commit the entry.
+// Commands in flight do not fail when this replica loses the leadership, because the next leader
+// may still commit their entry.
 #pragma once
 
 #include <cstdint>
@@ -59,16 +61,16 @@ class Proposals {
   // Splits the oldest batch after its first `count` commands. REQUIRES: next_batch() was called.
   void cut_next(size_t count);
   // Removes the oldest batch and returns its payload. The caller must then call proposed() or
-  // refused(). It may log replacements instead of the speculative commands; if that entry is
-  // overwritten, the original commands are given back for a retry.
+  // refused(). The caller may log a different payload, in which scripts are replaced by their
+  // effects. If another leader overwrites that entry, the original commands are retried.
   [[nodiscard]] Buffer take_batch();
   // Increases whenever the oldest batch is taken or loses a command to a timeout. Callers use it to
   // detect that the next batch has changed.
   [[nodiscard]] uint64_t batches_taken() const { return batches_taken_; }
   void proposed(Index index, Term term);
   void refused(const Status& status);
-  // Passes all unproposed commands to `take_back`. They are in no log and may be proposed
-  // elsewhere. The views in a command are valid only during the call.
+  // Passes all unproposed commands to `take_back`. They were never logged, so they may safely be
+  // sent to another leader. The string views in a command are valid only during the call.
   using TakeBack = UniqueFunction<void(const state::BatchCommand&, state::Done, Instant deadline)>;
   void give_back(TakeBack take_back);
   // Like give_back(), but only for the oldest batch. REQUIRES: next_batch() was called.

@@ -11,12 +11,12 @@ namespace {
 // The time that serving reads may take in one iteration of the event loop.
 constexpr Duration kServeTime = Duration::millis(3);
 // A read index request without a response is repeated after this time plus kReadRoundTrips round
-// trips. The repeat is a new request with a new context, so a late response to the old one cannot
-// serve a newer read.
+// trips. The retry gets a new id (read context), so that a late response to the old request is not
+// used for reads that arrived after that request.
 constexpr Duration kReadRoundTimeout = Duration::millis(200);
 constexpr int kReadRoundTrips = 4;
-// A follower forwards a read to the leader if it has obtained no read index within this many
-// request timeouts.
+// A follower forwards a read to the leader once the read has waited this many times the timeout
+// above without getting a read index.
 constexpr int kReadRoundsMax = 3;
 
 }  // namespace

@@ -66,8 +66,8 @@ class Queries {
   [[nodiscard]] bool has_granted() const { return reads_.has_granted(); }
 
  private:
-  // Returns how stale a read from the local state would be, or nothing if `mode` does not allow
-  // that and a read index is needed first.
+  // Returns the maximum staleness of a read from the local state. Returns nothing if that would not
+  // satisfy `mode`, in which case the read needs a read index first.
   [[nodiscard]] std::optional<Duration> staleness_for(state::ReadMode mode, Instant now) const;
   void serve(WaitingRead& read);
 

@@ -28,8 +28,8 @@ struct WaitingRead {
   NodeId keeper = {};  // the node that wants to cache the response; zero if there is none
 };
 
-// Proof of how fresh a replica is: `index` is a read index that was requested at the time `asked`.
-// Once it is applied, the state is at most (now - asked) stale.
+// A bound on a replica's staleness. `index` is a read index that was requested at the time `asked`.
+// Once the replica has applied that index, its state is at most (now - asked) out of date.
 struct Freshness {
   Instant asked;
   Index index;

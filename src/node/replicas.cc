@@ -16,15 +16,15 @@
 namespace quorate::node {
 namespace {
 
-// kLinkBytesMax limits the unacknowledged bytes to one peer, and is divided among all groups. Each
-// group gets at least kGroupBytesMin. The total is 0.1 s of a gigabit link, so large values cannot
-// delay heartbeats long enough to depose a leader.
+// kLinkBytesMax limits the unacknowledged bytes sent to one peer. The limit is divided among all
+// groups, but each group gets at least kGroupBytesMin. A gigabit link sends that much in 0.1 s, so
+// large values cannot delay heartbeats long enough to depose a leader.
 constexpr size_t kLinkBytesMax = 12 * 1024 * 1024;
 constexpr size_t kGroupBytesMin = 256 * 1024;
 
-// In a new group, the other replicas act as if the intended leader's election priority were this
-// much higher, so they wait longer before they campaign. The intended leader then has time for a
-// second election, which it may need if not all nodes are up yet.
+// The head start of a new group's intended leader, in points of election priority. It makes the
+// other replicas wait longer before they campaign. The intended leader then has time for a second
+// attempt, which it may need if not all nodes are up yet.
 constexpr int kHeadStart = 4;
 
 constexpr Duration kMarksEvery = Duration::seconds(1);
@@ -53,10 +53,10 @@ void Replicas::create(std::span<const GroupId> wanted) {
       missing.push_back(id);
     }
   }
-  // No replica is created while the cluster is being founded. Afterwards, this node may have had an
-  // earlier replica of the group, whose votes and log are forgotten. So a new replica is marked as
-  // suspect on disk, and votes only after a leader has brought it up to date. If the mark cannot be
-  // stored, nothing is created, and the caller retries.
+  // This node may once have had a replica of the same group, and has forgotten its votes and its
+  // log. So each new replica is first marked on disk as "suspect", which bars it from voting until
+  // a leader has brought it up to date. If the mark cannot be stored, or the cluster is still being
+  // founded, nothing is created and the caller retries.
   if (parts_.founding.is_pending() || !parts_.storage.set_suspects(missing, true).ok()) {
     return;
   }
@@ -87,9 +87,9 @@ void Replicas::destroy(GroupId id) {
   parts_.storage.wal().remove_group(id);
   parts_.storage.retention().forget(id);
   parts_.storage.snapshots().remove_group(id);
-  // Until the removal is durable, a crash brings the replica back, and if it was suspect (barred
-  // from voting) it must still be suspect then. So its mark in the identity file is only cleared
-  // after this flush, by trust_recovered(). A mark that stays too long does no harm.
+  // The identity file may mark this replica as suspect (barred from voting). That mark must stay
+  // until the removal is durable, because a crash before then would bring the replica back. So
+  // trust_recovered() clears the mark only after this flush. Clearing it late does no harm.
   parts_.storage.wal().flush([this, id, birth = slot.birth, alive = alive_](const Status& status) {
     if (*alive && status.ok()) {
       gone_.emplace_back(id, birth);
@@ -149,8 +149,8 @@ bool Replicas::join() {
 }
 
 // Creates the groups of a new cluster. Each founding replica writes the same first entry, the
-// configuration of index 1 in term 1, as if a leader of term 1 had sent and committed it. So all
-// agree without a message between them.
+// configuration of index 1 in term 1, as if a leader of term 1 had sent and committed it. So the
+// replicas agree without exchanging any message.
 void Replicas::found(bool is_late) {
   // The meta group's Bootstrap command computes the same placement from the same input, so the
   // replicas start out where the cluster map wants them.
@@ -209,8 +209,9 @@ void Replicas::found_group(GroupId id, const std::vector<NodeId>& voters, NodeId
 
 // ---- suspects and replacements ------------------------------------------------------------------
 
-// Removes groups from the identity file's list of suspect replicas (which may not vote), if a
-// leader has brought the replica up to date or its removal is durable.
+// The identity file lists the "suspect" replicas, which may have lost data and must not vote. This
+// function takes a replica off the list once a leader has brought it up to date, or once its
+// removal is durable.
 void Replicas::trust_recovered() {
   std::vector<GroupId> clean;
   for (const auto& [id, birth] : gone_) {
@@ -238,8 +239,8 @@ void Replicas::trust_recovered() {
   for (const auto& [id, birth] : recovered) {
     parts_.storage.wal().trust(id);
   }
-  // The replicas tell their leaders that they can vote again only after this flush. Until then, a
-  // restart would still find them marked as suspect (barred from voting).
+  // Wait for this flush before the replicas tell their leaders that they can vote again. Until the
+  // flush is complete, a restart would still find them marked as suspect (barred from voting).
   parts_.storage.wal().flush(
       [this, recovered = std::move(recovered), alive = alive_](const Status& status) {
         for (const auto& [id, birth] : recovered) {
@@ -250,10 +251,10 @@ void Replicas::trust_recovered() {
       });
 }
 
-// A data directory, here or on other nodes, was restored from an old copy, and the group continued
-// without entries that a majority had acknowledged. Only this replica still has them, so it can
-// neither follow nor lead. It is replaced by an empty, suspect replica, which receives the leader's
-// state.
+// Called if this replica has committed entries that the leader lacks. That happens when a data
+// directory, on this or another node, was restored from an old copy and the group continued without
+// those entries. This replica can then neither follow nor lead. It is replaced by an empty replica,
+// which may not vote until it has received the leader's state.
 void Replicas::on_diverged(Group& group) {
   if (std::find(diverged_.begin(), diverged_.end(), group.id()) == diverged_.end()) {
     diverged_.push_back(group.id());
@@ -323,9 +324,10 @@ void Replicas::on_state_mark(NodeId from, GroupId id, std::string_view bytes) {
 }
 
 // Each leader sends its state digest to one follower, which compares it with its own (StateCheck).
-// The ordered outbox makes it arrive after the entries that it covers. A follower whose state
-// differs may discard its replica, and then cannot vote until it has caught up. So only one
-// follower is checked at a time, and none if the group would lose its majority without it.
+// The digest goes through the ordered outbox, so that it arrives after the entries that it covers.
+// A follower whose state differs may discard its replica, and then cannot vote until it has caught
+// up. So only one follower is checked at a time, and none if the group would lose its majority
+// without it.
 void Replicas::send_state_marks() {
   if (context_.now < marks_at_) {
     return;
@@ -386,7 +388,8 @@ void Replicas::on_raft_message(NodeId from, GroupId id, const Buffer& bytes) {
 }
 
 void Replicas::on_group_changed(Group& group) {
-  // Every step of an election or membership change gets here, so count only a change of leader.
+  // This function runs at every step of an election or membership change, so check that the leader
+  // has really changed before counting a leader change.
   if (const NodeId leader = group.raft().leader(); !leader.none()) {
     const NodeId before = std::exchange(slots_[group.id().value()].leader, leader);
     context_.counters.leader_changes += !before.none() && before != leader ? 1 : 0;
@@ -471,8 +474,8 @@ void Replicas::leave_slow_disk() {
 }
 
 // A replica has finished its replay when it has applied the log that it had at startup. But a new
-// leader may truncate that log, so it is also enough to know a leader and to have applied
-// everything committed.
+// leader may truncate that log, so the replica might not reach that index. The replay therefore
+// also counts as finished once the replica knows a leader and has applied all committed entries.
 bool Replicas::check_behind() {
   std::erase_if(replaying_, [this](const auto& replaying) {
     const Group& group = *find(replaying.first);
@@ -602,9 +605,8 @@ bool is_only_voter(const wal::RecoveredGroup& log, const wal::SnapshotStore& sna
   return is_only_voter(configs.newest(), options);
 }
 
-// Gives up the damaged entries of the groups in which this node is the only voter, by replacing
-// each with an empty entry. The operator requests this with the file kLossAccepted. Returns these
-// groups.
+// Replaces each damaged entry with an empty entry, in the groups where this node is the only voter.
+// The operator requests this by creating the file kLossAccepted. Returns the affected groups.
 std::vector<GroupId> accept_losses(std::span<wal::RecoveredGroup> groups, Storage& storage,
                                    const Options& options) {
   wal::Wal& wal = storage.wal();
@@ -706,7 +708,8 @@ Status Loader::load_groups(std::vector<wal::RecoveredGroup> recovered) {
     }
   }
   // These groups have a snapshot but no log, because a log segment with their records was lost. The
-  // snapshot still holds acknowledged state, so load it, but mark the replica as suspect.
+  // snapshot still holds acknowledged state, so load it, but mark the replica as suspect (barred
+  // from voting until it has caught up).
   for (const auto& [group, info] : snapshots) {
     wal::RecoveredGroup log;
     log.group = group;
@@ -714,8 +717,8 @@ Status Loader::load_groups(std::vector<wal::RecoveredGroup> recovered) {
     storage_.note("group " + std::to_string(group.value()) + " has a snapshot but no log");
     RETURN_IF_ERROR(load_group(log, &info));
   }
-  // Raft may have found that a replica lacks entries (see raft::mended()). Record such suspect
-  // replicas in the identity file, so that they stay suspect after a restart.
+  // Raft may have found that a replica lacks entries (see raft::mended()). Such a replica is
+  // "suspect" and must not vote. Record that in the identity file, so that it survives a restart.
   std::vector<GroupId> suspects;
   std::string stuck;
   for (const GroupId id : replicas_.ids()) {
@@ -759,8 +762,10 @@ Status Loader::load_group(const wal::RecoveredGroup& log, const wal::SnapshotInf
     if (meta->index >= log.last || term_at(log, meta->index) != meta->term) {
       restored.last = meta->index;
       restored.terms = {{meta->index, meta->term}};
-      // If the entry at the snapshot's index is lost, its term is only a guess, so the entries
-      // dropped here may be valid and acknowledged.
+      // The terms may only seem to differ: if the log entry at the snapshot's index was lost on
+      // disk, recovery may have guessed its term. The later entries that were just dropped may then
+      // be valid and acknowledged. So mark the replica as suspect, which bars it from voting until
+      // it has caught up.
       restored.tail_suspect |= meta->index < log.last && is_lost(log, meta->index);
     }
     const bool continues_log = meta->index <= log.last && term_at(log, meta->index) == meta->term;
@@ -898,9 +903,10 @@ Status recover(const World& world, const RecoveryParts& parts) {
   if (!storage.identity().established) {
     return parts.founding.begin(opened->groups_unknown, parts.context.clock.now());
   }
-  // If a group is on the list of suspect replicas but has no replica here, the process crashed
-  // between removing the replica and updating the list. So take the group off the list, unless log
-  // damage may have erased whole groups: the list may then be the only record of that loss.
+  // The identity file may list a replica as suspect (barred from voting) although the replica no
+  // longer exists. Normally the process crashed between removing the replica and updating the list,
+  // so finish that update now. But if log damage may have erased whole groups, keep the list as it
+  // is, because it may be the only record of that loss.
   for (const GroupId id : storage.identity().suspects) {
     if (parts.replicas.find(id) == nullptr && !opened->groups_unknown) {
       parts.replicas.note_gone(id);

@@ -33,12 +33,13 @@ class Replicas final : public Founding::Site, public Group::Owner {
     [[nodiscard]] virtual std::unique_ptr<Group> make_group(GroupId id, uint64_t birth,
                                                             const raft::Options& options,
                                                             ReplicaState state) = 0;
-    // The role, leader, term or configuration of the group has changed.
+    // Called when the role, leader, term or configuration of the group has changed.
     virtual void on_role_changed(GroupId id) = 0;
-    // The replica was destroyed. Its pending `reads` should be forwarded to other replicas.
+    // Called when the replica has been destroyed. Its pending `reads` should be forwarded to other
+    // replicas.
     virtual void on_destroyed(GroupId id, std::vector<WaitingRead> reads) = 0;
-    // This node has created its initial replica of the group after startup, because it first had to
-    // wait for the other founders.
+    // Called when this node creates an initial replica later than at startup, because it first had
+    // to wait for the other founding nodes.
     virtual void on_founded_late(GroupId id) = 0;
 
    protected:
@@ -147,12 +148,12 @@ class Replicas final : public Founding::Site, public Group::Owner {
     NodeId leader = {};  // the last known leader
   };
 
-  // Group::Owner
+  // The implementation of Group::Owner.
   void on_group_changed(Group& group) override;
   void on_diverged(Group& group) override;
   void on_halted(GroupId id, const std::string& why) override { halted_[id] = why; }
 
-  // Founding::Site
+  // The implementation of Founding::Site.
   [[nodiscard]] bool has_replicas() const override;
   void destroy_all() override;
   void found(bool is_late) override;
@@ -176,10 +177,10 @@ class Replicas final : public Founding::Site, public Group::Owner {
   std::map<GroupId, Instant> replaced_;  // the time of the last replacement
   std::map<GroupId, std::string> halted_;
   Instant marks_at_;  // when the leaders next send their state digests
-  // For each replica that is still replaying its log after a start: the last index that the log had
-  // then.
+  // The replicas that are still replaying their logs, each with its last log index at startup.
   std::map<GroupId, Index> replaying_;
-  // When this node will transfer its leaderships because its disk is slow; never() if it is not.
+  // When this node will transfer its leaderships because its disk is slow; never() while the disk
+  // is fast enough.
   Instant slow_disk_transfer_at_ = Instant::never();
   std::shared_ptr<bool> alive_ = std::make_shared<bool>(true);
 };

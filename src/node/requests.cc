@@ -135,8 +135,8 @@ state::LocalRead Requests::peek(GroupId id, state::ServiceId service, bool must_
 }
 
 // Downgrades a read to eventual consistency if Options::minority_reads allows it and the group has
-// had no leader for a few seconds. It does not do so if the replica has had no leader since the
-// process started, because it may not have replayed its log.
+// had no leader for a few seconds. The exception is a replica that has not seen any leader since
+// startup, because that replica may not have replayed its log yet.
 state::ReadMode Requests::mode_of(GroupId id, state::ServiceId service,
                                   state::ReadMode asked) const {
   constexpr Duration kElectionsTake = Duration::seconds(2);
@@ -220,9 +220,9 @@ NodeId Requests::leader_of(GroupId id) {
 }
 
 std::vector<NodeId> Requests::holders_of(GroupId id) {
-  // Any replica can name the leader. The local one may be empty or removed from its group, so add
-  // the nodes from the placement map. If neither knows any, try all peers, unless the cluster is
-  // not founded yet.
+  // Any node with a replica can point to the leader. Start with the voters that the local replica
+  // knows. That replica may be empty or no longer a member, so add the nodes from the cluster map.
+  // If the list is still empty, return all peers, unless the cluster is not founded yet.
   const Group* const here = replicas_.find(id);
   std::vector<NodeId> holders;
   if (here != nullptr) {
@@ -236,7 +236,7 @@ std::vector<NodeId> Requests::holders_of(GroupId id) {
   return holders.empty() && !founding_.is_pending() ? peers_.all() : holders;
 }
 
-// The first node of holders_of() is taken to be the leader. Another replica is only chosen if its
+// The first node of holders_of() is assumed to be the leader. Another replica is only chosen if its
 // round trip time is less than half of that node's.
 NodeId Requests::nearer_holder_of(GroupId id) {
   const std::vector<NodeId> holders =
@@ -324,7 +324,8 @@ void Requests::on_call(NodeId from, std::string_view bytes, rpc::Calls::Answer a
   if (request.kind == ForwardKind::kCommand && pacer_.try_defer(request)) {
     return;
   }
-  // A request is forwarded only once. The sender retries at the leader that is named here.
+  // A forwarded request is never forwarded again. If this node cannot serve it, the response names
+  // the leader, and the sender retries there.
   if (!serve_here(request)) {
     const state::Origin origin{id, {}, {}, context_.options.id};
     (*reply)(encode_answer({Status(Code::kNotLeader, "this node does not lead the group"),

@@ -26,7 +26,8 @@
 
 namespace quorate::node {
 
-// Notifications: tells a node that a group has applied an entry, if it has no replica of the group.
+// Notifications: lets a node without a replica of a group learn that the group has applied an
+// entry.
 //
 // A query may ask for a notification (ReadMode::wants_notification). The node that serves it
 // records the sender, and sends one notification after the group's next entry. The sender then
@@ -43,7 +44,8 @@ class Notifications final : private state::AppliedListener {
  public:
   using Send = UniqueFunction<void(NodeId peer, GroupId group)>;
 
-  // `listeners` must not notify after this object is destroyed.
+  // This object registers with `listeners` and never unregisters, so `listeners` must not deliver
+  // events after this object is destroyed.
   Notifications(Listeners& listeners, Send send) : listeners_(listeners), send_(std::move(send)) {}
 
   void promise(GroupId group, NodeId peer) {
@@ -165,7 +167,7 @@ class Requests final : private ForwardRoutes, private Pacer::Host {
   [[nodiscard]] bool is_idle() const { return forwarder_.parked() == 0 && repeater_.is_idle(); }
 
  private:
-  // ForwardRoutes
+  // The implementation of ForwardRoutes.
   [[nodiscard]] bool serve_here(Forwarded& request) override;
   [[nodiscard]] bool outcome_open(GroupId id) override;
   void overtake(GroupId id) override;
@@ -177,7 +179,7 @@ class Requests final : private ForwardRoutes, private Pacer::Host {
   void call(NodeId target, std::string request, Duration timeout, Told done) override;
   [[nodiscard]] Instant now() const override { return context_.clock.now(); }
 
-  // Pacer::Host
+  // The implementation of Pacer::Host.
   [[nodiscard]] bool leads(GroupId id) const override;
   [[nodiscard]] state::LocalRead peek(GroupId id, state::ServiceId service,
                                       bool must_rest) override;

@@ -81,9 +81,9 @@ void SnapshotTaker::tick(Instant now) {
   }
 }
 
-// Marks the group as behind, which throttles writes, if its log has twice the size at which a
-// snapshot is due. It does not do so if the log is only kept for a lagging follower, or if the
-// replica cannot take a snapshot now.
+// Throttles writes if snapshots cannot keep up, that is, if the group's log has grown to twice the
+// size that triggers a snapshot. Writes are not throttled if the log is only kept for a lagging
+// follower, or if the replica cannot take a snapshot now.
 void SnapshotTaker::check_backlog() {
   const Options& options = context_.options;
   const uint64_t bytes = storage_.retention().live_bytes_of(log_.id());
@@ -104,7 +104,7 @@ void SnapshotTaker::set_behind(bool is_behind) {
 
 // Returns true if an applied entry has been unreadable on disk (a hole) for kRepairTimeout. Its
 // effects are still in the state machine, so a snapshot can replace the log up to it. Fetching the
-// entry from a peer is cheaper, so that gets some time first.
+// entry from a peer is cheaper, so that is tried first.
 bool SnapshotTaker::hole_stays(Instant now) {
   const Index hole = log_.raft().first_hole();
   if (hole.none() || hole > state_.applied()) {
@@ -115,8 +115,8 @@ bool SnapshotTaker::hole_stays(Instant now) {
   return now - hole_seen_ >= kRepairTimeout;
 }
 
-// The memory size alone may be far too low, because a machine may have spilled most of its data to
-// files. Its last snapshot contains all of the data.
+// Memory usage alone may underestimate the state by far, because a state machine may have spilled
+// most of its data to files. So the size of the last snapshot, which has all data, counts too.
 uint64_t SnapshotTaker::state_bytes() const {
   const uint64_t in_memory = state_.machine().memory_bytes();
   for (const wal::SnapshotInfo& info : storage_.snapshots().list()) {
@@ -203,8 +203,8 @@ void SnapshotTaker::finished(Status status) {
   turn_.mark_dirty();
 }
 
-// The log is kept, and a later tick tries again. The disk may be full, so free the spare WAL
-// segments.
+// Called when a snapshot could not be written. The log is kept, and a later tick tries again. The
+// disk may be full, so free the spare WAL segments.
 void SnapshotTaker::failed(const Status& status) {
   context_.retries.note("snapshot", status);
   storage_.wal().give_back_spares();
@@ -234,12 +234,14 @@ void SnapshotTaker::release_log() {
   releasable_.reset();
 }
 
-// Returns true if the leader should not yet compact its log up to the new snapshot. A lagging
-// follower should get entries rather than a snapshot, and a follower that is receiving a snapshot
-// needs the log after it. But a slow follower must not keep the log for ever, so the log is limited
-// to three times the size of the state. That allows one state's size each for the log at the start
-// of a transfer, for its growth during the transfer, and for its growth while the follower catches
-// up, which is enough if the link is faster than the writers.
+// Returns true if the leader should not yet compact its log up to the new snapshot, because a
+// follower is still behind that index. A lagging follower should get entries rather than a
+// snapshot, and a follower that is receiving an older snapshot needs the entries after it.
+//
+// A slow follower must not block compaction for ever, so the log may only grow to three times the
+// size of the state. One third is for the log that exists when a snapshot transfer starts, one for
+// writes during the transfer, and one for writes while the follower catches up. That is enough if
+// the link is faster than the clients write.
 bool SnapshotTaker::is_log_needed() const {
   constexpr uint64_t kStatesKept = 3;
   const bool is_behind = std::ranges::any_of(log_.raft().peers(), [this](const auto& peer) {

@@ -4,7 +4,7 @@
 //
 //   SnapshotTaker      freezes the machine, writes the image, then compacts the log
 //   SnapshotSender     reads pieces of the newest snapshot for followers that need one
-//   SnapshotInstaller  stores pieces that arrive, then restores the machine from the whole
+//   SnapshotInstaller  stores pieces that arrive, then restores the machine from the file
 //
 // The body of a snapshot is the group's timestamp (8 bytes), followed by the machine's image.
 #pragma once
@@ -55,8 +55,8 @@ class SnapshotTaker : private SnapshotJob {
   // Makes tick() take a snapshot as soon as it can, however short the log is.
   void request() { is_requested_ = true; }
   [[nodiscard]] bool is_requested() const { return is_requested_; }
-  // True if the group's log has twice the size at which a snapshot is due, so that writes are
-  // throttled (SnapshotBacklog).
+  // True if snapshots cannot keep up: the group's log has grown to twice the size that triggers a
+  // snapshot. Writes are then throttled (SnapshotBacklog).
   [[nodiscard]] bool is_behind() const { return is_behind_; }
   // Aborts the snapshot in progress, because the machine is about to be replaced.
   void abandon() { stop(); }
@@ -87,7 +87,7 @@ class SnapshotTaker : private SnapshotJob {
   std::unique_ptr<wal::SnapshotWriter> writer_;
   std::string chunk_;
   uint64_t run_ = 0;  // identifies the attempt, so that stale callbacks are ignored
-  // The newest snapshot, until the log has been compacted up to it.
+  // The snapshot up to which the log still has to be compacted; empty if no compaction is pending.
   std::optional<raft::SnapshotMeta> releasable_;
   uint64_t state_bytes_ = 0;  // the size of the state at the last snapshot
   std::shared_ptr<bool> alive_ = std::make_shared<bool>(true);
@@ -98,7 +98,8 @@ class SnapshotSender : private SnapshotJob {
   SnapshotSender(const SnapshotJob& job, SnapshotTaker& taker) : SnapshotJob(job), taker_(taker) {}
   void serve(const raft::SnapshotRead& read, Instant now);
   void drop(NodeId peer) { readers_.erase(peer); }
-  // Closes the readers that no follower uses any more, because each keeps its file on disk.
+  // Closes the readers that no follower uses any more, because an open reader keeps its snapshot
+  // file from being deleted.
   void drop_idle();
 
  private:

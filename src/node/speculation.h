@@ -70,16 +70,16 @@ class Speculation final : public state::LongWork, private state::Yielder {
   [[nodiscard]] size_t entry_commands() const { return entry_commands_; }
 
  private:
-  // Describes which commands of the batch must be executed: only those that can affect a
-  // speculative command.
+  // Describes the part of the batch that must be executed before it is logged: the speculative
+  // commands, and the earlier commands whose effects they could see.
   struct Extent {
     size_t commands = 0;    // up to and including the last speculative command
     uint32_t services = 0;  // a bit for each service with a speculative command
   };
 
   [[nodiscard]] Extent extent() const;
-  // These return false if the entry is complete, with or without this command, so that no further
-  // command may be added.
+  // These functions process one command. They return false if the log entry can take no more
+  // commands; the given command may then have been left out too.
   [[nodiscard]] bool run_speculative(state::BatchCommand command);
   [[nodiscard]] bool add(const state::BatchCommand& command);
   [[nodiscard]] state::SpeculationResult speculate(const state::BatchCommand& command);

@@ -19,13 +19,14 @@ namespace quorate::node {
 
 class SpillFiles final : public state::SpillDisk {
  public:
-  // The memory that all machines together may use for data that could be spilled.
+  // The maximum memory that all state machines together may use for data that could be spilled to
+  // disk.
   static constexpr uint64_t kMemoryBytesMax = 64 * 1024 * 1024;
   // Removes the files of an earlier process.
   explicit SpillFiles(env::Disk& disk, uint64_t memory_bytes_max = kMemoryBytesMax);
 
-  // An error if a file did not return the bytes that were written to it. The process must then
-  // exit; the next one rebuilds the data from the log and the snapshots.
+  // Returns an error if spilled data could not be read back intact. The process must then exit.
+  // After a restart, the data is rebuilt from the log and the snapshots.
   [[nodiscard]] const Status& damage() const { return damage_; }
   // Called at shutdown. The files stay, and the next process removes them, as after a crash.
   void end() { has_ended_ = true; }

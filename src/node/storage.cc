@@ -140,8 +140,8 @@ Result<std::optional<Identity>> load_identity(env::Disk& disk) {
     }
     const Result<Identity> decoded = decode_identity(**bytes);
     if (!decoded.ok()) {
-      // If the other copy had a read error, report that error and not this one: that copy may be
-      // readable at the next start.
+      // Keep the first error. If the other copy failed with an I/O error, that is the more useful
+      // one to report, because the copy may be readable at the next start.
       damage = damage.ok() ? decoded.status() : damage;
       stale = true;
     } else if (good.empty()) {
@@ -228,7 +228,8 @@ Status Storage::open_identity() {
   return Status::success();
 }
 
-// The snapshots are opened first, because WAL recovery asks for the members of damaged groups.
+// The snapshots are opened first, because WAL recovery needs to know the members of a damaged
+// group, and the membership may be stored only in a snapshot.
 Result<wal::Wal::Opened> Storage::open_log(env::Clock& clock, const wal::Options& options) {
   Result<std::unique_ptr<wal::SnapshotStore>> store =
       wal::SnapshotStore::open(disk_, context_.options.snapshot_directory);

@@ -39,9 +39,9 @@ struct Identity {
   uint32_t groups = 0;
   uint32_t partitions = 0;  // the default keyspace lives in groups 1 to `partitions`
   bool established = false;
-  // The sorted list of groups whose local replica may lack entries that it, or an earlier replica
-  // on this node, acknowledged. Such a replica votes only after a leader has brought it up to date,
-  // even across restarts.
+  // The sorted list of groups for which this node may have lost entries that it once acknowledged.
+  // The local replica of such a group is "suspect": it does not vote, even after a restart, until a
+  // leader has brought it up to date.
   std::vector<GroupId> suspects;
   // The version of the data formats that the cluster uses (its active format level). A release that
   // supports only a lower level refuses to start.
@@ -63,9 +63,9 @@ struct Identity {
 [[nodiscard]] std::string load_program(env::Disk& disk);
 void store_program(env::Disk& disk, const std::string& program);
 
-// ClockFile: lets a process continue with the cluster time of its predecessor, unless the machine
-// has rebooted. The monotonic clock measures the time between the two, even if the wall clock was
-// changed.
+// ClockFile: preserves the cluster time across a restart of the process, unless the machine has
+// rebooted. The downtime is measured with the monotonic clock, so a change of the wall clock has no
+// effect.
 //
 // The file is not synced, so it is useless after a crash of the machine.
 class ClockFile {
@@ -86,9 +86,10 @@ class ClockFile {
 
 // SnapshotBacklog: limits the write rate while the snapshots of a node cannot keep up with its log.
 //
-// A group is behind if its log has twice the size at which a snapshot is due. Together, such groups
-// may then add to the log half as fast as the node writes snapshots. So their logs grow by at most
-// half of the node's state until each has had a snapshot. The class is pure.
+// A group is "behind" if its log has grown to twice the size that triggers a snapshot. The combined
+// write rate of these groups is limited to half of the speed at which the node writes snapshots. So
+// in the time that it takes to snapshot all of them, their logs grow by at most half the size of
+// the node's state. The class does no I/O and reads no clock.
 class SnapshotBacklog {
  public:
   // If no snapshot data has been written for this long, the write rate is no longer limited.
@@ -130,7 +131,8 @@ class Storage {
   [[nodiscard]] Status set_size(uint32_t groups, uint32_t partitions);
   [[nodiscard]] Status set_level(uint8_t level);
   [[nodiscard]] Status set_suspects(std::span<const GroupId> ids, bool suspect);
-  // Durably records that the first entries of the groups are on disk.
+  // Marks the directory as belonging to a running cluster (Identity::established), and syncs that
+  // mark. Called once the initial log entries of the groups are durable.
   [[nodiscard]] Status establish();
   // Like establish(), but only in memory. The next change of the identity writes it to disk.
   void establish_later() { identity_.established = true; }

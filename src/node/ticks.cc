@@ -12,8 +12,8 @@ void Ticks::activate(Ticked& group) {
   }
   group.place_ = static_cast<uint32_t>(active_.size());
   active_.push_back({&group, Instant()});
-  // If the node was idle, the timer is set for the next heartbeat between nodes. That is too late
-  // for this group, so set it again.
+  // On an idle node, the timer does not fire until the next node-level heartbeat. This group needs
+  // a tick sooner, so restart the timer.
   if (timer_ != env::TimerId::kNone && tick_at_ > context_.now + context_.options.tick) {
     context_.timer.cancel(timer_);
     ticked_at_ = context_.now;

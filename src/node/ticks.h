@@ -22,7 +22,7 @@ class Ticked {
   virtual ~Ticked() = default;
   virtual void tick(Instant now) = 0;
   [[nodiscard]] virtual bool wants_ticks() const = 0;
-  // The time at which tick() must be called next, unless something happens to the group before.
+  // Returns when tick() must be called next, assuming that the group gets no input until then.
   [[nodiscard]] virtual Instant next_tick(Instant now) const = 0;
 
   [[nodiscard]] bool gets_ticks() const { return place_ != kNoPlace; }

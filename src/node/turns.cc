@@ -12,9 +12,10 @@ namespace {
 // their committed entries, so that the loop returns to its I/O sooner.
 constexpr size_t kTurnsToFollow = 16;
 
-// Thousands of groups do not fit into the CPU caches, so the next groups are prefetched while this
-// one works. apply_committed() follows long pointer chains, so the prefetch is pipelined: each of
-// the next groups advances one step along its chain.
+// Thousands of groups do not fit into the CPU caches, so while group `i` is processed, the groups
+// after it are prefetched. apply_committed() follows long chains of pointers, and a pointer can
+// only be followed once it has been fetched. So each call prefetches one more level for each of the
+// next few groups.
 void prefetch_for_apply(const std::vector<Group*>& groups, size_t i) {
   if (groups.size() < kWorthFetching) {
     return;
@@ -73,9 +74,9 @@ void Turns::forget(Group& group) {
   }
 }
 
-// If the dirty groups are too many for the CPU caches, they are processed in blocks, and each block
-// goes through all stages while it is cached. Otherwise all groups first do the work that peers
-// wait for, and only then apply entries.
+// If too many groups have work to fit into the CPU caches (`crowded`), they are processed in
+// blocks, and each block is finished while it is still cached. Otherwise all groups first do their
+// replication work, which peers are waiting for, and only then apply entries.
 void Turns::advance(bool crowded) {
   crowded_ = crowded;
   turning_.swap(dirty_);
@@ -120,11 +121,12 @@ void Turns::work(size_t begin, size_t end) {
 }
 
 void Turns::apply_committed() {
-  // Send and flush before applying: peers wait for the former, only local callers for the latter.
+  // Send messages and start the WAL flush first, because other nodes are waiting for them. Only
+  // local callers wait for entries to be applied.
   const bool awaited = !crowded_ && parts_.owner.send_and_flush();
   // No client waits for a follower to apply. So only a few follower replicas apply in one iteration
-  // of the event loop, and the loop polls the sockets and the disk in between. `followed` is the
-  // number that may still do so.
+  // of the event loop, and the loop polls the sockets and the disk in between. `followed` counts
+  // how many more followers may apply in this iteration.
   size_t followed = crowded_ ? settling_.size() : 1 + settling_.size() / kTurnsToFollow;
   for (size_t i = 0; i < settling_.size() && parts_.failure.ok(); ++i) {
     Group* const group = settling_[i];
@@ -200,8 +202,8 @@ void Turns::release_held() {
     }
     held_.clear();
   } else if (hold_timer_ == env::TimerId::kNone) {
-    // These groups delay their proposals until the current replication round ends. It never ends if
-    // one of its groups has no quorum, so a timer limits the wait.
+    // These groups delay their proposals until the current replication round ends. The round would
+    // never end if a group in it had no quorum, so a timer limits the wait.
     hold_timer_ = context_.timer.start(now + Rounds::kWorthWaiting, [this] {
       hold_timer_ = env::TimerId::kNone;
       release_held();

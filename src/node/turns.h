@@ -10,8 +10,8 @@
 // CPU caches: each block goes through all these stages before the next one begins
 // (docs/decisions/many-groups.md).
 //
-// There is no batching window. A batch is whatever arrived while the last sync ran and, if rounds
-// of replication are short, while the last round ran (Rounds).
+// There is no fixed batching delay. A batch consists of the commands that arrived during the
+// previous sync or, if replication is fast, during the previous replication round (see Rounds).
 //
 // A caller's callback may destroy any group in the middle of a turn. forget() must be called for
 // that group, and each loop here checks its list again after a callback.
@@ -84,7 +84,7 @@ class Flushes {
     std::swap(covered_, next_);
   }
   void end() { began_.reset(); }
-  // Empties covered(), and keeps its memory for reuse.
+  // Clears the groups and messages of the completed flush, but keeps their memory for reuse.
   void clear() {
     covered_.groups.clear();
     covered_.messages.clear();
@@ -160,8 +160,9 @@ class Listeners {
   // Sets the function that is called, at the end of an iteration of the event loop, for each group
   // whose role, leader or configuration has changed. Changes are queued until an observer is set.
   void set_observer(UniqueFunction<void(GroupId)> observer) { observer_ = std::move(observer); }
-  // Registers a function that is called when the node learns its cluster's numbers of groups and
-  // partitions, in the order of registration. `owner` is the key for forget_size().
+  // Registers a function to be called when the node learns how many groups and partitions its
+  // cluster has. The functions are called in the order of registration. To unregister, pass the
+  // same `owner` to forget_size().
   void on_size(const void* owner, UniqueFunction<void()> changed) {
     size_listeners_.emplace_back(owner, std::move(changed));
   }
@@ -232,8 +233,9 @@ class Listeners {
 // The class is pure: the caller passes in the time.
 class Rounds {
  public:
-  // Proposals wait for the current replication round only if rounds usually take less than this,
-  // and for no longer than this. It is a few times the duration of a round within one data center.
+  // The longest time that proposals wait for the current replication round to end. If rounds
+  // usually take longer than this, proposals do not wait at all. The value is a few times the
+  // duration of a round within one data center.
   static constexpr Duration kWorthWaiting = Duration::millis(1);
 
   // Called at the start of each iteration of the event loop. From then on, no further group can
@@ -345,12 +347,13 @@ class Turns {
   // replication round ends, to collect a larger batch. The group is then marked dirty again when
   // the wait is over.
   [[nodiscard]] bool hold(Group& group);
-  // Marks the groups that hold() has delayed as dirty, if their wait is over. It is called after
-  // each iteration of the event loop, each flush and each heartbeat interval.
+  // Reschedules the groups that hold() has delayed, if their wait is over. It is called after each
+  // iteration of the event loop, each flush and each heartbeat interval.
   void release_held();
   [[nodiscard]] Rounds& rounds() { return rounds_; }
 
-  // True if the dirty groups, plus `more`, are too many for the CPU caches.
+  // True if the groups with pending work, plus `more` additional groups, are too many to fit into
+  // the CPU caches.
   [[nodiscard]] bool is_crowded(size_t more = 0) const {
     return dirty_.size() + more >= context_.options.crowd;
   }

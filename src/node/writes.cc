@@ -15,8 +15,8 @@ namespace {
 // How far writes may run ahead of the rate limit. A throttled batch is only retried at the group's
 // next tick, so the allowance covers two tick intervals.
 constexpr Duration kThrottleBurst = Duration::millis(100);
-// The rate limit charges at most this delay for one batch, however large, so that the clients of
-// the next batch do not time out.
+// The maximum delay that the rate limiter imposes after one batch, however large the batch is. A
+// longer delay could make the clients of the next batch time out.
 constexpr int64_t kThrottleMicrosMax = 1'000'000;
 
 }  // namespace
@@ -38,8 +38,8 @@ void Writes::propose_batches(const Expiry& expiry, Instant now) {
   if (speculation_ != nullptr) {
     advance_speculation();
     if (speculation_ == nullptr) {
-      // The speculative execution has ended without an entry. Return, so that reads can run before
-      // the next one begins, and fail the commands that timed out meanwhile.
+      // The speculative execution has produced nothing to log. Fail the commands that timed out
+      // while it ran, and return, so that reads are served before the next execution begins.
       return sweep(now);
     }
   }
@@ -138,15 +138,16 @@ void Writes::propose_due(Expiry& expiry, Instant now) {
   if (!expiry.may_check(now) || !log_.leads() || state_.applied() < log_.commit()) {
     return;
   }
-  // The entry that a speculative execution produces must be applied to exactly the state on which
-  // it ran, so no expiry command may come between. If both scripts and expiries are waiting, they
-  // alternate, so that neither starves.
+  // The leader runs a script speculatively and then logs its effects. These effects are only valid
+  // for the state on which the script ran, so no expiry command may be logged in between. If both
+  // scripts and expiry commands are waiting, they take turns, so that neither starves.
   if (speculation_ != nullptr ||
       (proposals_.next_is_speculative() && due_went_first_ && expiry.command().empty())) {
     return;
   }
-  // A new leader may not have applied all entries of the previous one. It would expire lock owners
-  // that it does not know yet, at once if its clock is far ahead.
+  // Expire nothing until this leader has applied an entry of its own term, and so all entries of
+  // earlier leaders. Otherwise the expiry command could remove lock owners that this leader does
+  // not know yet, even new ones if its clock is far ahead.
   if (log_.raft().term_at(state_.applied()) != log_.raft().term() &&
       !MUTANT(ends_what_it_has_not_seen)) {
     return;
@@ -167,8 +168,9 @@ void Writes::propose_due(Expiry& expiry, Instant now) {
 }
 
 // If a command of the oldest batch times out, the batch changes, so its cache invalidations and its
-// speculative execution must be redone. batches_taken() detects that. The number of pending
-// commands would not, because the callback of the failed command may add a new one at once.
+// speculative execution must be redone. The change is detected with batches_taken(). Comparing the
+// number of pending commands would not work, because the callback of the failed command may add a
+// new one at once.
 void Writes::sweep(Instant now) {
   const uint64_t taken = proposals_.batches_taken();
   proposals_.sweep(now, speculation_ != nullptr && !speculation_->is_over());
@@ -263,10 +265,10 @@ void Writes::answer_speculative() {
       });
 }
 
-// Delivers the result of a read-only script when the leader has no lease. The result is valid only
-// if a quorum confirms that this replica still leads, so an empty linearizable query waits for
-// that. The query may be forwarded to another leader, so its callback may outlive this replica. If
-// the term has changed, the command is executed again.
+// Delivers the result of a read-only script when the leader has no lease. A quorum must first
+// confirm that this replica is still the leader, so the function issues an empty linearizable query
+// and responds when that completes. If the term has changed by then, the script is executed again.
+// The query may be forwarded to another leader, so its callback may outlive this replica.
 void Writes::answer_after_round(const state::BatchCommand& command, std::string answer,
                                 state::Done done, Instant deadline) {
   WaitingRead read{

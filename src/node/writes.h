@@ -65,8 +65,9 @@ class Writes final : private state::AnswerSink {
   // end_entry() must then be called once it is completely applied. Otherwise returns null.
   [[nodiscard]] state::AnswerSink* begin_entry(const raft::Entry& entry);
   void end_entry();
-  // Returns true if the entry with which this group joined the node's replication round (Rounds in
-  // turns.h) is applied. The caller must then call leave_round(), as it must when the role changes.
+  // Returns true once this group has applied the entry that it proposed in the node's shared
+  // replication round (Rounds in turns.h). The caller must then call leave_round(). It must also do
+  // so when the replica's role changes.
   [[nodiscard]] bool is_round_over() const { return round_ != 0 && state_.applied() >= round_end_; }
   void leave_round();
   [[nodiscard]] Proposals& proposals() { return proposals_; }
