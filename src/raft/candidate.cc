@@ -12,8 +12,9 @@
 namespace quorate::raft {
 namespace {
 
-// A vote is late if it arrives after its election has ended. Each late vote doubles the timeouts,
-// at most kLateVotesMax times. The effect ends kLateVotesCount after the last late vote.
+// A vote is late if it arrives after its election has timed out. Each late vote doubles the
+// election timeouts, up to kLateVotesMax times. They return to normal when no late vote has arrived
+// for the duration kLateVotesCount.
 constexpr uint8_t kLateVotesMax = 4;
 constexpr Duration kLateVotesCount = Duration::seconds(2);
 
@@ -33,10 +34,11 @@ void Node::Core::arm_election() {
   election_deadline = now + wait * timeout_factor();
 }
 
-// If disks or processors are overloaded, an election may take longer than the timeout, so that each
-// election would be ended by the next one, for ever. A vote that arrives after its election, while
-// there is still no leader, is a sign of that. Each such vote doubles the wait. Heartbeats are late
-// for the same reason, so leaders and followers also wait longer for a while after the election.
+// Backs off the election timeout. On overloaded machines, votes may take longer than the timeout,
+// so every election would be restarted before it can finish. The symptom is a vote that arrives
+// after its election has timed out, while there is still no leader. Each such vote doubles the
+// timeout. The overload delays heartbeats too, so the longer timeout stays in effect for a while
+// after a leader is elected.
 void Node::Core::note_late_vote() {
   if (known_leader().none()) {
     late_votes = std::min<uint8_t>(timeout_factor() > 1 ? late_votes + 1 : 1, kLateVotesMax);
@@ -67,8 +69,9 @@ bool Node::Core::trusted() const { return (!suspect && !log.has_holes()) || MUTA
 // but the last entry must be readable. See docs/decisions/damaged-replicas.md.
 bool Node::Core::may_vote() const { return (!suspect && !log.end_lost()) || MUTANT(hole_votes); }
 
-// Returns true if this replica cannot vote now, or could not after a restart because its disk still
-// marks it as suspect. A membership change must not rely on the vote of such a replica.
+// Returns true if this replica cannot vote now, or could not after a restart because it is still
+// marked on disk as possibly having lost entries (suspect). A membership change must not rely on
+// the vote of such a replica.
 bool Node::Core::doubted() const { return kept_suspect || !may_vote(); }
 
 bool Node::Core::heard_leader() const {
@@ -80,8 +83,9 @@ bool Node::Core::up_to_date(Index last, Term last_term) const {
   return last_term == log.last_term() ? last >= log.last() : last_term > log.last_term();
 }
 
-// The only voter can elect itself without waiting. This does not hold until the change that made it
-// the only voter is committed: the leader that proposed the change may still have a lease.
+// Returns true if this replica is the only voter, and so can elect itself without waiting. The
+// membership change that made it the only voter must be committed, because until then the previous
+// leader may still hold a lease.
 bool Node::Core::only_voter() const {
   const Config& config = configs.newest();
   return !config.joint() && config.voters.size() == 1 && config.voters.front() == options.id &&
@@ -93,8 +97,9 @@ void Node::Core::campaign() {
     return;
   }
   arm_election();
-  // A replica that can no longer apply its log (`retired`) never campaigns. If that is true of all
-  // replicas, no election would reveal that the leader is gone. So forget a silent leader here.
+  // A replica normally forgets a silent leader when it campaigns. But a `retired` replica, which
+  // can no longer apply its log, never campaigns. If all replicas were retired, they would report
+  // the old leader for ever, so forget it here.
   if (retired && !heard_leader() && !known_leader().none()) {
     become_follower(term, NodeId());
   }

@@ -97,8 +97,8 @@ Status apply_one(Config& next, const Change& change) {
   return Status(Code::kInvalidArgument, "unknown kind of change");
 }
 
-// Replacing all replicas takes one addition and one removal for each, hence the limit. A node may
-// appear only once, so that the order of the changes does not matter.
+// The limit on the number of changes is just enough to replace every replica, with one addition and
+// one removal each. A node may appear only once, so that the order of the changes does not matter.
 Status check_changes(const ConfigChange& change) {
   if (change.changes.size() > 2 * limits::kReplicasMax) {
     return Status(Code::kTooLarge, "too many changes at once");
@@ -158,7 +158,7 @@ std::vector<NodeId> decode_nodes(Reader& in) {
 ConfigChange read_change(Reader& in) {
   ConfigChange change;
   change.joint = in.boolean();
-  // A change takes at least two bytes.
+  // Each encoded change takes at least two bytes, which limits how large a valid count can be.
   const uint64_t count = in.count(2);
   if (count > 2 * limits::kReplicasMax) {
     in.fail();
@@ -280,8 +280,8 @@ Result<ConfigChange> decode_config_change(std::string_view bytes) {
   Reader in(bytes);
   const ConfigChange change = read_change(in);
   if (in.left() > 0) {
-    // The resulting configuration follows the change. It is decoded here only to validate the
-    // bytes; decode_config_result() returns it.
+    // In the payload, the change is followed by the resulting configuration. That part is decoded
+    // here only to validate it; decode_config_result() returns it.
     (void)decode_config(in);
   }
   if (!in.done()) {
@@ -348,7 +348,7 @@ bool Configs::truncate(Index last) {
 }
 
 void Configs::compact(Index base) {
-  // Keep the newest configuration at or before `base`, because it is that of the snapshot.
+  // Keep the newest configuration at or before `base`, because it is the snapshot's configuration.
   size_t kept = 0;
   while (kept + 1 < all_.size() && all_[kept + 1].index <= base) {
     ++kept;

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Membership arithmetic: the configuration that a change leads to, and the history of
-// configurations in the log.
+// Membership changes: computes the configuration that results from a change, and keeps the history
+// of the configurations in the log.
 //
 //   voters {1 2 3} --add 4--> {1 2 3 4}                            one voter: at once
 //   voters {1 2 3} --add 4, remove 1--> {2 3 4} & {1 2 3} --leave--> {2 3 4}     through joint
@@ -53,13 +53,15 @@ class Configs {
   Configs(Index base, Config config);
 
   // Records a kConfig entry that was appended, or that repairs a lost entry in the middle of the
-  // log. An invalid payload is ignored. All replicas do so, and therefore still agree.
+  // log. An invalid payload is ignored. Every replica ignores it, so they still agree on the
+  // configuration.
   void add(const Entry& entry);
   // Undoes the entries after `last`. Returns true if the newest configuration changed.
   bool truncate(Index last);
   // Drops the configurations that a snapshot through `base` supersedes.
   void compact(Index base);
-  // Applies a received snapshot through `base`, and keeps the later entries.
+  // Adopts the configuration of a received snapshot whose last index is `base`. The configuration
+  // entries after `base` are kept.
   void rebase(Index base, Config config);
   // Applies a received snapshot that replaces the whole log.
   void reset(Index base, Config config);

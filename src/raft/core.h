@@ -29,8 +29,9 @@
 
 namespace quorate::raft {
 
-// A read that a follower has forwarded to the leader. The request has its own number, so that a
-// retry with the same context cannot receive the response to the first attempt.
+// A read for which a follower has asked the leader for a read index. The response is matched by the
+// request's number and not by the caller's `context`. A retry reuses the context, and must not
+// receive the response to the first attempt.
 struct AskedRead {
   uint64_t number = 0;
   uint64_t context = 0;
@@ -47,8 +48,8 @@ struct Follower {
   // The number of the ReadIndexRequest that is queued but not yet sent, which further reads can
   // share. Zero if there is none.
   uint64_t open_question = 0;
-  // The number of the first heartbeat round that this process has received from the leader, or
-  // zero.
+  // The leader numbers its heartbeat broadcasts ("rounds"). This is the first such number that this
+  // process has received from the leader, or zero.
   uint64_t first_round = 0;
   // True once the leader has reported that a quorum answered a round after `first_round`. This
   // proves that the leader is not deposed; see end_suspicion().
@@ -79,9 +80,9 @@ struct Leader {
   Instant lease_until;
   // When to send the commit index in a heartbeat, unless an append has carried it by then.
   Instant notify_at = Instant::never();
-  // The total size (see cost_of()) of the entries after `settled`. An entry must stay in memory
-  // until it is both committed and on this replica's disk, so proposals are refused while this sum
-  // is too large.
+  // The total size (see cost_of()) of the entries that are not yet both committed and on this
+  // replica's disk; these are the entries after index `settled`. They must stay in memory, so
+  // proposals are refused while the total is too large.
   size_t uncommitted_bytes = 0;
   Index settled;
   Few<Progress, 2> peers;  // sorted by node; excludes the leader
@@ -102,12 +103,13 @@ struct Leader {
 struct Receiving {
   SnapshotMeta snapshot;
   uint64_t offset = 0;   // the next expected byte
-  bool writing = false;  // true while the owner is writing a chunk to disk
+  bool writing = false;  // true while a chunk is being written to disk
   // True if the last chunk is being written. The snapshot then replaces the state machine.
   bool last = false;
 };
 
-// A peer's RepairRequest that waits for the owner to read the entries from disk.
+// A peer's request for entries that it has lost. The request waits here while the entries are read
+// from disk.
 struct Serving {
   NodeId peer;
   Index first;
@@ -290,12 +292,12 @@ struct Node::Core {
   Term term;
   Index commit;
   Index applied;
-  Index commit_told;   // the commit index last reported to the owner, which may apply up to it
+  Index commit_told;   // the commit index last reported in a Ready, for the caller to apply
   Index commit_saved;  // the commit index in the last hard state
   Instant now;         // the latest time passed to any call
   Stamp stamp;         // timestamp of the newest entry seen
-  // Readys are numbered consecutively. These are the numbers of the last Ready taken, of the Ready
-  // that carried the newest term and vote, and of the last Ready that is durable.
+  // Each Ready has a sequence number. These fields identify, in order: the last Ready handed out,
+  // the Ready that contained the current term and vote, and the last Ready that is durable.
   uint64_t ready_number = 0;
   uint64_t state_number = 0;
   uint64_t persisted_number = 0;
@@ -311,10 +313,11 @@ struct Node::Core {
   NodeId doubted_leader;
   Term doubted_in;
   // `suspect` means that disk damage may have lost acknowledged entries. `diverged` means that a
-  // leader's log contradicts an entry that is committed here. See the functions of Node.
+  // leader's log contradicts an entry that is committed here. See Node::suspect() and
+  // Node::diverged().
   bool suspect = false;
   bool diverged = false;
-  bool retired = false;  // the owner cannot apply the log, so the replica must not lead
+  bool retired = false;  // the log can no longer be applied, so the replica must not lead
   // True while the disk still marks this replica as possibly lacking entries (suspect), so that it
   // could not vote after a restart.
   bool kept_suspect = false;
@@ -338,8 +341,8 @@ struct Node::Core {
   Duration timeout_max;
   // The fields from here on are rarely used, so Node::prefetch() skips them.
   Configs configs;
-  // The configured inflight_bytes_max. set_timing() scales the copy in `options` with the round
-  // trip time.
+  // The original value of Options::inflight_bytes_max. It is saved here because set_timing() raises
+  // the value in `options` when the round-trip time is long.
   size_t near_window_bytes;
   uint64_t asked_number = 0;
   uint64_t context_max = 0;  // the largest read context so far; a larger one is not a retry

@@ -55,7 +55,7 @@ void Node::Core::hear(Follower& follower) {
 }
 
 void Node::Core::on_append(NodeId from, Append& append) {
-  // While the owner replaces the state machine with a snapshot (receiving->last), the log must not
+  // While a snapshot is being loaded into the state machine (receiving->last), the log must not
   // change: entries committed now would be applied to a state that is about to be overwritten.
   if (diverged || (receiving != nullptr && receiving->last) || !well_ordered(append, term)) {
     return;
@@ -64,7 +64,8 @@ void Node::Core::on_append(NodeId from, Append& append) {
     return doubt_leader(from);
   }
   if (from == doubted_leader && append.entries.empty()) {
-    // This leader seemed to lack a committed entry, and an empty append cannot disprove that.
+    // This leader's log earlier appeared to lack an entry that is committed here. An append without
+    // entries is no evidence to the contrary, so ignore it.
     return;
   }
   if (!agrees(append)) {
@@ -75,11 +76,13 @@ void Node::Core::on_append(NodeId from, Append& append) {
 }
 
 // Called when the log of `leader` lacks an entry that is committed here. This means that a disk was
-// restored from an old copy, and the group now has two histories. The valid history is the one that
-// a majority follows; its leader proves that by committing an entry of its own term, which its
-// heartbeats report. Until then, this replica neither follows `leader` nor votes for it. Otherwise
-// a majority could drop its history in favour of a single node's, and no replica would be left that
-// may vote.
+// restored from an old copy, and the group now has two conflicting histories. The history that a
+// majority follows wins.
+//
+// For now, this replica keeps its log, and neither follows `leader` nor votes for it. It gives up
+// its log only when a heartbeat shows that `leader` has committed an entry of its own term, and so
+// has a majority. If replicas gave up at once, a single stale node could make a majority discard
+// their logs, and none of them could vote afterwards.
 void Node::Core::doubt_leader(NodeId leader) {
   doubted_leader = leader;
   doubted_in = term;
@@ -96,10 +99,10 @@ bool Node::Core::lacks_committed(const Append& append) const {
                      [this](const Entry& entry) { return contradicts(entry.index, entry.term); });
 }
 
-// Returns true if a leader's entry with this index and the term `at` cannot be the entry that is
-// committed here. A compacted entry conflicts if `at` exceeds the snapshot's term, because terms
-// never decrease along a log. A log with holes reports no conflict, because the term recorded for a
-// lost entry may be a guess.
+// Returns true if the leader's entry at `index`, whose term is `at`, differs from the entry that
+// this replica has committed there. If the local entry is compacted, its term was at most the
+// snapshot's term, so only a higher `at` proves a conflict. If the local log has unreadable entries
+// (holes), the result is always false, because their recorded terms may be guesses.
 bool Node::Core::contradicts(Index index, Term at) const {
   // A leader sends term zero for an entry that it has compacted.
   const bool is_known = at != Term() || index == Index();
@@ -212,9 +215,9 @@ void Node::Core::on_heartbeat(NodeId from, const Heartbeat& beat) {
   follower.vouched |= follower.first_round > 0 && beat.settled_round > follower.first_round;
   end_suspicion();
   give_up_snapshot();
-  // The leader announces that it stops its heartbeats. This follower stops its election timer only
-  // if it has stored and applied everything. Otherwise it responds, which wakes a leader that sees
-  // it lagging.
+  // With `beat.quiet`, the leader announces that the group is idle and that heartbeats will stop.
+  // This follower stops its election timer only if it has stored and applied everything. Otherwise
+  // it responds as usual, so that the leader sees the lag and resumes its heartbeats.
   if (beat.quiet && trusted() && receiving == nullptr && commit == log.last() &&
       beat.commit == commit && log.durable() == commit && applied == commit) {
     follower.quiet = true;
@@ -308,9 +311,10 @@ void Node::Core::expire_reads() {
 // A replica that cannot read some of its entries gets them back from its peers. It knows their
 // index and term, and two entries with the same index and term are equal (log matching). So a copy
 // from any peer will do, even while there is no leader. Until the entries are back and durable, the
-// replica does not stand for election, does not count beyond the hole, and votes only for a log
-// that reaches as far as its own. If a majority lost its copies of an acknowledged entry, the group
-// waits for the replica that still has it rather than elect a leader without it.
+// replica does not stand for election, acknowledges no entry after the first lost one, and votes
+// only for a candidate whose log is at least as up to date as its own. If a majority lost its
+// copies of an acknowledged entry, the group waits for the replica that still has it rather than
+// elect a leader without it.
 
 void Node::Core::ask_for_repair() {
   if (log.holes().empty()) {
@@ -327,7 +331,7 @@ void Node::Core::ask_for_repair() {
 }
 
 // Serves a peer that has lost entries. They are sent from memory if they are still cached.
-// Otherwise the owner is asked to read them from disk, and on_log_read() sends them.
+// Otherwise the next Ready requests a disk read, and on_log_read() sends them.
 void Node::Core::on_repair(NodeId from, const RepairRequest& question) {
   const Index first = question.first;
   Index last = std::min(question.last, log.persisted());
@@ -401,8 +405,9 @@ void Node::Core::retire() {
   }
 }
 
-// Builds a heartbeat response that reports an empty, suspect replica, so that the leader sends it
-// the log again. See Node::farewell().
+// Builds the last message of a replica that is about to be replaced: a heartbeat response which
+// says that the log is empty and data was lost. It makes the leader send the log again. See
+// Node::farewell().
 std::optional<Message> Node::Core::farewell() const {
   const NodeId leader = known_leader();
   if (leader.none() || leader == options.id) {

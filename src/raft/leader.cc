@@ -134,9 +134,9 @@ void Node::Core::heartbeat(Progress& peer, uint64_t round, bool quiet) {
   }
   Heartbeat beat;
   beat.commit = commit;
-  // A follower whose committed entries conflict with this log needs commit_term to detect that it
-  // has diverged (see doubt_leader()). Such a follower does not respond, so it shows up here as
-  // lagging or as being probed. Other followers do not need the field.
+  // Send commit_term only to followers that lag or are being probed. It is needed only by a
+  // follower whose committed entries conflict with this log, to detect that it has diverged (see
+  // doubt_leader()). Such a follower stops responding, so it is always in one of these two states.
   if (peer.match < commit || peer.flow != Flow::kReplicate) {
     beat.commit_term = log.term_at(commit);
   }
@@ -157,7 +157,8 @@ void Node::Core::note_round(Progress& peer, uint64_t round) {
 
 // Returns the largest value that a quorum has reached, such as a log index or a round number. `own`
 // is the leader's value and `of(peer)` a follower's. A suspect follower, which may have lost
-// entries, counts as zero. In the common case (Leader::plain) the configuration need not be read.
+// entries, counts as zero. There is a fast path for the common case that the leader is a voter and
+// the configuration is not joint (Leader::plain).
 template <class ValueOf>
 uint64_t Node::Core::quorum_of(uint64_t own, ValueOf&& of) const {
   if (!lead().plain) {
@@ -177,7 +178,8 @@ uint64_t Node::Core::quorum_of(uint64_t own, ValueOf&& of) const {
   return majority_reached(std::span(values.data(), count));
 }
 
-// Finds the newest round that a quorum has answered, extends the lease and confirms reads.
+// Finds the newest heartbeat round that a quorum has answered, extends the lease and confirms
+// reads.
 void Node::Core::settle_rounds() {
   Leader& leader = lead();
   const uint64_t reached =
@@ -247,9 +249,9 @@ bool Node::Core::may_go_quiet() const {
       !leader.transfer.target.none() || !leader.reads.empty()) {
     return false;
   }
-  // A quorum must have answered since the group last woke up. wake() resets `heard` for all peers,
-  // so without this check an isolated leader could alternate between quiet and awake for ever and
-  // never step down.
+  // Require a response from a quorum since heartbeats last resumed. wake() treats all peers as just
+  // heard from. So without this check, an isolated leader could stop and resume its heartbeats for
+  // ever and never step down.
   if (leader.settled_round < leader.waking_round) {
     return false;
   }
@@ -314,8 +316,9 @@ Status Node::Core::read(uint64_t context, ReadKind kind) {
   return Status::success();
 }
 
-// Drops a pending read and its result, because the owner retries with the same context. The old
-// read index must not be used for the retry: it may miss an entry that was committed in between.
+// Drops a pending read and its result, because the caller is retrying the read with the same
+// context. The old read index must not be used for the retry: it may miss an entry that was
+// committed in between.
 void Node::Core::forget_read(uint64_t context) {
   std::erase_if(out().reads, [&](const ReadReady& read) { return read.context == context; });
   if (auto* leader = std::get_if<Leader>(&role)) {
@@ -399,8 +402,8 @@ void Node::Core::count_commit() {
   if (index <= commit) {
     return;
   }
-  // An entry of an older term on a majority may still be replaced (Raft, figure 8). It is
-  // committed by the first entry of our own that follows it.
+  // An entry of an older term on a majority may still be replaced (Raft, figure 8). It is only
+  // committed indirectly, together with a later entry of the current term.
   if (log.term_at(index) != term && !MUTANT(commit_old_term_by_counting)) {
     return;
   }
@@ -503,7 +506,7 @@ void Node::Core::pump_all() {
 }
 
 // Sends the follower as many entries as flow control allows. Entries that are no longer cached are
-// first read from disk by the owner. If they are compacted, a snapshot is sent instead.
+// first requested from disk through a Ready. If they are compacted, a snapshot is sent instead.
 void Node::Core::pump(Progress& peer) {
   while (peer.may_append(options)) {
     if (peer.next <= log.base()) {
@@ -529,10 +532,10 @@ void Node::Core::pump(Progress& peer) {
   }
 }
 
-// The follower has responded to a heartbeat but not to the probe. The probe may be lost, or it may
-// still be in transit or being written, since heartbeats overtake appends. So it is repeated
-// without entries. Resending the entries after each heartbeat would saturate a slow link and delay
-// all groups that use it.
+// Called when the follower has answered a heartbeat, but not the append that probes its log. That
+// append may be lost, but it may also just be slow, since heartbeats overtake appends. So the probe
+// is repeated without its entries. Resending them after each heartbeat would saturate a slow link
+// and delay all groups that use it.
 void Node::Core::repeat_probe(Progress& peer) {
   if (peer.waiting && peer.next > log.base()) {
     return send_append(peer, {});
@@ -559,9 +562,9 @@ void Node::Core::on_append_answer(Progress& peer, const AppendAnswer& answer) {
   if (answer.refused) {
     pump_due = true;
     lead().busy_at = now;
-    // Move the follower's hint back past all entries of this log whose term is above the follower's
-    // term there, because those cannot match. If that leads into the compacted part of the log, the
-    // follower gets a snapshot.
+    // The follower's entries up to `hint` have terms of at most `hint_term`, so the leader's
+    // entries with a higher term cannot match them. Move the hint back past those entries. If that
+    // reaches the compacted part of the log, the follower gets a snapshot.
     Index hint = answer.hint;
     if (hint >= log.base()) {
       const Index agreed = log.last_with_term_at_most(hint, answer.hint_term);
@@ -596,7 +599,7 @@ void Node::Core::on_acknowledgement(Progress& peer, Index index) {
 // These functions handle a single command while the followers are up to date and the group is
 // otherwise idle. The resulting messages are then known in advance, so no Ready is built. Each
 // function either has the same effect as step() or propose() plus take_ready(), or changes nothing
-// and returns false. random_test.cc runs its histories both ways.
+// and returns false. random_test.cc runs its scenarios with and without this fast path.
 
 bool Node::Core::propose_single(SingleAppend& append, Receivers& followers, Duties& duties) {
   auto* const leader = std::get_if<Leader>(&role);
@@ -659,7 +662,7 @@ bool Node::Core::acknowledged(const Acknowledgement& answer, NodeId from) {
 }
 
 void Node::Core::on_log_read(NodeId node, Index first, Entries entries) {
-  entries.cut(limits::kAppendEntriesMax);  // the owner's read is limited in bytes, not in entries
+  entries.cut(limits::kAppendEntriesMax);  // the disk read is limited in bytes, not in entries
   const auto asked = std::find_if(serving.begin(), serving.end(), [&](const Serving& one) {
     return one.peer == node && one.first == first;
   });

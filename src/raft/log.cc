@@ -13,8 +13,9 @@ namespace {
 
 // Estimated size of an entry without its payload.
 constexpr size_t kEntryOverheadBytes = 64;
-// The maximum number of unfinished writes that are tracked separately. Further writes are merged
-// with the last one, which only delays the acknowledgement of its entries.
+// The maximum number of disk writes in progress that are tracked separately. Beyond that, a new
+// write is tracked together with the previous one, whose entries then count as durable a little
+// later.
 constexpr size_t kPointsMax = 1024;
 
 bool overlaps(const Hole& hole, Index first, Index last) {
@@ -151,8 +152,9 @@ void Log::truncate(Index keep) {
     runs_.pop_back();
   }
   last_ = keep;
-  // Limit the writes in progress to `keep`. Otherwise their completion would mark the new entries
-  // at the truncated indexes as durable.
+  // Disk writes that are still in progress may contain truncated entries. When they complete, they
+  // must mark the log as durable only through `keep`, because the later indexes may hold different
+  // entries by then.
   taken_ = std::min(taken_, keep);
   persisted_ = std::min(persisted_, keep);
   for (Point& point : points_) {
@@ -231,8 +233,8 @@ void Log::evict(Index applied, size_t bytes_max) {
 
 void Log::hand_over(uint64_t number, Entries& entries) {
   entries.clear();
-  // Lost entries that peers have resent (fills_) go first, in a Ready without new entries, because
-  // the entries of a Ready must be contiguous.
+  // Repaired entries (fills_), which were lost on disk and resent by a peer, are written first. New
+  // entries wait for the next Ready, because the entries of one Ready must be contiguous.
   if (!fills_.empty()) {
     return take_fills(number, entries);
   }
@@ -258,8 +260,8 @@ void Log::note_taken(uint64_t number) {
   }
 }
 
-// Hands the first contiguous range of lost entries that peers have resent to the caller, to be
-// written. Other ranges wait for the next Ready.
+// Puts repaired entries (lost on disk, then resent by a peer) into `entries`, to be written again.
+// Only the first contiguous range is taken; other ranges wait for the next Ready.
 void Log::take_fills(uint64_t number, Entries& entries) {
   size_t count = 1;
   while (count < fills_.size() && fills_[count].index == fills_[count - 1].index.next()) {
@@ -289,8 +291,8 @@ void Log::on_persisted(uint64_t number) {
 
 Index Log::durable() const { return std::min(persisted_, whole()); }
 
-// A lost entry that a peer has resent counts as readable once a Ready has carried it, even if it is
-// not durable yet. whole() is stricter: it waits for the sync.
+// A repaired entry counts as readable as soon as it has been handed out for writing, even if it is
+// not durable yet. In contrast, whole() counts it only after the sync.
 Index Log::readable_after(Index applied) const {
   Index end = last_;
   for (const Hole& hole : holes_) {

@@ -4,12 +4,14 @@
 //
 //        base                 cached from                taken           last
 //   ------|----------------------|-----------------------|----------------|
-//   snap-   terms known by runs;   entries in memory        not yet handed
-//   shot    entries in the WAL     (and in the WAL)         to the owner
+//   snap-   entries in the WAL;    entries in memory       entries only
+//   shot    only terms in memory   and in the WAL          in memory
 //
-// Each Ready has a number, and the owner reports these numbers in order as the writes become
-// durable. A truncation clamps all pending persist points. So if entry 7 of term 2 is replaced by
-// entry 7 of term 3, the late completion of the first write does not acknowledge the second.
+// The class does no I/O. It hands new entries to its caller in numbered Readys; `taken` is the last
+// entry handed out. The caller writes them to the WAL and reports each Ready's number when its
+// write is durable, which advances `persisted`. A write does not count for entries that were
+// truncated while it was in progress. For example, if entry 7 of term 2 is replaced by entry 7 of
+// term 3, completing the write of the old entry does not mark the new entry as durable.
 //
 // Holes are entries that were durable once and cannot be read any more. Their terms are known, so
 // an entry of another replica with the same index and term is the very same entry.
@@ -26,7 +28,8 @@
 
 namespace quorate::raft {
 
-// The size of an entry as counted by all byte limits, in memory and in messages.
+// Returns the size of an entry for the purpose of memory and message limits: its payload plus a
+// fixed overhead.
 [[nodiscard]] size_t cost_of(const Entry& entry);
 
 // Makes the state that was recovered from disk consistent. There are two cases:
@@ -66,17 +69,17 @@ class Log {
   // that are still in progress can no longer advance persisted().
   void reset(Index base, Term term);
   // Removes the oldest entries from memory until at most `bytes_max` are cached, but only entries
-  // that are durable and not after `applied`. A `bytes_max` of 0 also frees the emptied vectors.
+  // that are both durable and applied. A `bytes_max` of 0 also frees the emptied vectors.
   void evict(Index applied, size_t bytes_max);
 
   // ---- durability ---------------------------------------------------------------------------
-  // Returns true if there are entries that no Ready has yet given to the owner for writing.
+  // Returns true if some entries still have to be handed out in a Ready, to be written to disk.
   [[nodiscard]] bool untaken() const { return taken_ < last_ || !fills_.empty(); }
   // Fills `entries` with the entries that the Ready with this number must write to disk. These are
   // either one contiguous range of lost entries that peers have resent, or all new entries.
   void hand_over(uint64_t number, Entries& entries);
   // A variant of hand_over() for the fast path, which copies nothing. REQUIRES: only the newest
-  // entry remains to be written, and the owner already has a copy of it.
+  // entry remains to be written, and the caller already has a copy of it.
   void take_newest(uint64_t number);
   void on_persisted(uint64_t number);
   [[nodiscard]] Index persisted() const { return persisted_; }
@@ -89,8 +92,8 @@ class Log {
   // True if an entry was lost on disk and has not yet been fetched and made durable again.
   [[nodiscard]] bool has_holes() const { return !holes_.empty() || !filling_.empty(); }
   [[nodiscard]] const std::vector<Hole>& holes() const { return holes_; }
-  // Returns the index through which the owner can read all entries after `applied`, that is, the
-  // index before the next hole.
+  // Returns how far the log can be read, starting after `applied`, before it reaches an entry that
+  // was lost on disk (a hole).
   [[nodiscard]] Index readable_after(Index applied) const;
   // True if the last entry of the log was lost on disk and is not yet durable again.
   [[nodiscard]] bool end_lost() const;
@@ -136,7 +139,7 @@ class Log {
   Few<TermRun, 2> runs_;
   std::vector<Hole> holes_;
   std::vector<Filling> filling_;
-  std::vector<Entry> fills_;  // recovered entries not yet handed to the owner; sorted
+  std::vector<Entry> fills_;  // repaired entries that wait to be written to disk; sorted
   Few<Entry, 2> entries_;
 };
 

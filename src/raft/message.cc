@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 // The encoding of messages; see docs/formats/raft.md.
 //
-// A message is its kind, a varint mask of the fields that are not zero, and those fields in the
-// order of the mask's bits. All kinds share the bits; fields() says what a kind uses them for.
-// Entries are contiguous, so only the first carries its index, and a term is written only where it
-// changes: an append of one entry costs some thirty bytes more than its payload.
+// An encoded message consists of its kind, a varint bit mask that says which fields are nonzero,
+// and then those fields in the order of their bits. The meaning of a bit depends on the kind of
+// message; see fields(). Entries are contiguous, so only the first carries its index, and a term is
+// written only where it changes. An append of one entry has about 30 bytes of overhead.
 #include "raft/message.h"
 
 #include <algorithm>
@@ -62,8 +62,9 @@ uint64_t fold_sign(uint64_t difference) {
 
 uint64_t unfold_sign(uint64_t value) { return (value >> 1) ^ (~(value & 1) + 1); }
 
-// Large enough for everything before the first payload: kind, mask, six positions, context, offset,
-// the count and first index of the entries, and the first entry's kind, term, timestamp and length.
+// Large enough for everything before the first payload: kind, mask, six terms or indexes, context,
+// offset, the count and first index of the entries, and the first entry's kind, term, timestamp and
+// length.
 using Fields = ShortWriter<1 + 13 * 10 + 1 + 3 * 10>;
 
 void encode_entries(const Entries& entries, Fields& out, std::string& bytes) {
@@ -143,8 +144,8 @@ Entries decode_entries(Reader& in, const Buffer& frame) {
 
 // ---- the fields of each kind -------------------------------------------------------------------
 //
-// fields(io, message) calls io(bit, field) for each field, in the order of the bits. Flags that are
-// stored only in the mask may come earlier.
+// fields(io, message) calls io(bit, field) for each field, in the order of the bits. A flag that is
+// stored only in the mask takes no bytes, so it may be visited out of order.
 
 template <class T, class Kind>
 concept Is = std::same_as<std::remove_const_t<T>, Kind>;
@@ -257,8 +258,8 @@ class FieldWriter {
       write(value);
     }
   }
-  // A boolean is normally encoded by its bit in the mask alone. But the bits below kReject mean
-  // that a varint follows, so a boolean that uses one of them also writes the number 1.
+  // A boolean normally needs only its bit in the mask. But the decoder expects a varint for every
+  // set bit below kReject. So if the boolean uses such a bit, write the varint 1 as well.
   void operator()(Field field, bool value) {
     if (value && field < kReject) {
       out_.u8(1);
@@ -349,7 +350,7 @@ class FieldReader {
   const Buffer& frame_;
 };
 
-// Makes `body` a message of the kind with this number. False if there is no such kind.
+// Sets `body` to an empty message of the given kind. Returns false if the kind is unknown.
 template <class... Kinds>
 bool begin(uint8_t kind, std::variant<Kinds...>& body) {
   return ((Kinds::kKind == kind && (body.template emplace<Kinds>(), true)) || ...);

@@ -21,7 +21,7 @@ namespace quorate::raft {
 // Each struct's kKind identifies it on the wire and must not change. message.cc describes how the
 // fields are encoded.
 
-// Asks whether the receiver would vote for the sender, without beginning a term.
+// Asks whether the receiver would vote for the sender, without starting a new term.
 struct PreVoteRequest {
   static constexpr uint8_t kKind = 1;
   Index last;  // the last entry of the sender's log
@@ -57,7 +57,8 @@ struct Append {
   Index previous;  // the index of the entry that precedes `entries`
   Term previous_term;
   Index commit;  // the leader's commit index
-  // The leader's newest heartbeat round. The response echoes it and so confirms the leadership.
+  // The number of the leader's latest heartbeat broadcast. The follower echoes it, and so confirms
+  // that the sender was still the leader at that time.
   uint64_t round = 0;
   Entries entries;
   bool operator==(const Append&) const = default;
@@ -102,7 +103,7 @@ struct HeartbeatAnswer {
   bool operator==(const HeartbeatAnswer&) const = default;
 };
 
-// A follower asks its leader at which index it may read.
+// A follower's request for a read index: the log index that it must apply before it serves a read.
 struct ReadIndexRequest {
   static constexpr uint8_t kKind = 9;
   uint64_t number = 0;  // chosen by the follower and echoed in the response
@@ -125,7 +126,8 @@ struct TimeoutNow {
   bool operator==(const TimeoutNow&) const = default;
 };
 
-// A copyable value on the heap. It keeps a large, rare alternative from enlarging every Message.
+// A copyable value that is stored on the heap. Large but rare kinds of message use it, so that they
+// do not increase the size of every Message.
 template <class T>
 class Boxed {
  public:
@@ -216,8 +218,8 @@ void encode(const Message& message, std::string& out);
 // Fast path: nearly all messages between busy replicas are one of the following two. They are
 // encoded exactly like the equivalent Message, but are cheaper to build.
 
-// An Append with exactly one entry, which holds commands, follows index `previous`, and has the
-// sender's term.
+// An Append with exactly one entry. The entry contains commands, has the index `previous` + 1, and
+// is from the sender's term.
 struct SingleAppend {
   Term term;
   Index previous;

@@ -197,8 +197,8 @@ bool Node::Core::settle_term(const Message& message) {
 }
 
 // Responds to a message of an older term, so that the sender learns the current term. A deposed
-// leader then steps down. This also frees a replica whose term ran ahead while it was partitioned:
-// it rejects the leader's messages, and could otherwise never rejoin.
+// leader then steps down. This also lets this replica rejoin if its term ran ahead during a
+// partition. Without the response, it would silently reject the leader's messages for ever.
 void Node::Core::answer_stale(const Message& message) {
   const NodeId to = message.from;
   std::visit(Overloaded{
@@ -269,8 +269,8 @@ void Node::Core::become_follower(Term at, NodeId new_leader) {
   arm_election();
 }
 
-// Fails the pending reads when the role ends. The owner retries them, and so reaches the new
-// leader.
+// Fails the pending reads when the replica changes its role. The caller retries them, and the
+// retries go to the new leader.
 void Node::Core::leave_role() {
   if (auto* leader = std::get_if<Leader>(&role)) {
     answer_reads(leader->reads.take_all(), false);
@@ -314,10 +314,11 @@ Instant Node::Core::deadline() const {
   return is_quiet() ? next : std::min(next, election_deadline);
 }
 
-// Returns a backdated value for Leader::busy_at, with which the group goes quiet (stops its
-// heartbeats) after two heartbeat intervals instead of the full quiet_after. That is enough to see
-// that all replicas are up to date after an election or a reconnect. If thousands of groups on a
-// node stayed awake longer, their heartbeats would delay one another.
+// Returns a backdated value for Leader::busy_at, so that an idle group stops its heartbeats after
+// only two intervals instead of after Options::quiet_after. It is used after an election and when
+// an idle group is woken, for example by a reconnect. Two intervals are enough to check that all
+// replicas are up to date. Thousands of groups may wake up together then, and their heartbeats
+// would delay one another if they went on for longer.
 Instant Node::Core::briefly_busy_at() const {
   return now - std::max(options.quiet_after - options.heartbeat_interval * 2, Duration());
 }
@@ -741,7 +742,7 @@ void Node::Core::take_duties(Duties& duties) {
 }
 
 // The fast path's version of take_ready(). Only the newest entry must be written to the log, and
-// the owner already has a copy of it.
+// the caller already has a copy of it.
 void Node::Core::take_newest(Duties& duties) {
   ++ready_number;
   log.take_newest(ready_number);
@@ -792,9 +793,9 @@ Index Node::Core::appliable() const {
   return std::min(commit, log.readable_after(commit_told));
 }
 
-// Puts the next entries to write, and the hard state, into `ready`. Lost entries that peers have
-// resent get a Ready without new entries. If entries are left over for that reason, the
-// `after_persist` messages are held back for a later Ready, because they may acknowledge them.
+// Puts the hard state and the next entries to write into `ready`. Repaired entries get a Ready of
+// their own, so other entries may have to wait for a later Ready. In that case the `after_persist`
+// messages wait too, because they may acknowledge entries that this Ready does not write.
 void Node::Core::take_durable(Ready& ready) {
   log.hand_over(ready_number, ready.entries);
   if (state_dirty || !ready.entries.empty()) {
@@ -810,8 +811,8 @@ void Node::Core::take_durable(Ready& ready) {
   }
 }
 
-// The saved commit index is never ahead of the durable log. If recovery finds it ahead, entries
-// were lost.
+// The commit index is capped at the last durable entry before it is saved. So if recovery finds a
+// commit index beyond the end of the log, it knows that entries were lost.
 void Node::Core::save_state(Duties& duties) {
   if (state_dirty || commit != commit_saved) {
     duties.hard_state = HardState{term, vote, std::min(commit, log.persisted())};
@@ -976,9 +977,10 @@ void Node::Core::push_transfer() {
   }
 }
 
-// The receiver of TimeoutNow starts an election in which replicas vote even though they have just
-// heard from this leader, and the message may be delayed for any time. So the lease is no longer
-// safe, and the leader gives it up for the rest of the term, even if the transfer fails.
+// TimeoutNow starts an election in which replicas vote even if they have just heard from this
+// leader, so the lease no longer rules out another leader. The message may also arrive arbitrarily
+// late. The leader therefore gives up its lease for the rest of the term, even if the transfer
+// fails.
 void Node::Core::send_timeout_now(NodeId target) {
   lead().lease_given_up = true;
   send(make(target, TimeoutNow()));
@@ -986,7 +988,8 @@ void Node::Core::send_timeout_now(NodeId target) {
 
 // ---- snapshots ----------------------------------------------------------------------------------
 
-// Snapshots: a follower whose next entry is compacted away gets the whole state, in chunks.
+// Snapshots: a follower whose next entry is compacted away gets the whole state, in chunks. In the
+// diagram, "owner" is the code that performs the I/O for a replica.
 //
 //   leader            owner              follower            owner
 //     | SnapshotRead ->|                    |
@@ -998,8 +1001,8 @@ void Node::Core::send_timeout_now(NodeId target) {
 //     |<------------------------- done -----|<- installed ----|
 //
 // The follower requests an offset, so a transfer resumes where it was, after a lost message or a
-// restart of either side. From the last chunk until the owner is done, the log does not change and
-// nothing is applied: an append cannot race the snapshot.
+// restart of either side. From the last chunk until the snapshot is installed, the log does not
+// change and nothing is applied: an append cannot race the snapshot.
 //
 // Each chunk costs a round trip, so the chunk size doubles while a chunk takes less than two round
 // trips. It is halved when bandwidth is the limit, because the appends of other groups wait behind
@@ -1048,7 +1051,8 @@ void Node::Core::on_snapshot_read(NodeId node, SnapshotPiece piece) {
     return;
   }
   if (piece.snapshot.index < log.base()) {
-    // The entries right after this snapshot are compacted, so the follower could not catch up.
+    // This snapshot is too old to send: the entries that follow it are already compacted, so the
+    // follower could not catch up after installing it.
     return on_snapshot_read_failed(node);
   }
   if (peer->snapshot_index.none()) {
@@ -1121,8 +1125,9 @@ void Node::Core::on_snapshot(NodeId from, SnapshotPiece& piece) {
     return answer_snapshot(meta, 0, true);
   }
   if (meta.index <= commit_told && !hole_ahead(meta.index)) {
-    // Decline the snapshot: the state machine is already past it, or soon will be. Only the log has
-    // lost entries, and taking a local snapshot repairs that.
+    // Decline the snapshot, because the state machine has already passed its index, or soon will.
+    // The log has lost some older entries, but this replica can replace them with a snapshot of its
+    // own.
     return on_snapshot_failed(meta);
   }
   if (receiving == nullptr || receiving->snapshot != meta) {

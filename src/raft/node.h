@@ -3,17 +3,19 @@
 // and Readys come out. It has no clock, thread, file or socket. The caller that performs its I/O is
 // called the owner.
 //
-// Time is data: every call that may act on time takes `now` (monotonic). deadline() says when
-// tick() has something to do, so that thousands of groups cost nothing while nothing is due.
+// Every function that depends on the time takes the monotonic time `now` as an argument. deadline()
+// says when tick() must be called next, so that thousands of groups cost nothing while nothing is
+// due.
 //
 // Invariants (check_invariants() checks them after each step in tests and simulation):
 //   1. the term never decreases, and a replica votes once per term.
 //   2. applied <= commit <= last; persisted <= last.
 //   3. a leader never changes or drops an entry of its own log.
-//   4. only an entry of the leader's own term is committed by counting (Raft, figure 8).
-//   5. a leader serves a read only under a lease, or after a quorum has answered a later round.
-//   6. a replica with holes or a suspect tail does not campaign. It votes only if it is not
-//      suspect and still has the last entry of its log.
+//   4. only an entry of the leader's own term is committed by counting replicas (Raft, figure 8).
+//   5. a leader serves a read only under a lease, or after a quorum has answered heartbeats that
+//      were sent after the read arrived.
+//   6. a replica does not campaign if it has unreadable entries (holes) or may have lost the end of
+//      its log (it is "suspect"). It votes only if it is not suspect and can read its last entry.
 #pragma once
 
 #include <memory>
@@ -71,11 +73,11 @@ class Node {
   // that index.
   void tell_commit(Instant now);
   void set_timing(const Timing& timing);
-  // Restarts the heartbeats or the election timer of a quiet (idle) group. The owner calls this
-  // when it expects work or has lost contact with the leader's node.
+  // Restarts the heartbeats or the election timer of a quiet (idle) group. Call this when work is
+  // expected, or when contact with the leader's node is lost.
   void wake(Instant now);
   // True while the group is quiet (quiesced): it is idle and sends no heartbeats. The replica then
-  // has no deadline and relies on the owner to monitor the leader's process.
+  // has no deadline and relies on the caller to detect a failure of the leader's node.
   [[nodiscard]] bool quiet() const;
 
   // ---- outputs and their completions ----------------------------------------------------------
@@ -86,8 +88,8 @@ class Node {
   [[nodiscard]] Instant deadline() const;
   void on_persisted(const PersistPoint& point, Instant now);
   void on_applied(Index index);
-  // Completes a LogRead. `entries` may be fewer than requested. If a leader gets none, it sends the
-  // peer a snapshot instead.
+  // Delivers the entries that a LogRead has requested from disk. There may be fewer than requested.
+  // If there are none, a leader sends the peer a snapshot instead.
   void on_log_read(NodeId peer, Index first, Entries entries, Instant now);
   void on_snapshot_read(NodeId peer, SnapshotPiece piece, Instant now);
   void on_snapshot_read_failed(NodeId peer, Instant now);
@@ -98,17 +100,17 @@ class Node {
   void on_link(NodeId peer, bool up, Instant now);
   // Reports a hole: entries that were durable and have turned out to be unreadable while running.
   // (Holes found at startup are passed in Restored.) A leader steps down, and the replica asks its
-  // peers for the entries. If the entries are already applied, the owner can instead remove the
+  // peers for the entries. If the entries are already applied, the caller can instead remove the
   // hole by taking a snapshot, which needs no peer.
   void on_hole(const Hole& hole, Instant now);
-  // Reports that the owner can no longer apply the log to its state machine. The replica still
+  // Reports that the caller can no longer apply the log to its state machine. The replica still
   // votes and stores entries, but a leader steps down, and the replica does not stand for election
   // until reinstate().
   void retire(Instant now);
   // Undoes retire().
   void reinstate();
-  // Reports that the disk no longer marks this replica as possibly lacking entries. REQUIRES:
-  // !suspect().
+  // Reports that the on-disk mark which says that this replica may have lost entries has been
+  // cleared. The replica can now vote even after a restart. REQUIRES: !suspect().
   void on_trusted();
   // Reports that a durable local snapshot covers the log through `meta.index`, so that these
   // entries may be dropped.
@@ -146,7 +148,8 @@ class Node {
   [[nodiscard]] Index last_index() const;
   [[nodiscard]] Index first_index() const;  // the first entry after the snapshot
   [[nodiscard]] Term term_at(Index index) const;
-  // Returns the entry if it is still in memory; otherwise the owner reads it from the WAL.
+  // Returns the entry if it is still in memory; otherwise returns null, and the caller must read it
+  // from the WAL.
   [[nodiscard]] const Entry* entry_at(Index index) const;
   [[nodiscard]] const Config& config() const;  // the newest configuration in the log
   [[nodiscard]] Index config_index() const;
@@ -162,12 +165,13 @@ class Node {
   // until a leader has brought it up to date.
   [[nodiscard]] bool suspect() const;
   // True if the leader's log lacks an entry that is committed here. This only happens if a disk was
-  // restored from an old copy, and it cannot be repaired: the owner must replace the replica by an
+  // restored from an old copy, and it cannot be repaired: the caller must replace the replica by an
   // empty one. Until then this replica ignores the leader's messages.
   [[nodiscard]] bool diverged() const;
-  // Returns the last message to send before the owner replaces this replica with an empty one, or
-  // nothing if no leader is known. It is needed because an empty replica knows no peers, and the
-  // leader of a quiet group would never contact it.
+  // Returns a message that tells the leader that this replica's log is gone, or nothing if no
+  // leader is known. The caller must send it before replacing this replica with an empty one.
+  // Otherwise the new replica might never get the log: it knows no peers, and the leader of an idle
+  // group sends no heartbeats.
   [[nodiscard]] std::optional<Message> farewell() const;
   // True if the replica cannot vote now, or could not after a restart. A membership change must not
   // rely on such a replica.

@@ -54,7 +54,7 @@ struct Progress {
   bool suspect = false;
   Flow flow = Flow::kProbe;
   bool waiting = false;  // a probe or chunk is in flight, or the chunk is being read
-  bool reading = false;  // the owner is reading entries from disk
+  bool reading = false;  // entries for this follower are being read from disk
   bool votes = false;    // a voter in the newest configuration
   Index match;           // the last entry known to be durable on the follower
   Index next;            // the next entry to send
@@ -89,9 +89,9 @@ struct Progress {
 
 // ReadIndex: a read waits until a heartbeat round confirms that this node is still the leader.
 //
-// A read that arrived before a round began may be served, at the commit index of its arrival, once
-// a quorum has answered that round or a later one. If another leader had been elected before the
-// read arrived, a quorum would have refused.
+// Each read records the commit index when it arrives. It may be served at that index once a quorum
+// has answered heartbeats that were sent after its arrival. If another leader had been elected
+// before the read arrived, no quorum would have accepted these heartbeats.
 //
 // A round is one broadcast of heartbeats. Its number is its start time in nanoseconds, incremented
 // if two rounds start at the same instant. A response echoes the number, and so tells the leader
@@ -128,7 +128,8 @@ class ReadQueue {
   [[nodiscard]] bool add(uint64_t context, NodeId from, Index index);
   // Drops the local read with this context, because it is being retried.
   void forget(uint64_t context);
-  // Makes all reads that do not yet wait for a heartbeat round wait for `round`.
+  // Assigns the heartbeat round `round` to all reads that have no round yet. They are confirmed
+  // when a quorum answers it.
   void assign(uint64_t round);
   // Removes and returns the reads that are confirmed now that a quorum has answered `round`.
   [[nodiscard]] std::vector<PendingRead> confirmed(uint64_t round);

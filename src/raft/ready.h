@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// Ready: the tasks of the owner after a replica was stepped. Raft never calls its owner; the owner
-// takes a Ready, works through it, and reports back through the on_... functions.
+// Ready: the I/O and other work that a Raft replica needs to have done. The code that drives the
+// replica is called its "owner". Raft never calls the owner; instead the owner takes a Ready, does
+// the work, and reports back through the on_... functions.
 //
 // The owner must keep this order:
 //   1. send `messages` at once (a leader's appends go out while its own disk still writes);
@@ -20,14 +21,15 @@
 namespace quorate::raft {
 
 // The result of Node::read(). The read may be served once the state machine has applied `index`. If
-// `ok` is false, the leader could not be confirmed, and the owner must call read() again.
+// `ok` is false, the leader could not be confirmed, and the caller must call read() again.
 struct ReadReady {
   uint64_t context = 0;
   Index index;
   bool ok = true;
 };
 
-// The leader needs entries that are no longer in memory. The owner answers with on_log_read.
+// A request to read entries that are no longer in memory from disk, and to pass them to
+// Node::on_log_read().
 struct LogRead {
   NodeId peer;
   Index first;
@@ -35,9 +37,9 @@ struct LogRead {
   size_t bytes_max = 0;
 };
 
-// Asks the owner to read a chunk of a snapshot for `peer` and pass it to on_snapshot_read(). For
-// the first chunk the owner may choose its newest snapshot. All later chunks must come from the
-// same snapshot, which `index` then names.
+// A request to read a chunk of a snapshot for `peer` and pass it to on_snapshot_read(). For the
+// first chunk, the caller may choose its newest snapshot. All later chunks must come from the same
+// snapshot, which `index` then identifies.
 struct SnapshotRead {
   NodeId peer;
   Index index;  // zero for the first chunk: the owner chooses
@@ -45,9 +47,9 @@ struct SnapshotRead {
   size_t bytes_max = 0;
 };
 
-// Asks a follower's owner to store a piece of a snapshot and then call on_snapshot_written(). After
-// the `last` piece, the owner instead verifies the snapshot, makes it durable, restores the state
-// machine and calls on_snapshot_installed().
+// A request to store a received piece of a snapshot and then call on_snapshot_written(). After the
+// `last` piece, the caller must instead verify the snapshot, make it durable, restore the state
+// machine and call on_snapshot_installed().
 using SnapshotWrite = SnapshotPiece;
 
 struct PersistPoint {
@@ -69,8 +71,8 @@ struct Duties {
 
 struct Ready : Duties {
   // The entries to write to the log, with consecutive indexes. If the log already has the first
-  // index, that entry and all later ones are replaced. The exception are lost entries that a peer
-  // has resent: they fill their hole, and the entries after them stay.
+  // index, that entry and all later ones are replaced. The exception is a repair: entries that were
+  // lost on disk and resent by a peer replace only themselves, and later entries are kept.
   Entries entries;
   std::vector<Message> messages;
   std::vector<Message> after_persist;

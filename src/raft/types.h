@@ -72,9 +72,9 @@ struct Change {
   bool operator==(const Change&) const = default;
 };
 
-// A membership change. An empty one leaves the joint configuration. If several voters change, or
-// `joint` is set, the group enters a joint configuration, which the leader leaves automatically
-// once it is committed.
+// A membership change. If several voters change, or `joint` is set, the group enters a joint
+// configuration. Once that is committed, the leader ends it automatically by proposing an empty
+// change.
 struct ConfigChange {
   std::vector<Change> changes;
   bool joint = false;
@@ -165,14 +165,15 @@ struct Restored {
   std::vector<TermRun> terms;         // the terms of the entries from snapshot.index on
   std::vector<struct Entry> configs;  // the config entries after the snapshot, in order
   std::vector<Hole> holes;
-  // The end of the log may lack entries that were once durable, because a record is damaged and its
-  // group is unknown. The replica must not vote or lead until a leader has brought it up to date.
+  // True if entries that were once durable may be missing at the end of the log. For example, a
+  // damaged record in the shared WAL may have belonged to this group. The replica must not vote or
+  // lead until a leader has brought it up to date.
   bool tail_suspect = false;
-  // True if the owner has just created this replica with its initial configuration. It cannot have
+  // True if this replica has just been created with its initial configuration. It cannot have
   // confirmed any leader's lease, so it may vote at once instead of waiting for one timeout.
   bool newborn = false;
-  // The highest election priority among the other voters, if the owner knows it. It is used until
-  // the first heartbeat reports the actual value.
+  // The highest election priority among the other voters, if it is known. It is used until the
+  // first heartbeat reports the actual value.
   int greatest_priority = INT32_MIN;
 };
 
