@@ -128,7 +128,8 @@ std::string_view magic_of(HeaderSide side) {
   return side == HeaderSide::kHead ? kHeadMagic : kTailMagic;
 }
 
-// The checksum follows the magic and covers the rest, so it is filled in last.
+// The checksum is stored right after the magic number, but covers the bytes after it, so it is
+// filled in last.
 std::string encode_header(const BatchHeader& header, HeaderSide side) {
   ShortWriter<kHeaderBytes> out;
   out.u64(0);
@@ -191,7 +192,8 @@ std::string_view name_of(ItemKind kind) {
   return "?";
 }
 
-// With this seed, an item that is left over from an older batch or another log fails its checksum.
+// Item checksums are seeded with the log id and the batch number. So a stale item, left in a reused
+// file by an older batch or another log, fails its checksum.
 uint32_t seed_of(uint64_t log, uint64_t number) {
   char bytes[16];
   std::memcpy(bytes, &log, 8);
@@ -254,8 +256,8 @@ size_t decode_item(std::string_view bytes, uint32_t seed, Item& item) {
   return body.done() ? kItemPrefixBytes + size : 0;
 }
 
-// Each item is taken from either copy, so a directory is readable even if both copies are damaged
-// in different items.
+// A batch stores its directory (the list of its items) twice. Each item is read from whichever copy
+// is intact, so it is only lost if it is damaged in both.
 size_t decode_item(std::span<const std::string_view> copies, size_t offset, uint32_t seed,
                    Item& item) {
   for (const std::string_view copy : copies) {

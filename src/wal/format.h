@@ -53,8 +53,8 @@ struct BatchHeader {
   uint32_t directory_bytes = 0;
   uint32_t payload_bytes = 0;
   uint32_t items = 0;
-  // The number of batches that recovery needs: from the first batch of segment `oldest` through
-  // this batch. 0 means unknown.
+  // The number of batches that recovery must read, counted from the first batch of segment `oldest`
+  // through this batch. 0 means unknown.
   uint32_t depth = 0;
 
   // Returns the number of the first batch in the oldest needed segment, or 0 if it is unknown.
@@ -123,7 +123,7 @@ struct Item {
   bool operator==(const Item&) const = default;
 };
 
-// The initial value of every checksum in a batch's directory.
+// Returns the seed for the checksums of the items in batch `number`.
 [[nodiscard]] uint32_t seed_of(uint64_t log, uint64_t number);
 
 // Appends the item to the directory.
@@ -159,8 +159,9 @@ struct FoundBatch {
   [[nodiscard]] uint64_t end() const { return at + header.total_bytes(); }
 };
 
-// Returns the first batch that begins at or after `from`, found by either of its headers. Batches
-// of other segments or logs are skipped. A `log` of 0 accepts any log.
+// Returns the first batch that begins at or after offset `from`. A batch has a copy of its header
+// at each end, and is found if either copy is intact. Stale batches of other segments or logs are
+// skipped. A `log` of 0 accepts any log.
 [[nodiscard]] std::optional<FoundBatch> next_batch(const SegmentBytes& segment, uint64_t log,
                                                    uint64_t from);
 

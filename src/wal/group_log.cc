@@ -26,9 +26,9 @@ void cut_from(std::vector<Part>& parts, Index index) {
   }
 }
 
-// Makes `part` cover the indexes part.first..last. Ranges inside these are removed, and a range
-// that overlaps an end is shortened or split. REQUIRES: `parts` covers part.first..log_last, or
-// ends right before part.first (then log_last equals `last`).
+// Inserts `part` into the list as the range part.first..last. Existing ranges that it covers
+// completely are removed, and those that it covers partly are shortened or split. REQUIRES: `parts`
+// covers part.first..log_last, or ends right before part.first (then log_last equals `last`).
 template <class Part>
 void assign(std::vector<Part>& parts, Index last, Index log_last, Part part) {
   const Index first = part.first;
@@ -92,8 +92,9 @@ void GroupLog::put(Index first, Index last, Run run) {
 }
 
 void GroupLog::replace_runs(Index last, Run run) {
-  // If the new run splits an old one, the old run's `bytes` must be counted only once. They stay
-  // with its left remainder if there is one, and otherwise go to its right remainder.
+  // The new range of entries (run) may split an old run in two. The old run's size (`bytes`) must
+  // not be counted twice, so all of it is assigned to the part before the new run or, if there is
+  // no such part, to the part after it.
   const size_t over = run_of(last);
   const Run cut = runs_[over];
   for (size_t i = over; runs_[i].first >= run.first; --i) {

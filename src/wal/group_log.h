@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// GroupLog: the in-memory index of one group's entries: its bounds, the terms, and the batch that
-// holds each entry. It does no I/O.
+// GroupLog: the in-memory index of one group's log. It knows where the log begins and ends, the
+// term of each entry, and the batch that holds each entry. It does no I/O.
 //
 // The index has one element (a Run) per range of entries that were written together as one item of
 // a batch, not one per entry. To locate a single entry, the reader decodes that item. An idle group

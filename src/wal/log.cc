@@ -70,9 +70,9 @@ RecoveredGroup describe(const RebuiltGroup& group) {
 // is durable. Recovery can then tell corruption of that batch from a torn write.
 constexpr Duration kMarkAfter = Duration::millis(20);
 
-// Pads a write with zeros to the end of its last block, within the preallocated part of the
-// segment. Preallocated blocks are not in the page cache, so writing part of one would first have
-// to read it.
+// Pads a write with zeros up to the next block boundary, if that lies in the preallocated part of
+// the segment. Preallocated blocks are not in the page cache, so the kernel would have to read a
+// block from disk before it could write only a part of it.
 void pad(std::vector<std::string_view>& pieces, const Segment& segment, uint64_t end) {
   constexpr size_t kBlock = env::File::kBlockBytes;
   static constexpr char kZeros[kBlock] = {};
@@ -94,7 +94,8 @@ size_t item_size(std::string_view bytes) {
                              static_cast<size_t>(static_cast<uint8_t>(bytes[5])) << 8);
 }
 
-// Reads and decodes the item at file offset `at`, which lies in one of a directory's two copies.
+// Reads and decodes the item at file offset `at`, which lies in either copy of a batch's directory
+// (its list of items).
 Status read_item(env::File& file, uint64_t at, uint32_t seed, Item& item) {
   const Status bad = {Code::kCorrupted, "the log directory item of an entry cannot be read"};
   std::string bytes(kItemGuessBytes, '\0');
@@ -212,8 +213,8 @@ void Log::adopt(Recovered& recovered) {
     group.bounds_batch = rebuilt.bounds_batch;
     group.suspect = rebuilt.tail_suspect();
     pin(group);
-    // Record in the new batch which entries the group has lost or may have lost. Recovery inferred
-    // that from damaged segments, which will eventually be freed.
+    // Write down which entries the group has lost or may have lost. So far the only evidence is in
+    // the damaged segments, and a later recovery could not see it once they are freed.
     if (group.suspect || !group.log.holes().empty()) {
       restate(group);
     }
@@ -284,8 +285,8 @@ Item& Log::start_item(PinnedGroup& group, ItemKind kind) {
 
 uint32_t Log::add_item(PinnedGroup& group) {
   Batch& batch = open_->batch;
-  // `back` is set here and not in start_item(), because it depends on the number of the batch that
-  // the item ends up in.
+  // `back` is the distance, in batches, to the group's previous item. It cannot be set in
+  // start_item(), because it is only known now which batch this item goes into.
   item_.back = group.last_batch == 0 ? 0 : batch.number() - group.last_batch + 1;
   if (group.last_batch != batch.number()) {
     open_->touched.push_back(&group);
@@ -312,7 +313,7 @@ void Log::make_room(uint64_t bytes) {
 
 void Log::append(GroupId id, const State* state, std::span<const Record> records) {
   if (!failed_.ok()) {
-    return;  // the log has failed; the owner's next flush reports it
+    return;  // the log has failed; the next flush() reports the error
   }
   PinnedGroup& group = group_of(id);
   if (state != nullptr) {
@@ -343,9 +344,10 @@ void Log::fetch_ahead(GroupId id) const {
   }
 }
 
-// Handles records that repair a hole (a range of entries lost on disk). If the first record lies in
-// a hole, the leading records whose terms match the log's are repairs: they fill the holes without
-// truncating the entries after them. Returns how many of `records` were handled.
+// Writes the records that replace entries lost on disk (a hole), and returns how many of `records`
+// it has handled. If the first record lies in a hole, records count as repairs for as long as their
+// terms match the terms in the log. Unlike an ordinary append, a repair does not truncate the
+// entries after it.
 size_t Log::append_into_holes(PinnedGroup& group, std::span<const Record> records) {
   const GroupLog& log = group.log;
   const auto known = [&](const Record& record) {
@@ -582,8 +584,8 @@ void Log::start_write() {
                       [this, sync](Status status) { on_written(std::move(status), sync); });
 }
 
-// Makes the next batch the one in flight, assigns its position in the newest segment, fills in its
-// header, and returns the byte ranges to write.
+// Prepares the next batch for writing: marks it as in flight, assigns its position in the newest
+// segment, and fills in its header. Returns the byte ranges to write.
 Result<std::vector<std::string_view>> Log::launch() {
   if (!sealed_.empty()) {
     flying_ = std::move(sealed_.front());
@@ -892,8 +894,9 @@ Status Log::read_run(PinnedGroup& group, std::pair<Index, Index> range, size_t& 
 }
 
 // Marks an unreadable entry as lost (a hole), so that Raft fetches it from a peer. An I/O error,
-// unlike a bad checksum, may be temporary. So after an I/O error the entry is not marked if no
-// other node has a copy, or if the log is still opening and that is not yet known.
+// unlike a bad checksum, may be temporary. So after an I/O error, the entry is marked only if the
+// group is known to have another replica to fetch it from. That is not yet known while the log is
+// still being opened.
 Status Log::lose_entry(PinnedGroup& group, Index index, Status why) {
   const auto is_alone = [&] {
     return options_.is_alone != nullptr && options_.is_alone(group.log.group(), nullptr);
@@ -938,9 +941,9 @@ Result<std::vector<Record>> Log::read(GroupId id, Index first, Index last, size_
 
 // ---- garbage collection -------------------------------------------------------------------------
 
-// Puts the group on the list of the oldest segment that it needs, which keeps that segment from
-// being freed. A batch that is not yet assigned to a segment is ignored here; launch() pins its
-// groups when it assigns the segment.
+// Registers the group with the oldest segment that it still needs ("pins" the segment), so that the
+// segment is not freed. Data in a batch that has no segment yet is ignored here; launch() pins the
+// segment when it assigns one to the batch.
 void Log::pin(PinnedGroup& group) {
   constexpr uint64_t kNone = std::numeric_limits<uint64_t>::max();
   uint64_t by_entries = kNone;
@@ -1007,10 +1010,10 @@ void Log::maintain() {
   }
 }
 
-// Returns how old an entry must be, in segments, before it is copied into the newest segment.
+// Returns how many segments old an entry must be before it is copied into the newest segment.
 // Copying keeps one lagging group from holding on to segments that the others no longer need. But
 // if the segments are full of live entries, copying frees nothing and would never end. So the
-// distance is at least twice the space that all live entries take.
+// result is at least twice the number of segments that all live entries would fill.
 uint64_t Log::window() {
   if (window_of_ != segments_.newest().number) {
     window_of_ = segments_.newest().number;
@@ -1035,8 +1038,8 @@ bool Log::maintain_oldest(Segment& segment, uint64_t& budget) {
     PinnedGroup& group = *segment.pinned;
     pin(group);
     if (group.pin != segment.number) {
-      // The group no longer needs this segment. Nothing was written, but a small charge bounds the
-      // number of groups that one call visits.
+      // The group no longer needs this segment. Nothing was copied, but deduct a little from the
+      // budget anyway, to limit the number of groups that one call visits.
       budget -= std::min<uint64_t>(budget, 16);
       continue;
     }
@@ -1056,7 +1059,8 @@ bool Log::maintain_oldest(Segment& segment, uint64_t& budget) {
 }
 
 // Copies the group's entries from `segment` into the open batch, as far as `budget` allows. Returns
-// false if some are left. An entry that cannot be read becomes a hole, which needs no segment.
+// false if some are left. An entry that cannot be read is marked as lost (a hole), and then no
+// longer keeps the segment in use.
 bool Log::rewrite(PinnedGroup& group, Segment& segment, uint64_t& budget) {
   if (group.stuck) {
     // One of the group's entries could not be read earlier. Each retry may block for long, so wait

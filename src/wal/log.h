@@ -9,10 +9,11 @@
 // group's uncompacted entries, its newest hard state or its newest compaction point. Each group is
 // on the list of the oldest segment that it needs. A group may be listed under an older segment
 // than necessary, but never under a newer one; garbage collection (maintain()) corrects the list
-// when it wants to free that segment. If the oldest segment only holds the state of idle groups,
-// that state is written again in the next batches, a few groups at a time. An entry that is too
-// many segments back is copied into the newest segment. A segment is freed once a durable batch
-// declares it unneeded.
+// when it wants to free that segment.
+//
+// If the oldest segment only holds the state of idle groups, that state is written again in the
+// next batches, a few groups at a time. An entry that is too many segments back is copied into the
+// newest segment. A segment is freed once a durable batch declares it unneeded.
 //
 // Everything runs on the thread of the event loop.
 #pragma once
@@ -84,8 +85,8 @@ class Batch {
   std::string tail_;
 };
 
-// The log's in-memory record of one group, and its place in the list of the groups that keep a
-// segment from being freed ("pin" it).
+// The in-memory state of one group. It is also an element of a linked list: each segment lists the
+// groups that still need it, and so keep it from being freed ("pin" it).
 struct PinnedGroup {
   explicit PinnedGroup(GroupLog entries) : log(std::move(entries)) {}
 
@@ -218,14 +219,14 @@ class Log final : public Wal {
   uint64_t durable_ = 0;
   uint64_t recorded_durable_ = 0;  // the last batch that a written header reports as durable
   uint32_t oldest_ = 1;            // the number of the oldest segment that is still needed
-  // A segment is freed in two steps, so that recovery can tell a freed segment from a lost one.
-  // First a batch declares the segment unneeded, in its header's `oldest`. Then the header of a
-  // later batch must record that this batch is durable.
+  // Recovery must be able to tell a freed segment from a lost one. So a segment is only freed after
+  // two batches are on disk. The first declares the segment unneeded, in the header field `oldest`.
+  // The second records in its header that the first is durable.
   uint32_t written_oldest_ = 1;  // `oldest` of the last written batch
   uint32_t durable_oldest_ = 1;  // `oldest` of the last durable batch
   uint32_t flying_known_ = 1;    // durable_oldest_ at the time when the batch in flight was sealed
-  // The value that durable_oldest_ had when the last written batch was sealed. Once that batch is
-  // synced, the segments before this number are freed.
+  // The segments before this number can be freed once the last written batch is synced. It is the
+  // value that durable_oldest_ had when that batch's header was filled in.
   uint32_t written_known_ = 1;
   std::deque<Waiting> waiting_;
   std::vector<FlushDone> deferred_;

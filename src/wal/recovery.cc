@@ -23,8 +23,8 @@ struct BatchCheck {
   std::vector<std::string> bad;  // one message per payload with a bad checksum
   bool lost_items = false;
   bool repaired = false;
-  // Each bad payload differs by a single bit. That indicates bit rot after a complete write, not a
-  // torn write.
+  // True if each damaged payload differs from its original by a single bit. That indicates bit rot
+  // after a complete write, not a torn write.
   bool rotted = false;
   [[nodiscard]] bool whole() const { return bad.empty() && !lost_items; }
 };
@@ -96,9 +96,9 @@ BatchCheck check_batch(const SegmentBytes& segment, const FoundBatch& batch) {
   }
   check.lost_items = scan.lost_items();
   check.repaired = scan.repaired();
-  // A torn payload may match the checksum pattern of a single flipped bit by chance, and a long
-  // payload more easily. So bit rot is only assumed if both headers and both directories are
-  // intact, which is hardly ever true of a torn write.
+  // By chance, the checksum of a torn payload can look as if a single bit had flipped; the longer
+  // the payload, the more likely that is. So assume bit rot only if both copies of the batch's
+  // header and directory are intact, which is hardly ever true after a torn write.
   const bool has_ends = !batch.head_damaged && !batch.tail_damaged && !check.repaired;
   check.rotted = !check.whole() && !check.lost_items && one_bit_each && has_ends;
   return check;
@@ -119,8 +119,9 @@ void Replay::apply(const SegmentBytes& segment, const FoundBatch& batch, const B
 void Replay::lose_batches(uint64_t first) {
   for (auto& [id, group] : groups_) {
     group.uncertain = true;
-    // If the group has an item in the readable part of batch `first`, the lost part may hold more.
-    // Item::back would not reveal that loss, because it only identifies a batch.
+    // Batch `first` may be partly readable. If the group has an item in the readable part, assume
+    // that it had another in the lost part. The back pointer of its next item (Item::back) could
+    // not reveal that loss, because it points to a batch and not to a particular item.
     group.missed = group.missed || group.last_batch >= first;
   }
 }
@@ -156,10 +157,11 @@ void Replay::doubt(RebuiltGroup& group, Index last, Term term) {
   }
 }
 
-// Guesses the term of lost entries whose term is unknown. Raft repairs a lost entry with any peer's
-// entry of the same index and term, so the guess must never match a wrong entry. The term of the
-// entry after the hole is safe: an earlier entry with that term comes from the same leader, and so
-// is the lost entry. An older term could match an entry that was never committed.
+// Assigns a term to lost entries whose real term is unknown: the term of the first entry after
+// them. Raft repairs a lost entry with any peer's entry of the same index and term, so the guess
+// must never match a wrong entry. This guess is safe: a peer's entry with that term was written by
+// the same leader as the entry after the gap, so it must be the lost entry. An older term could
+// match an entry that was never committed.
 void Replay::bound_guesses(GroupLog& log) {
   const std::vector<Run> runs = log.runs();
   for (size_t i = runs.size(); i > 0; --i) {
@@ -400,13 +402,14 @@ Result<SegmentBytes*> Recovery::load(size_t i) {
   return &loaded_;
 }
 
-// The first pass: finds the last durable batch and the oldest needed segment in the batch headers.
-// It scans from the newest segment backwards, and stops at one that holds a durable batch, because
-// older headers cannot report a higher durable batch. But a header written before a crash can
-// report a larger `oldest` than later headers do. So if a segment seems to be missing, all headers
-// are read.
+// The first pass: reads batch headers to find the last durable batch and the oldest needed segment.
+// It scans from the newest segment backwards. It normally stops at the first segment with a durable
+// batch, because older headers cannot report a later durable batch. But if a needed segment seems
+// to be missing, it reads all headers: one written before a crash may have declared that segment
+// unneeded, even though later headers do not.
 Status Recovery::find_evidence() {
-  // Counts the all-zero segments at the end. Each attempt to start on a full disk leaves one.
+  // The number of all-zero segments at the end of the log. Each attempt to start the node on a full
+  // disk leaves such a segment behind.
   size_t blank = 0;
   for (size_t i = files_.size(); i > 0; --i) {
     const auto bytes = load(i - 1);
@@ -482,7 +485,7 @@ void Recovery::check_newest() {
   out_.groups_unknown = true;
   if (out_.log != 0) {
     // Do not reuse the lost segment's number. If the process crashed before the log has recorded
-    // the loss, the next recovery would take the new file for the lost one.
+    // the loss, the next recovery would mistake the new file for the lost one.
     out_.next_segment = std::max(out_.next_segment, out_.newest + 1);
   }
 }
@@ -492,16 +495,17 @@ void Recovery::drop_freed() {
     out_.garbage.push_back(files_.front().name);
     files_.erase(files_.begin());
   }
-  // The oldest needed segment is missing. If needed_from is known, replay_segment() reports exactly
-  // which batches are lost. Otherwise the loss must be reported here.
+  // Report it if the oldest needed segment is missing. This is only necessary if its first batch
+  // number (needed_from) is unknown; otherwise replay_segment() reports exactly which batches are
+  // lost.
   if (!files_.empty() && files_.front().number > out_.oldest && out_.needed_from == 0) {
     note_damage("segment " + std::to_string(out_.oldest) + " is missing");
     out_.groups_unknown = true;
   }
 }
 
-// Returns the number of the first batch found in files_[i] or a later file, or kUnknown. This shows
-// with which batch the previous segment ended.
+// Returns the number of the first batch found in files_[i] or a later file, or kUnknown. The
+// previous segment must end just before that batch.
 uint64_t Recovery::first_number(size_t i) {
   for (; i < files_.size(); ++i) {
     const auto file = disk_.open(options_.directory + "/" + files_[i].name, env::OpenMode::kRead);

@@ -34,10 +34,11 @@ struct RebuiltGroup {
   uint64_t bounds_batch = 0;  // the batch with its newest compaction point
   std::vector<Index> marked;  // entries whose kind is in Options::kinds_kept
   bool suspect = false;       // an item records that the group may have lost its last entries
-  // Whole batches were lost after the group's last item. They may have held items of this group.
+  // True if whole batches were lost after the group's last item. They may have held items of this
+  // group.
   bool uncertain = false;
-  // An item of this group was lost, and no later item has recorded the group's state and last
-  // entry.
+  // True if an item of this group was lost, and no later item has recorded the group's state and
+  // last entry.
   bool missed = false;
   [[nodiscard]] bool tail_suspect() const { return suspect || uncertain || missed; }
 };

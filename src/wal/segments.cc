@@ -135,8 +135,8 @@ size_t Segments::spares_wanted() const {
 }
 
 void Segments::free_before(uint32_t number) {
-  // Close the last preallocated file, which may be removed below. The disk frees the space of a
-  // removed file gradually only if the file is not open.
+  // Close the most recently preallocated file, because it may be removed below. The Disk frees the
+  // space of a removed file in small steps, but it can only do so if the file is closed.
   filled_last_.reset();
   if (segments_.size() > 1 && segments_.front().number < number) {
     needed_ = std::max(segments_.size() + 2, needed_) - 1;
@@ -181,16 +181,17 @@ void Segments::prepare() {
   }
   filling_ = std::move(file).value();
   filled_ = 0;
-  // Setting the size first makes the writes three times faster. If it fails, the writes report why.
+  // Setting the file size first makes the writes three times faster. An error is ignored here,
+  // because the writes will report its cause.
   (void)filling_->truncate(options_.segment_bytes);
   wait_and_write_ahead();
 }
 
-// Schedules the next write of zeros into the file that is being preallocated. These writes delay
-// the log's flushes, so they are suspended while the log is busy and there is no hurry: either a
-// finished spare file exists, or this file already has 25 % more bytes than the newest segment has
-// used. They are never suspended if the newest segment is not preallocated itself, because
-// appending to such a file is even slower.
+// Schedules the next write of zeros into the spare file that is being preallocated. These writes
+// delay the log's flushes, so they are suspended while the log is busy, unless they are urgent.
+// They are urgent in two cases. First, no other spare is ready, and this file's zeros are less than
+// 25 % ahead of the log's write position in the newest segment. Second, the log is writing to space
+// that is not preallocated, which slows it down even more.
 void Segments::wait_and_write_ahead() {
   if (spares_.size() >= options_.spare_segments) {
     give_up_spare();  // enough freed segments have become spares in the meantime

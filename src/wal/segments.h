@@ -17,11 +17,12 @@
 // A spare is filled with zeros in small writes with pauses, so that it delays no flush for long.
 // Without a spare, the log writes into a new, sparse file, which is slower but correct.
 //
-// No later segment shows where the newest one ended. So recovery needs other evidence to tell a
-// truncated or deleted file from a log that ends there:
+// The loss of an older segment shows as a gap in the batch numbers, but the loss of the newest does
+// not. Two rules let recovery detect that the newest segment was truncated or deleted:
 //
-//   1. A segment has its final size durably before its first batch, whose header records it.
-//   2. Before a synced batch is acknowledged, the file `newest` has the number of its segment.
+//   1. A segment's file size is synced before its first batch is written, and is recorded in that
+//      batch's header.
+//   2. A synced batch is only acknowledged once the marker file "newest-N" names its segment.
 #pragma once
 
 #include <cstdint>
@@ -38,8 +39,8 @@ namespace quorate::wal {
 
 struct PinnedGroup;
 
-// The place of a batch in its segment, and the sizes of its parts: enough to read it without its
-// headers.
+// The offset of a batch in its segment, and the sizes of its parts. With these, the batch's
+// contents can be read without reading its header first.
 struct Place {
   uint32_t at = 0;
   uint32_t directory_bytes = 0;
@@ -113,9 +114,9 @@ class Segments {
   const Options& options_;
   std::deque<Segment> segments_;
   std::vector<uint32_t> spares_;
-  // The recent peak of the number of segments, plus one. A freed segment is kept as a spare until
-  // segments and spares together reach this number. It decreases by one whenever segments are
-  // freed, so that an old peak does not occupy disk space for ever.
+  // The number of files (segments plus spares) to keep: the recent peak number of segments, plus
+  // one. A freed segment becomes a spare if there are fewer files than this. The value decreases by
+  // one whenever segments are freed, so that an old peak does not occupy disk space for ever.
   size_t needed_ = 0;
   uint32_t next_spare_ = 1;
   uint32_t recorded_newest_ = 0;  // the N of the marker file "newest-N"; 0 if there is none

@@ -30,8 +30,9 @@ std::string name_of(const SnapshotInfo& info) {
          std::to_string(info.index.value()) + "-" + std::to_string(info.term.value());
 }
 
-// True if the error is about the process (no descriptors, wrong user) and not about the file. Such
-// an error must stop the start: continuing without the snapshot would discard the log after it.
+// Returns true if the error is caused by the process's environment, such as missing permissions or
+// too many open files, and not by damage to the file. Such an error must abort the startup, because
+// continuing without the snapshot would discard the log after it.
 bool is_of_process(const Status& status) {
   return status.code() == Code::kResourceExhausted || status.code() == Code::kPermissionDenied;
 }
@@ -176,7 +177,8 @@ Status Store::load() {
       const auto file = disk_.open(path(name), env::OpenMode::kRead);
       return file.ok() ? read_snapshot_head(**file) : Result<SnapshotInfo>(file.status());
     });
-    // A file of another version is not damaged, so fail instead of starting its group empty.
+    // Neither an environment error nor an unknown format version means that the file is damaged. So
+    // fail, instead of ignoring the snapshot and starting its group with an empty state.
     if (is_of_process(info.status()) || info.status().code() == Code::kPreconditionFailed) {
       return info.status();
     }
@@ -610,7 +612,8 @@ Result<SnapshotInfo> read_snapshot_head(env::File& file) {
   if (crc != crc32c(info.header, first)) {
     return damaged("head");
   }
-  // This comes after the checksum, so that damage is not reported as an unknown version.
+  // The version is checked after the checksum, so that damage is not reported as an unknown
+  // version.
   if (version != kSnapshotVersion) {
     return Status{Code::kPreconditionFailed,
                   "a snapshot has version " + std::to_string(version) +
@@ -746,8 +749,8 @@ void GrowingSnapshot::finish(Done done) {
   }
   info_.bytes = bytes_;
   info_.crc = crc_;
-  // The end of the file is not a whole disk block, so it is written here and write_aside() only
-  // syncs.
+  // write_aside() can only write whole disk blocks. So the final, partial block is written
+  // directly, and write_aside() is only used to sync the file.
   pending_.append(encode_snapshot_foot(info_, crc_));
   if (failed_.ok()) {
     failed_ = file_->write_now(at_, pending_);

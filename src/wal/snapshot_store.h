@@ -25,7 +25,7 @@ struct SnapshotInfo {
   GroupId group;
   Index index;
   Term term;
-  std::string header;  // opaque; the owner stores its configuration here
+  std::string header;  // opaque; the node stores the group's Raft configuration here
   uint64_t bytes = 0;  // the size of the body
   uint32_t crc = 0;    // the checksum of the body; 0 if unknown
 };
@@ -74,8 +74,8 @@ class SnapshotStore {
                        Done done) = 0;
   virtual void receive_finish(const SnapshotInfo& info, Done done) = 0;
 
-  // Removes all files that are older than the newest snapshot, complete or partly received, once no
-  // reader uses them.
+  // Removes the group's snapshots, complete or partly received, that are older than its newest
+  // snapshot. A file is only removed once no reader uses it.
   virtual void prune(GroupId group) = 0;
   virtual void remove_group(GroupId group) = 0;
 };
@@ -118,8 +118,8 @@ void encode_block(std::string_view body, uint64_t block, uint32_t seed, std::str
 // Reads the header of a snapshot file. `bytes` is 0 in the result, because the size of the body is
 // stored only in the footer.
 [[nodiscard]] Result<SnapshotInfo> read_snapshot_head(env::File& file);
-// The intact beginning of a partly received snapshot: its length, which is a number of full blocks,
-// and its checksum.
+// The length and checksum of the intact beginning of a partly received snapshot. The length is a
+// multiple of the block size.
 struct GoodPart {
   uint64_t bytes = 0;
   uint32_t crc = 0;
@@ -151,7 +151,7 @@ class GrowingSnapshot {
   GrowingSnapshot(const GrowingSnapshot&) = delete;
   GrowingSnapshot& operator=(const GrowingSnapshot&) = delete;
 
-  // Continues after the valid part of a file that was left by a crash.
+  // Resumes writing a file that a crash left incomplete, after its intact part `good`.
   [[nodiscard]] Status resume(const GoodPart& good);
 
   // Appends bytes to the body. The next call must wait for `done`, which may destroy this object.

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Wal: the write-ahead log of one shard, shared by all its groups. The appends of one loop turn
-// take one write and one sync (group commit).
+// Wal: the write-ahead log that all Raft groups of a node share. All appends of one event loop
+// iteration take a single write and a single sync (group commit).
 //
 // append() collects records. flush() writes and syncs everything collected, and calls back when it
 // is durable. Flushes complete in order. read() returns appended records, durable or not.
@@ -9,7 +9,8 @@
 // Invariants:
 //   1. after recovery, a group's log is what was durable at the crash, plus at most a prefix of
 //      what was being written; a record is never invented, reordered or altered.
-//   2. damage to a record that was once synced is reported as a hole or a suspect tail, never cut.
+//   2. a synced record that is damaged is never dropped silently. It is reported as an unreadable
+//      entry (a "hole"), or as a possible loss at the end of the group's log (`tail_suspect`).
 //   3. a segment is freed only when no group needs a record of it.
 #pragma once
 
@@ -59,7 +60,7 @@ struct Hole {
   Index last;
 };
 
-// One group as recovery found it.
+// The state of one group's log after recovery.
 struct RecoveredGroup {
   GroupId group;
   State state;
@@ -78,7 +79,8 @@ enum class SyncPolicy : uint8_t { kAlways, kInterval, kNever };
 struct Options {
   std::string directory = "wal";
   uint64_t segment_bytes = 64ull * 1024 * 1024;
-  // Preallocated segments kept for reuse. Overwriting is faster than growing a file.
+  // The number of preallocated segment files to keep ready. Overwriting a file is faster than
+  // growing it.
   size_t spare_segments = 2;
   SyncPolicy sync = SyncPolicy::kAlways;
   Duration sync_interval = Duration::millis(100);
@@ -113,9 +115,10 @@ class Wal {
     std::vector<RecoveredGroup> groups;
     std::vector<std::string> notes;  // one sentence per anomaly that recovery found
     size_t damages = 0;              // how many notes report damage rather than a crash
-    // True if a synced batch could not be read at all, so that this node may have held a group that
-    // is missing from `groups`. A new replica of such a group on this node must start as suspect,
-    // because it may have forgotten votes and acknowledged entries.
+    // True if a synced batch was completely unreadable. It may have held the only records of a
+    // group, which is then missing from `groups`. This node may have forgotten its votes and
+    // acknowledged entries in such a group, so a new replica of it must not vote until it has
+    // caught up.
     bool groups_unknown = false;
   };
 
@@ -132,9 +135,9 @@ class Wal {
   virtual void append(GroupId group, const State* state, std::span<const Record> records) = 0;
   // Prefetches the memory that append() will use.
   virtual void fetch_ahead(GroupId group) const = 0;
-  // Everything through `index` may be dropped, because a durable snapshot covers it. If index >
-  // last, or if the entry there has another term, the log is emptied and restarts after `index` (an
-  // installed snapshot).
+  // Allows the entries through `index` to be dropped, because a durable snapshot covers them. A
+  // snapshot from the leader may lie beyond the end of the log, or have a different term than the
+  // entry at `index`. In that case the log is emptied, and continues after `index`.
   virtual void compact(GroupId group, Index index, Term term) = 0;
   virtual void remove_group(GroupId group) = 0;
   // Records that the group no longer lacks entries, because a leader has brought the replica up to
@@ -156,12 +159,13 @@ class Wal {
                                                          size_t bytes_max) = 0;
   // Deletes surplus spare segments, because the disk is full.
   virtual void give_back_spares() = 0;
-  // The bytes of the log that cannot be freed because of this group. Returns UINT64_MAX if an entry
-  // could not be rewritten after a read error; only a snapshot can then free its segment.
+  // Returns how many bytes of the log cannot be freed because of this group. Returns UINT64_MAX if
+  // a read error prevents one of its entries from being copied out of an old segment; the group
+  // must then take a snapshot to free that segment.
   [[nodiscard]] virtual uint64_t bytes_of(GroupId group) const = 0;
   // Returns the size of the group's entries through `index`, accurate to within one batch.
   [[nodiscard]] virtual uint64_t bytes_through(GroupId group, Index index) const = 0;
-  // The index after which the group's entries can still be read.
+  // Returns the group's last compacted index. Only later entries can still be read.
   [[nodiscard]] virtual Index compacted(GroupId group) const = 0;
   [[nodiscard]] virtual Stats stats() const = 0;
 };
