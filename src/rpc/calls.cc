@@ -116,9 +116,10 @@ void Calls::on_request(NodeId from, std::string_view bytes) {
   handler_(from, in.rest(), Answer(this, from, id));
 }
 
-// Returns the peer's deduplication state, and clears the whole map first if it is full. A node
-// never has links to that many peers at once, so most entries of a full map are stale. Losing the
-// entries of connected peers is only harmful if the network duplicates a frame at that instant.
+// Returns the peer's deduplication state, and creates it if necessary. If the map is full, it is
+// simply cleared: a node is never connected to that many peers at once, so most entries are stale.
+// Connected peers lose their state too, but that only matters if the network duplicates a frame at
+// that very instant.
 Served& Calls::served_of(NodeId peer) {
   if (served_.size() >= limits::kPeersMax && !served_.contains(peer)) {
     served_.clear();
@@ -209,7 +210,8 @@ void Calls::end_unsent(NodeId peer, uint64_t frame) {
   }
 }
 
-// Defers the callback. Drops are detected inside flush() and call(), which must not be reentered.
+// Calls `done` later, from the event loop. A dropped frame is detected inside flush() or call(),
+// and a callback that ran there could re-enter these functions.
 void Calls::end_later(Done done, Status status) {
   timer_.defer([alive = std::weak_ptr<bool>(alive_), done = std::move(done),
                 status = std::move(status)]() mutable {

@@ -38,9 +38,10 @@ namespace quorate::rpc {
 // Served: deduplicates the requests of one peer, in case the network delivers a frame twice. Raft
 // tolerates a duplicated message, but a command without a session does not.
 //
-// Each process of a peer numbers its calls upwards from a random id. The last kWindow ids are
-// remembered, and older ids are rejected. The exception is the first id on a new connection: the
-// peer may have restarted with lower ids, so that id may move the window backwards.
+// A peer numbers its calls in increasing order, starting at a random id after each restart. The
+// last kWindow ids are remembered, and older ids are rejected. The exception is the first id on a
+// new connection: the peer may have restarted with lower ids, so that id may move the window
+// backwards.
 class Served {
  public:
   // The number of recent request ids that are remembered.
@@ -86,7 +87,7 @@ class Served {
 
 class Calls {
  public:
-  // The bytes are valid during the callback.
+  // `answer` is valid only during the callback.
   using Done = UniqueFunction<void(const Status&, std::string_view answer)>;
 
   // A handle for responding to one request, exactly once. If it is destroyed unused, the caller
@@ -124,8 +125,8 @@ class Calls {
     uint64_t malformed = 0;
   };
 
-  // Sends through `outbox`, which the caller must flush. Installs its own drop handler there, to
-  // fail the calls whose frame could not be sent.
+  // Requests and responses are queued in `outbox`, which the caller must flush. The constructor
+  // sets the outbox's drop handler, so that a call fails if its frame cannot be sent.
   Calls(const env::Clock& clock, env::Timer& timer, Outbox& outbox);
   ~Calls();
   Calls(const Calls&) = delete;
@@ -135,7 +136,7 @@ class Calls {
   // `done` never runs inside call().
   void call(NodeId peer, std::string_view request, Duration timeout, Done done);
 
-  // The owner must call these for each received kRequest or kAnswer item, and when a link comes up
+  // The node must call these for each received kRequest or kAnswer item, and when a link comes up
   // or goes down.
   void on_request(NodeId from, std::string_view bytes);
   void on_answer(NodeId from, std::string_view bytes);

@@ -12,8 +12,9 @@
 namespace quorate::rpc {
 namespace {
 
-// Returns true if an item should be copied instead of sliced. A group's log may keep an entry in
-// memory for minutes, and a slice of a few bytes would pin a frame of megabytes.
+// Returns true if an item should be copied out of its frame instead of sharing the frame's buffer.
+// A group's log may keep an entry in memory for minutes, and an item of a few bytes would then keep
+// a buffer of megabytes alive.
 bool is_lost_in_frame(size_t item_bytes, size_t frame_bytes) {
   constexpr size_t kTimes = 16;
   return frame_bytes > limits::kFrameBytesTarget + kTimes * item_bytes;

@@ -66,7 +66,7 @@ class FrameReader {
 
   // Returns false at the end of the frame or at the first error.
   [[nodiscard]] bool next(Item& item);
-  // After next() has returned false: true if the whole frame was valid.
+  // Returns true if the whole frame was valid. Call it after next() has returned false.
   [[nodiscard]] bool ok() const { return !damaged_; }
 
  private:

@@ -19,7 +19,7 @@ Heard Liveness::on_beat(NodeId from, std::string_view bytes, Instant now) {
   Reader in(bytes);
   const uint64_t incarnation = in.u64();
   const uint8_t level = in.u8();
-  // A later version may add fields after these, which are ignored.
+  // Trailing bytes are ignored, so that a later version can add fields.
   if (!in.ok()) {
     return Heard::kMalformed;
   }
@@ -71,8 +71,9 @@ std::vector<NodeId> Liveness::take_lost(Instant now) {
 
 namespace {
 
-// The round-trip time is the smallest sample of the current and the previous period of length
-// kPeriod. A round-trip time below kNoise does not lengthen any timeout.
+// Round-trip samples are collected in periods of length kPeriod. The estimate is the smallest
+// sample in the current and the previous period. An estimate below kNoise does not lengthen any
+// timeout.
 constexpr Duration kPeriod = Duration::seconds(3);
 constexpr Duration kNoise = Duration::millis(5);
 constexpr auto kSpanNanosMax = static_cast<uint64_t>(Duration::seconds(86'400).nanos());
@@ -112,8 +113,8 @@ Distances::Change Distances::on_item(NodeId from, std::string_view bytes, Instan
   peer.heard = now;
   peer.habits = habits;
   // Ignore implausible samples. After this machine has rebooted, the echoed timestamp may come from
-  // its earlier monotonic clock. And if the peer held the timestamp for long, the sample reflects
-  // clock drift more than distance.
+  // its earlier monotonic clock. And if the peer waited a long time before echoing it, the drift
+  // between the two clocks outweighs the network delay.
   const uint64_t since = static_cast<uint64_t>(now.nanos()) - echoed;
   if (echoed != 0 && since < kSpanNanosMax && held < kPeriod &&
       add_sample(peer, Duration::nanos(static_cast<int64_t>(since)) - held, now)) {

@@ -48,8 +48,8 @@ class Liveness {
   void forget(NodeId peer) { peers_.erase(peer); }
 
   [[nodiscard]] bool alive(NodeId peer, Instant now) const;
-  // Returns the format level that the peer last reported, even if it is now considered lost, or 0
-  // if it has reported none.
+  // Returns the newest data format (format level) that the peer supports, or 0 if the peer has
+  // never reported it. The value is kept even after the peer's heartbeats have timed out.
   [[nodiscard]] uint8_t level_of(NodeId peer) const;
   // Returns the peers whose heartbeats have timed out since the last call, each only once.
   [[nodiscard]] std::vector<NodeId> take_lost(Instant now);
@@ -73,16 +73,18 @@ class Liveness {
 //
 //   kTiming item = sent u64, echoed u64, held varint, pause varint, loyalty varint
 //
-// Each item echoes the newest `sent` timestamp that came from its receiver, and states in `held`
-// how long ago that timestamp arrived. The receiver computes the round trip as now - echoed - held,
-// which needs no extra message and no synchronized clocks. The minimum of the last few seconds is
-// used, so that a busy or suspended peer does not look distant.
+// Node A sends its current time as `sent`. In its next item, node B returns that value as `echoed`,
+// and states in `held` how long ago it received the value. A then computes the round trip as now -
+// echoed - held, which needs no extra message and no synchronized clocks. The minimum of the last
+// few seconds is used, so that a busy or suspended peer does not look distant. For `pause` and
+// `loyalty`, see Habits.
 //
 // The class does no I/O and reads no clock: the caller passes the time.
 
 class Distances {
  public:
-  // Timeouts grow with the round-trip time to a peer, but only up to this round-trip time.
+  // Timeouts grow with the round-trip time to a peer. For that purpose, the round-trip time is
+  // capped at this value.
   static constexpr Duration kFollowedMax = Duration::millis(500);
 
   // Settings that a node reports to its peers.
@@ -118,7 +120,8 @@ class Distances {
     Duration followed;
   };
 
-  // Records one round-trip measurement. Returns true if that has changed `peer.followed`.
+  // Records one round-trip measurement. Returns true if it changes the value on which timeouts are
+  // based (`peer.followed`).
   [[nodiscard]] static bool add_sample(Peer& peer, Duration sample, Instant now);
 
   std::map<NodeId, Peer> peers_;
