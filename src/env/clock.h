@@ -9,7 +9,8 @@ namespace quorate::env {
 class Clock {
  public:
   virtual ~Clock() = default;
-  // Monotonic; may stand still while the process is paused, never goes back.
+  // Returns the monotonic time. It never goes back, but may stand still while the process is
+  // paused.
   [[nodiscard]] virtual Instant now() const = 0;
   // Returns the wall time, which may jump in either direction. Log entries are not timestamped with
   // it directly, but through env/steady_clock.h, which smooths the jumps.

@@ -51,10 +51,11 @@ class File {
     static const std::string zeros(kZeroBytesMax, '\0');
     write(offset, {std::string_view(zeros).substr(0, bytes)}, sync, std::move(done));
   }
-  // Writes whole blocks in the background. Such writes run one at a time, off the loop, and bypass
-  // the page cache if possible, so that they delay neither the loop nor other syncs. They are not
-  // ordered with other writes. A sync covers everything written to the file before. `offset` and
-  // the size must be multiples of kBlockBytes; the size may be 0.
+  // Writes whole blocks in the background. Such writes run one at a time, outside the event loop,
+  // and bypass the page cache if possible, so that they delay neither the loop nor the syncs of
+  // other files. They are not ordered with other writes. If a sync is requested, it also covers all
+  // earlier writes to the file. `offset` and the size must be multiples of kBlockBytes; the size
+  // may be 0.
   virtual void write_aside(uint64_t offset, std::string bytes, Sync sync, WriteDone done) {
     auto kept = std::make_unique<const std::string>(std::move(bytes));
     const std::string_view view = *kept;
@@ -86,8 +87,8 @@ class Disk {
   [[nodiscard]] virtual Status rename(const std::string& source, const std::string& target) = 0;
   [[nodiscard]] virtual Status remove(const std::string& path) = 0;
   [[nodiscard]] virtual Status sync_directory(const std::string& path) = 0;
-  // Renames and then syncs the target's directory, off the loop. Until `done` runs, the file may
-  // have either name, also after a crash.
+  // rename_durably() renames a file and syncs the target's directory, in the background. Until
+  // `done` runs, the file may have either name, and a crash may leave it with either name.
   using RenameDone = UniqueFunction<void(Status)>;
   virtual void rename_durably(const std::string& source, const std::string& target,
                               RenameDone done) = 0;

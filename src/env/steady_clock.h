@@ -51,7 +51,7 @@ class SteadyClock final : public Clock {
   // Moves the clock at once, in either direction. This is only allowed before anything depends on
   // its time, because it breaks the guarantees of wall().
   void leap(Duration by) { offset_ = offset_ + by; }
-  // wall() minus now().
+  // Returns the offset of this wall clock from the monotonic clock: wall() minus now().
   [[nodiscard]] Duration offset() const { return offset_; }
   // Returns how far the system clock is ahead of wall(). The value is reported to the operator.
   [[nodiscard]] Duration behind() const { return offset_of(real_.wall(), real_.now()) - offset_; }

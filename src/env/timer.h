@@ -16,7 +16,7 @@ class Timer {
   using Callback = UniqueFunction<void()>;
   virtual ~Timer() = default;
 
-  // Runs once at or after `when`.
+  // Runs the callback once, at or after `when`.
   virtual TimerId start(Instant when, Callback callback) = 0;
   // Does nothing if the timer has fired or was cancelled.
   virtual void cancel(TimerId id) = 0;
