@@ -31,7 +31,7 @@ constexpr uint32_t kImmediateRetries = 3;
 constexpr Duration kStrayTimeout = Duration::millis(50);
 
 const Status kPassed(Code::kUnavailable,
-                     "not applied: later commands have already gone to another leader");
+                     "not applied: the leader changed, and later commands have overtaken this one");
 
 // Returns how long a group's retry queue waits for the response to its first command before it
 // sends the next command. The time allows for an election and a replication round. A former leader
@@ -253,7 +253,7 @@ void Targets::learn(GroupId group, NodeId asked, NodeId leader) {
 
 void Forwarder::start(std::unique_ptr<Forwarded> request) {
   if (parked() >= limits::kPendingRequestsMax) {
-    end(*request, Status(Code::kResourceExhausted, "too many requests wait for a leader"));
+    end(*request, Status(Code::kResourceExhausted, "too many requests are waiting for a leader"));
   } else if (request->kind == ForwardKind::kCommand &&
              (has_line(request->group) || routes_.outcome_open(request->group))) {
     stand_in_line(std::move(request), false);
@@ -519,7 +519,7 @@ void Forwarder::end_late(Requests& requests, Instant now) {
   }
   requests = std::move(kept);
   for (const std::unique_ptr<Forwarded>& request : late) {
-    request->done(Status(Code::kUnavailable, "no leader for the group in time"), {},
+    request->done(Status(Code::kUnavailable, "timed out waiting for a Raft leader"), {},
                   state::Origin{request->group, {}, {}, self_});
   }
 }
@@ -543,8 +543,9 @@ constexpr uint32_t kAttemptsAtOnce = 3;
 
 void Repeater::start(std::unique_ptr<Forwarded> request) {
   if (free_.empty() && slots_.size() == state::SlotUse::kSlotsMax) {
-    return request->done(Status(Code::kResourceExhausted, "too many commands wait for a leader"),
-                         {}, {request->group, {}, {}, self_.node});
+    return request->done(
+        Status(Code::kResourceExhausted, "too many commands are waiting for a leader"), {},
+        {request->group, {}, {}, self_.node});
   }
   if (free_.empty()) {
     free_.push_back(static_cast<uint32_t>(slots_.size()));
@@ -678,7 +679,7 @@ void Repeater::tick(Instant now) {
       if (slots_[number].request->deadline > now) {
         send(number);
       } else {
-        refuse(number, Status(Code::kUnavailable, "no leader for the group in time"));
+        refuse(number, Status(Code::kUnavailable, "timed out waiting for a Raft leader"));
       }
     }
   }

@@ -103,7 +103,7 @@ void Founding::on_stage(NodeId from, std::string_view bytes) {
   // have been replaced by now.
   if (lived) {
     storage_.note(
-        "the data directory is new, but its cluster has already run: rebuilding from other nodes");
+        "the data directory is new, but the cluster already exists: rebuilding from other nodes");
     is_pending_ = false;  // join() cannot create a replica while pending
     storage_.establish_later();
     // This creates only the replica of the meta group. Placement creates the others later.

@@ -22,7 +22,7 @@ void HomeCalls::submit(HomeCall call) {
   const GroupId id = call.group;
   const state::Origin origin{id, {}, {}, self_};
   if (count_ >= limits::kPendingRequestsMax) {
-    call.done(Status(Code::kResourceExhausted, "too many requests wait for this cache"), {},
+    call.done(Status(Code::kResourceExhausted, "too many requests are waiting for this cache"), {},
               origin);
     return;
   }
@@ -154,7 +154,7 @@ HomeCalls::Step HomeCalls::serve(GroupId id, Group& group, Queue::iterator at, b
   const HomeRequest& request = at->request;
   Step step = Step::kServed;
   if (at->call.deadline <= now) {
-    at->status = Status(Code::kTimeout, "the home node of the key was not ready in time");
+    at->status = Status(Code::kTimeout, "timed out waiting for the node that owns this cache key");
   } else if (at->status =
                  store_.refusal(id, request, ports_.place_of(id, request.region), ports_.wall());
              !at->status.ok()) {

@@ -33,7 +33,7 @@ bool is_heavy(uint64_t work) { return work >= HeavyCommands::kHeavyBytes; }
 // units of this size.
 constexpr uint64_t kPartBytes = 64 * 1024;
 
-const Status kFull(Code::kResourceExhausted, "too many large commands wait at this node",
+const Status kFull(Code::kResourceExhausted, "too many large commands are queued on this node",
                    Reason::kOverloaded);
 const Status kLate(Code::kTimeout, "waited too long behind other large commands; nothing changed",
                    Reason::kOverloaded);

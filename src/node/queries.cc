@@ -69,7 +69,7 @@ void Queries::add(WaitingRead read, state::ReadMode mode) {
     return;
   }
   if (reads_.pending() >= limits::kPendingRequestsMax) {
-    read.done(Status(Code::kResourceExhausted, "too many reads wait for this group"), {},
+    read.done(Status(Code::kResourceExhausted, "too many reads are pending in this Raft group"), {},
               state_.origin());
     return;
   }

@@ -656,7 +656,7 @@ Status explained(const Status& refused, GroupId id, env::Disk& disk, const std::
                                                : "version " + last;
   return refused.saying("the data of group " + std::to_string(id.value()) + " was written by " +
                         writer + " and this version cannot read it (" + refused.message() +
-                        "). The checksums of the file are good, and nothing was changed: start the "
+                        "). The file is not damaged, and nothing was changed: start the "
                         "version that wrote it, make a backup, and restore it into a new cluster");
 }
 
@@ -743,7 +743,7 @@ Status Loader::load_groups(std::vector<wal::RecoveredGroup> recovered) {
 
 Status Loader::load_group(const wal::RecoveredGroup& log, const wal::SnapshotInfo* snapshot) {
   if (log.group.value() > storage_.identity().groups) {
-    return Status(Code::kCorrupted, "the log names group " + std::to_string(log.group.value()) +
+    return Status(Code::kCorrupted, "the log mentions group " + std::to_string(log.group.value()) +
                                         ", which this cluster does not have");
   }
   raft::Restored restored;

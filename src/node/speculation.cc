@@ -82,7 +82,7 @@ bool Speculation::add(const state::BatchCommand& command) {
   if (fits) {
     writer_.add(command);
   } else if (writer_.empty()) {
-    const Status refusal(Code::kTooLarge, "its changes do not fit into one entry of the log");
+    const Status refusal(Code::kTooLarge, "the command's changes do not fit into one log entry");
     state::encode_status(refusal, answers_.emplace_back());
   }
   return fits;

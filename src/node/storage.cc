@@ -68,9 +68,10 @@ Result<Identity> decode_identity(std::string_view bytes) {
     return Status(Code::kCorrupted, "the data directory was written by a newer version");
   }
   if (version < kIdentityVersion) {
-    return Status(Code::kCorrupted,
-                  "the data directory was written by an earlier build, whose log this one cannot "
-                  "read; make a backup with that build, and restore it into a new cluster");
+    return Status(
+        Code::kCorrupted,
+        "the data directory was written by an earlier build, in a log format that is no longer "
+        "supported; make a backup with that build, and restore it into a new cluster");
   }
   Identity identity;
   identity.cluster_id = reader.u64();

@@ -23,7 +23,7 @@ constexpr int64_t kThrottleMicrosMax = 1'000'000;
 
 void Writes::add(const state::Command& command, state::Done&& done, Instant deadline) {
   if (proposals_.pending() >= limits::kPendingRequestsMax) {
-    done(Status(Code::kResourceExhausted, "too many commands wait for this group"), {},
+    done(Status(Code::kResourceExhausted, "too many commands are pending in this Raft group"), {},
          state_.origin());
     return;
   }

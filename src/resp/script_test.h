@@ -88,7 +88,7 @@ class ScriptOf final : public testing::Script {
       groups.failure = line.arg(0) == "none" ? Status()
                        : line.arg(0) == "unknown"
                            ? Status(Code::kUnknownOutcome, "no response in time")
-                           : Status(Code::kUnavailable, "no leader for the group in time");
+                           : Status(Code::kUnavailable, "timed out waiting for a Raft leader");
     } else if (line.verb == "guarded") {
       rig_.context().gate = &rig_.gate;
     } else if (line.verb == "forget") {
