@@ -60,7 +60,7 @@ Result<Config> leave_joint(const Config& config) {
 
 Status add_voter(Config& next, const Change& change) {
   if (contains(next.voters, change.node)) {
-    return Status(Code::kAlreadyExists, "the node is a voter already");
+    return Status(Code::kAlreadyExists, "the node is already a voter");
   }
   insert(next.voters, change.node);
   erase(next.learners, change.node);
@@ -69,7 +69,7 @@ Status add_voter(Config& next, const Change& change) {
 
 Status add_learner(Config& next, const Change& change) {
   if (contains(next.learners, change.node)) {
-    return Status(Code::kAlreadyExists, "the node is a learner already");
+    return Status(Code::kAlreadyExists, "the node is already a learner");
   }
   erase(next.voters, change.node);
   insert(next.learners, change.node);
