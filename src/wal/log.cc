@@ -97,7 +97,7 @@ size_t item_size(std::string_view bytes) {
 // Reads and decodes the item at file offset `at`, which lies in either copy of a batch's directory
 // (its list of items).
 Status read_item(env::File& file, uint64_t at, uint32_t seed, Item& item) {
-  const Status bad = {Code::kCorrupted, "the log directory item of an entry cannot be read"};
+  const Status bad = {Code::kCorrupted, "the metadata of a log entry cannot be read"};
   std::string bytes(kItemGuessBytes, '\0');
   const auto read = [&] { return file.read(at, bytes); };
   auto got = read_persistently(read);
@@ -785,7 +785,7 @@ Log::Where Log::where_is(uint64_t batch) {
 }
 
 Status Log::load_item(const Where& where, const Run& run, Item& item) {
-  const Status bad = {Code::kCorrupted, "the log directory item of an entry cannot be read"};
+  const Status bad = {Code::kCorrupted, "the metadata of a log entry cannot be read"};
   if (where.batch != nullptr) {
     return where.batch->read_item(run.item, item) > 0 ? Status::success() : bad;
   }
@@ -869,7 +869,7 @@ Status Log::read_run(PinnedGroup& group, std::pair<Index, Index> range, size_t& 
   }
   ASSERT(item.group == group.log.group() && item.first <= range.first &&
              range.first - item.first < item.records.size(),
-         "the index points to the wrong item");
+         "the in-memory index points to an item that does not contain the entry");
   const size_t begin = range.first - item.first;
   const size_t end_max = std::min<size_t>(range.second - item.first + 1, item.records.size());
   size_t end = begin;

@@ -707,8 +707,9 @@ Status GrowingSnapshot::resume(const GoodPart& good) {
   pending_.assign(end - at_, '\0');
   const Result<size_t> read = file_->read(at_, pending_);
   RETURN_IF_ERROR(read);
-  return *read == pending_.size() ? Status::success()
-                                  : Status(Code::kCorrupted, "a part of a snapshot is truncated");
+  return *read == pending_.size()
+             ? Status::success()
+             : Status(Code::kCorrupted, "a partly received snapshot is truncated");
 }
 
 void GrowingSnapshot::frame(std::string_view body) {

@@ -12,9 +12,9 @@ namespace {
 
 constexpr std::string_view kUsage =
     "usage: quorate-wal-dump [--json] [--payloads] [--group N] PATH...\n"
-    "  PATH        a wal or snapshots directory, or one file of it\n"
-    "  --json      one JSON object per line\n"
-    "  --payloads  the first bytes of each entry, in hexadecimal\n"
+    "  PATH        a wal or snapshots directory, or a single file from it\n"
+    "  --json      print one JSON object per line\n"
+    "  --payloads  show the first bytes of each entry, in hexadecimal\n"
     "  --group N   show only group N\n";
 
 bool parse_group(std::string_view text, quorate::wal::DumpOptions& options) {
