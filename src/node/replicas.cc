@@ -762,10 +762,9 @@ Status Loader::load_group(const wal::RecoveredGroup& log, const wal::SnapshotInf
     if (meta->index >= log.last || term_at(log, meta->index) != meta->term) {
       restored.last = meta->index;
       restored.terms = {{meta->index, meta->term}};
-      // The terms may only seem to differ: if the log entry at the snapshot's index was lost on
-      // disk, recovery may have guessed its term. The later entries that were just dropped may then
-      // be valid and acknowledged. So mark the replica as suspect, which bars it from voting until
-      // it has caught up.
+      // If the entry at this index was lost on disk, its term is a guess and the mismatch may be
+      // false. The entries just dropped may then be valid and acknowledged, so the replica must not
+      // vote until it has caught up.
       restored.tail_suspect |= meta->index < log.last && is_lost(log, meta->index);
     }
     const bool continues_log = meta->index <= log.last && term_at(log, meta->index) == meta->term;
