@@ -68,9 +68,10 @@ Result<Identity> decode_identity(std::string_view bytes) {
     return Status(Code::kCorrupted, "the data directory was written by a newer version");
   }
   if (version < kIdentityVersion) {
-    return Status(Code::kCorrupted,
-                  "the data directory was written by an earlier build, whose log this one cannot "
-                  "read; make a backup with that build, and restore it into a new cluster");
+    return Status(
+        Code::kCorrupted,
+        "the data directory was written by an earlier build, in a log format that is no longer "
+        "supported; make a backup with that build, and restore it into a new cluster");
   }
   Identity identity;
   identity.cluster_id = reader.u64();
@@ -140,8 +141,8 @@ Result<std::optional<Identity>> load_identity(env::Disk& disk) {
     }
     const Result<Identity> decoded = decode_identity(**bytes);
     if (!decoded.ok()) {
-      // If the other copy had a read error, report that error and not this one: that copy may be
-      // readable at the next start.
+      // Keep the first error. If the other copy failed with an I/O error, that is the more useful
+      // one to report, because the copy may be readable at the next start.
       damage = damage.ok() ? decoded.status() : damage;
       stale = true;
     } else if (good.empty()) {
@@ -228,7 +229,8 @@ Status Storage::open_identity() {
   return Status::success();
 }
 
-// The snapshots are opened first, because WAL recovery asks for the members of damaged groups.
+// The snapshots are opened first, because WAL recovery needs to know the members of a damaged
+// group, and the membership may be stored only in a snapshot.
 Result<wal::Wal::Opened> Storage::open_log(env::Clock& clock, const wal::Options& options) {
   Result<std::unique_ptr<wal::SnapshotStore>> store =
       wal::SnapshotStore::open(disk_, context_.options.snapshot_directory);
