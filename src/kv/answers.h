@@ -2,8 +2,8 @@
 // The answers of the key-value state machine: the typed results of its commands and queries. Each
 // struct lists its members in fields(), from which its encoding is generated (verb/bytes.h).
 //
-// Inside the state machine, the views of an answer point into the table. After decoding, they point
-// into the encoded bytes.
+// An answer does not own its strings. Inside the state machine, its string_views point into the
+// table that stores the keys. In a decoded answer, they point into the encoded bytes.
 #pragma once
 
 #include <cstdint>
@@ -116,9 +116,9 @@ struct Ran {
     // reply to send if it times out.
     kBlocked = 1,
 
-    // The last two values occur only if the Run was sent as a query, which is a cheap read that
-    // must not write or take long. The commands that have no reply yet must be sent again, as a
-    // write.
+    // kWrites and kTooLong only occur if the batch was sent as a query, which must neither write
+    // nor take long. The batch has then stopped early, and the sender must resend the remaining
+    // commands as a write.
     kWrites = 2,   // the next command needs to change the state
     kTooLong = 3,  // the next command needs more time, so the leader must run it speculatively
   };
@@ -128,14 +128,16 @@ struct Ran {
   Revision revision = {};            // the group's revision after the Run
   std::string_view replies = {};     // all replies, concatenated, in RESP
   std::vector<uint64_t> sizes = {};  // the length of each reply in `replies`
-  // True if a blocking pop took an element, which the group puts back unless the client's node
-  // acknowledges the pop (see Run::pop_id).
+  // True if a blocking pop such as BLPOP has removed an element. The client's node must then
+  // acknowledge the pop, or the group puts the element back (see Run::pop_id).
   bool has_unacked_pop = false;
   uint64_t timeout_millis = 0;  // for kBlocked; 0 means no timeout
   std::string_view again = {};  // for kBlocked: the command to retry; empty if unchanged
-  // The keyspace hits and misses, for INFO. At format level 0, only a query reports them.
+  // The keyspace hits and misses, for INFO. In the oldest format (level 0), they are only reported
+  // for queries, not for writes.
   redis::Lookups lookups = {};
-  // The names of commands such as FLUSHALL that scripts have called, for the audit log.
+  // The names of the destructive commands, such as FLUSHALL, that scripts have called. They go into
+  // the audit log.
   std::vector<std::string_view> destructive = {};
   // The changes that this Run has made have the revisions `first_revision` to `revision`. CLIENT
   // TRACKING with NOLOOP uses them to recognize a client's own writes. The field is 0 in a query,
@@ -171,9 +173,9 @@ struct TxnDone {
   std::vector<OpAnswer> answers = {};
 };
 
-// The answer to a write such as Delete or Txn, which the Api sends as Redis commands (see Request
-// in commands.h). It is built from the replies to those commands, and so has no encoding of its
-// own.
+// The answer to a write such as Delete or Txn. The Api translates these writes into Redis commands
+// (see Request in commands.h), and builds the answer from the Redis replies. So this type needs no
+// encoding of its own.
 using RequestAnswer = std::variant<Status, Found, Written, Removed, Touched, Counted, TxnDone>;
 
 struct Rated {  // the answer to rate_limit

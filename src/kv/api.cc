@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// The parts of Api that are not inline: operations that span groups (split by group, and merged
-// when the last group has answered), the mapping of keys to groups, and the access checks and
-// submission of Redis commands.
+// The functions of Api that are not inline. They map keys to Raft groups, check and submit Redis
+// commands, and run operations that span several groups. Such an operation is split by group, and
+// the results are merged when the last group has answered.
 #include "kv/api.h"
 
 #include <algorithm>
@@ -54,8 +54,8 @@ struct GatherPart {
   GroupId group;
 };
 
-// Marks one group's part of a request as checked. REQUIRES: the whole request has passed the
-// checks.
+// Wraps one group's part of a split request in Checked<>, the type for validated requests.
+// REQUIRES: the whole request has been validated.
 template <class Verb>
 Checked<Verb> part_of(const Verb& part) {
   return Checked<Verb>::of(part).value();  // cannot fail: a part is smaller than the whole
@@ -179,8 +179,9 @@ struct PagesOf {
   PageShape<Whole, Each> shape;
 };
 
-// Adds one group's report on an index to the combined list. The entries are summed. The index is
-// only ready if it is ready in all groups, and a failure in one group outranks "building".
+// Merges the status of an index in one group into the list for the whole keyspace. The entry counts
+// are summed. The index is "ready" only if it is ready in all groups, and it is "failed" if it has
+// failed in any group, even while others are still building.
 void join_index(const IndexList::Index& part, IndexList& list) {
   const auto found =
       std::find_if(list.indexes.begin(), list.indexes.end(),
@@ -209,8 +210,7 @@ bool has_whole_tag(std::string_view prefix) {
 }  // namespace
 
 // Collects the answers to a command that was split across groups, and calls `done` after the last.
-// If only some groups succeeded, the error says so, because the command then has neither completed
-// nor failed without effect.
+// If only some groups succeeded, the error tells the client that the command was partly applied.
 template <class Verb>
 struct Api::Join {
   using T = typename Verb::Answer;
@@ -261,10 +261,12 @@ void Api::split_write(std::vector<std::pair<GroupId, Verb>> parts, const WriteOp
   }
   WriteOptions each = options;
   if (parts.size() > 1 && !options.key.none()) {
-    // Record the idempotency key in every group of the keyspace, so that all of them reject a
-    // different batch that wrongly reuses it. A group that stores none of the batch gets a no-op
-    // (an empty Sweep). A single-group batch records its idempotency key in only that group, so
-    // split batches use a derived one, which keeps the two cases apart.
+    // Record the idempotency key in every group of the keyspace, so that all groups reject a
+    // different batch that wrongly reuses the key. A group that has no part in this batch gets a
+    // no-op (an empty Sweep) for this purpose.
+    //
+    // An earlier batch that was not split may have recorded the same key in just one group. To
+    // avoid a clash with that record, a split batch uses a key that is derived from the client's.
     each.key = options.key.in_epoch(UINT64_MAX);
     for (const GroupId group : groups_of(parts.front().second.keyspace, {})) {
       if (std::ranges::find(parts, group, &std::pair<GroupId, Verb>::first) == parts.end()) {
@@ -292,8 +294,8 @@ bool Api::shrinks(GroupId group, Checked<Put> command) {
   return before.found() && command->value.size() <= before.value_bytes;
 }
 
-// True if the request was routed with the same version (epoch) of the settings that the local
-// replica has now; see state/routing.h. REQUIRES: the local replica may be read.
+// True if the cache settings that were used to route the request are still current, according to
+// the local replica (see state/routing.h). REQUIRES: the local replica may be read.
 bool Api::is_current_here(GroupId group, const Routing& routing) {
   const Hosted* const owner =
       proposer_.read_here(group, routing.owner, {Consistency::kEventual, {}}).machine;
@@ -608,7 +610,7 @@ GroupId Api::only_group_of(KeyspaceId keyspace) const {
   return count == 1 ? group_of_slot(keyspace, 0) : GroupId();
 }
 
-// The slots are divided into as many ranges as there are partitions.
+// Each partition of a keyspace owns one contiguous range of hash slots.
 GroupId Api::group_of_slot(KeyspaceId keyspace, uint16_t slot) const {
   const auto found = partitions_.find(parent_keyspace(keyspace));
   return found == partitions_.end() ? proposer_.group_of_slot(slot)
@@ -654,8 +656,8 @@ Status Api::permit(const Caller* caller, KeyspaceId keyspace, const redis::Comma
       return not_permitted(*caller, command.name, use.key);
     }
   }
-  // Even a command without keys needs some grant in the keyspace. If a key has passed the check
-  // above, the caller has such a grant, and the lookup is skipped.
+  // Even for a command without keys, the caller must have at least one grant in the keyspace. If
+  // the check above has passed for some key, such a grant exists and need not be looked up.
   const bool is_stranger =
       std::ranges::all_of(uses, [](const redis::KeyUse& use) { return use.rights == 0; }) &&
       caller->grants_in(place).empty();

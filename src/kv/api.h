@@ -1,16 +1,18 @@
 // SPDX-License-Identifier: Apache-2.0
 // Api: the typed interface to the keys of a cluster, for protocol frontends and embedded nodes.
 //
-// Api routes a request to the key's group, proposes or reads it, and decodes the answer. All errors
-// are reported through the result. Commands on one key take any callable
+// Api routes a request to the key's Raft group, runs it there as a write or a read, and decodes the
+// answer. The answer or the error is passed to a callback of this form, where T is the request's
+// Answer type:
 //
-//   done(const Result<T>& answer, const Origin&)       T: the answer of the verb
+//   done(const Result<T>& answer, const Origin&)
 //
-// and store it unchanged, so that a call with small captures allocates no memory of its own. A read
-// is served from the machine in place if this node may do so. Operations that span groups are
-// split, joined and merged in api.cc. Views in an answer are only valid during the call of `done`,
-// which may run before the function returns. Everything runs on one loop, like Proposer; the Api
-// must outlive its calls.
+// Commands on one key accept any callable and do not wrap it, so a callback with small captures
+// needs no allocation. A read is served directly from the local replica if its consistency level
+// allows that. Operations that span several groups are split and merged in api.cc.
+//
+// `done` may run before the function returns. The string_views in an answer are only valid while
+// `done` runs. All calls must come from the node's event loop, and the Api must outlive them.
 #pragma once
 
 #include <map>
@@ -35,21 +37,25 @@
 namespace quorate::kv {
 
 struct WriteOptions {
-  // Identifies retries within one group. With kOwnSession, the node assigns the session itself.
+  // The session by which a group detects retries of this write. A session is only valid in one
+  // group. With kOwnSession, the node assigns the session itself.
   SessionId session = {};
   CommandKey key = {};  // idempotency key; unlike a session, it works across groups
   Duration timeout = Duration::seconds(10);
-  // An optional fencing token (see kMayBeFenced). Its views must be valid until the call returns.
+  // An optional fencing token (see kMayBeFenced). The strings that it points to must stay valid
+  // until the call returns.
   Fence fence = {};
-  // The client whose rights are checked, before the call returns. Null has all rights.
+  // The client whose rights are checked. The check happens before the call returns. If this is
+  // null, everything is allowed.
   const Caller* caller = nullptr;
   // The version of the cache settings by which the request was routed. The group rejects the
   // request if they have changed since (state/routing.h). Only the cache service sets this.
   Routing routing = {};
 };
 
-// The cache service guards its own writes with fencing tokens in this lock domain. A write without
-// WriteOptions::routing must not use it, so that clients cannot forge such a token.
+// The lock domain that is reserved for the fencing tokens of the cache service. So that clients
+// cannot forge such a token, the domain is only accepted in a write with WriteOptions::routing,
+// which only the cache service sets.
 inline constexpr DomainId kCacheFences{UINT32_MAX};
 
 struct ReadOptions {
@@ -127,9 +133,10 @@ class Api {
   // REQUIRES: the arguments match the command's arity.
   [[nodiscard]] static Status permit(const Caller* caller, KeyspaceId keyspace,
                                      const redis::Command& command, redis::Arguments arguments);
-  // Returns what the state machine needs to check nested Redis commands: the caller's rights, and
-  // the hash slots of the partition that contains `slot`. The result points into `caller`. Pass
-  // `with_grants` if scripts may run; it adds the user's name and the full list of grants.
+  // Returns the caller's rights, and the range of hash slots of the partition that contains `slot`.
+  // The state machine needs both to check nested Redis commands, such as those that a script calls.
+  // If scripts may run, set `with_grants` to include the user's name and all grants. The result
+  // points into `caller`.
   [[nodiscard]] redis::Access access_of(const Caller* caller, KeyspaceId keyspace, uint16_t slot,
                                         bool with_grants) const;
   // These three send their request to the given group without checking the client's rights for its
@@ -156,22 +163,25 @@ class Api {
 
   // Sends one command per group. A batch that spans groups is not atomic: after a partial failure
   // the status is unknown_outcome, and a retry with the same idempotency key completes it. Such a
-  // batch must not use a session, if_all_absent or a fence, which all belong to one group.
+  // batch must not use a session, if_all_absent or a fence, because these only work within one
+  // group.
   void put_many(const PutMany& command, const WriteOptions& options, DoneOf<PutMany> done);
   void delete_many(const DeleteMany& command, const WriteOptions& options, DoneOf<DeleteMany> done);
   void touch_many(const TouchMany& command, const WriteOptions& options, DoneOf<TouchMany> done);
   // Runs in every group that may hold keys of the range.
   void delete_range(const DeleteRange& command, const WriteOptions& options,
                     DoneOf<DeleteRange> done);
-  // All keys must live in one group. Keys with the same {tag} do.
+  // All keys of the transaction must be in one group, which is guaranteed if they have the same
+  // {tag}.
   void txn(const Txn& command, const WriteOptions& options, DoneOf<Txn> done);
 
-  // The items are in the order of the request, over all groups.
+  // Returns the items in the order of the requested keys, even if they come from several groups.
   void get_many(const GetMany& query, const ReadOptions& options, DoneOf<GetMany> done);
-  // Returns one page in key order, merged from all groups. Each group is read at a different time,
-  // so the page's revision is zero if there are several.
+  // Returns one page in key order, merged from all groups. The groups are read at different times,
+  // so a page from several groups has no common revision and reports zero.
   void scan(const Scan& query, const ReadOptions& options, DoneOf<Scan> done);
-  // Returns sums over all groups; the revisions are zero.
+  // Returns the statistics of the keyspace, summed over all its groups. The revision fields are
+  // zero.
   void stats(const Stats& query, const ReadOptions& options, DoneOf<Stats> done);
   // stats_of() and changes() query a single group, because each group counts revisions separately.
   void stats_of(GroupId group, const Stats& query, const ReadOptions& options, DoneOf<Stats> done);
@@ -267,7 +277,8 @@ class Api {
     if (has_absolute_expiry(command) && proposer_.is_clock_skewed()) {
       return done(Result<typename V::Answer>(redis::parse_error(redis::kClockSkewed)), Origin{});
     }
-    // Take the buffer out of the member, because a callback may reenter this function.
+    // Move the buffer out of scratch_ while it is in use, because a callback may reenter this
+    // function.
     std::string body = std::exchange(scratch_, {});
     body.clear();
     begin_routed(options.routing, body);
@@ -291,10 +302,11 @@ class Api {
     send<typename V::Answer>(group, {body, level}, options, std::forward<F>(done));
     scratch_ = std::move(body);
   }
-  // Inserts a hash of the request into `body` at offset `at`. The group compares this hash to
-  // recognize a retry under an idempotency key (see "stand-in" in state/batch.h). The hash ignores
-  // Run::level and Run::is_clock_skewed, because the node sets them, and they may have changed by
-  // the time of the retry. `body` must hold the routing and fence prefixes, but not yet the Run.
+  // Inserts a hash of the request into `body` at offset `at`. When a group sees an idempotency key
+  // again, it compares this hash to verify that the request is the same (state/batch.h calls the
+  // hash a "stand-in"). The hash ignores Run::level and Run::is_clock_skewed, because the node sets
+  // them, and they may differ in a retry. REQUIRES: `body` has the routing and fence prefixes, but
+  // not yet the encoded Run.
   static void insert_fingerprint(Run run, size_t at, std::string& body);
   // True if the Put replaces a value by one that is no larger, judging by the local replica. Such a
   // write is allowed even while the node is short of memory.
@@ -306,7 +318,9 @@ class Api {
   [[nodiscard]] static bool uses_reserve(const Run& command) { return command.uses_reserve(); }
   [[nodiscard]] static bool uses_reserve(const RateLimit&) { return true; }
   [[nodiscard]] static bool uses_reserve(const auto&) { return false; }
-  // These do not look into a Run, because each Redis command checks its own arguments.
+  // True if the command gives an expiry as an absolute time instead of a TTL. It is always false
+  // for a batch of Redis commands (a Run), because each Redis command checks its own expiry
+  // arguments.
   [[nodiscard]] static bool has_absolute_expiry(const Put& command) {
     return command.lifetime.kind() == Lifetime::Kind::kUntil;
   }

@@ -196,7 +196,8 @@ struct SetKeyspace {
   bool operator==(const SetKeyspace&) const = default;
 };
 
-// Sets the size from which values are compressed, provided that compression saves an eighth.
+// Sets the minimum size of the values that are compressed. A value is only stored compressed if
+// that makes it at least one eighth smaller.
 struct SetCompression {
   using Answer = Settled;
   KeyspaceId keyspace = {};
@@ -221,8 +222,8 @@ struct DropKeyspace {
   bool operator==(const DropKeyspace&) const = default;
 };
 
-// Creates an index over the keys whose values are JSON with a scalar at `path`. Fails with
-// already_exists if a different index has that name.
+// Creates a secondary index on the JSON field `path`. It covers each key whose value is JSON and
+// has a scalar in that field. Fails with already_exists if a different index has the same name.
 struct CreateIndex {
   using Answer = Settled;
   using Response = ChangedResponse;

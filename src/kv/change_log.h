@@ -2,8 +2,9 @@
 // ChangeLog: gives each change in a Raft group a sequence number, its revision, and appends the
 // change to the in-memory history that watchers read.
 //
-// The revision grows by one with each change of a key's value or expiry, of a row, of a keyspace's
-// settings and of its indexes, and with each message. It is the only state besides the table.
+// The revision grows by one with each Pub/Sub message, and with each change to a key, its TTL, an
+// element of a collection, or the settings or indexes of a keyspace. Apart from the table of
+// records, the revision is the only replicated state.
 //
 // Pub/sub messages have a second history, so that key changes cannot displace them. The main
 // history has an empty placeholder for each message.
@@ -28,15 +29,16 @@ class ChangeLog {
   explicit ChangeLog(size_t history_bytes_max = limits::kKvHistoryBytesMax)
       : history_(history_bytes_max), messages_(history_bytes_max) {}
 
-  // Call these before applying a log entry, and before each command in it. The history has size
-  // limits per entry and per command.
+  // Call begin_entry() before applying a log entry, and begin_command() before each command in it.
+  // They reset the history's size limits per entry and per command.
   void begin_entry() { history_.begin_entry(); }
   void begin_command(Stamp at) {
     at_ = at;
     history_.begin_command();
     messages_.begin_command();
   }
-  // Gives the change the next revision and the time of its command.
+  // Assigns the next revision and the current command's timestamp to the change, and appends it to
+  // the history.
   void append(History::Entry&& entry) {
     entry.change.revision = ++revision_;
     entry.at = at_;
@@ -87,8 +89,8 @@ class ChangeLog {
   [[nodiscard]] const History& messages() const { return messages_; }
   // The time of the current command.
   [[nodiscard]] Stamp at() const { return at_; }
-  // A counter that grows with each Pub/Sub message, and with each change that may unblock a client
-  // such as one in BLPOP. It is local to this replica.
+  // A counter that grows with each Pub/Sub message, and with each change that may unblock a waiting
+  // command such as BLPOP. It is local to this replica.
   [[nodiscard]] uint64_t wake_count() const { return wake_count_; }
   [[nodiscard]] bool is_speculating() const { return is_speculating_; }
 

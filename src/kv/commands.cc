@@ -20,7 +20,7 @@ constexpr FieldError invalid(std::string_view text) { return {Code::kInvalidArgu
 constexpr FieldError too_large(std::string_view text) { return {Code::kTooLarge, text}; }
 
 // True if `commands` is a valid sequence of encoded Redis commands, and `accepts` returns true for
-// the words of each.
+// the arguments of each command.
 template <class Accepts>
 bool all_commands(std::string_view commands, Accepts&& accepts) {
   Reader reader(commands);

@@ -57,7 +57,8 @@ template <class Verb>
 inline constexpr bool kMayBeFenced =
     std::is_constructible_v<Fenced::Op, const Verb&> || kIsRequest<Verb>;
 
-// Appends the command. Returns the format level that is needed to decode it (machine.h).
+// Appends the command. Returns the oldest format version (level) that a replica must support to
+// decode it (machine.h).
 uint8_t encode(const Command& command, std::string& out);
 // These write the same bytes as encoding a Command or Query, but avoid constructing the variant for
 // the most frequent requests.
@@ -66,7 +67,8 @@ uint8_t encode(const Run& run, std::string& out);
 void encode(const Query& query, std::string& out);
 void encode(const Get& get, std::string& out);
 
-// Returns the Redis commands that the command carries, with or without a fence, or null.
+// If `command` is a batch of Redis commands (a Run), possibly wrapped in a Fenced, returns that
+// batch. Otherwise returns null.
 [[nodiscard]] const Run* run_of(const Command& command);
 
 // Appends the beginning of a Fenced command: its tag and the fence. The caller completes it by

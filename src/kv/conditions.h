@@ -20,7 +20,7 @@ class Lifetime {
   static constexpr int64_t kUntilMicrosMax = redis::kExpiryMillisMax * 1'000;
 
   constexpr Lifetime() = default;
-  // Keeps the present expiry; a new key has none.
+  // Keeps the key's current expiry time, like KEEPTTL in Redis. A new key gets no TTL.
   [[nodiscard]] static constexpr Lifetime keep() { return {Kind::kKeep, 0}; }
   [[nodiscard]] static constexpr Lifetime lasting(Duration ttl) {
     return {Kind::kFor, ttl.micros()};
@@ -30,7 +30,8 @@ class Lifetime {
 
   [[nodiscard]] constexpr Kind kind() const { return kind_; }
   [[nodiscard]] constexpr int64_t micros() const { return micros_; }
-  // The resulting expiry time, for a command at `at` and a key that now expires at `current`.
+  // Returns the key's new expiry time. `at` is the timestamp of the command, and `current` is the
+  // key's expiry time before it.
   [[nodiscard]] Stamp end(Stamp at, Stamp current) const;
   static void fields(auto& self, auto& io) {
     io("kind", self.kind_);

@@ -186,8 +186,9 @@ History::Mark History::mark() const {
           blocks_.empty() ? 0 : blocks_.back().counted};
 }
 
-// The loop compares revisions instead of counting blocks, because make_room() may have dropped old
-// blocks since the mark was taken, even the one that was then the last.
+// Removes the changes that were appended after `mark`. The marked position is found by its revision
+// instead of a block index, because make_room() may have dropped old blocks in the meantime,
+// including the marked block itself.
 void History::return_to(const Mark& mark) {
   while (!blocks_.empty() && stored_ > mark.stored) {
     Block& block = blocks_.back();

@@ -1,21 +1,22 @@
 // SPDX-License-Identifier: Apache-2.0
 // History: the recent changes of a group's keys, for watchers that resume from a revision.
 //
-// A queue of blocks of encoded changes, limited in bytes; the oldest block is dropped first. It is
-// kept in memory and is not part of the state: neither digest nor snapshot contain it. A restored
-// replica begins with an empty history at the revision of its snapshot, and answers requests for
-// older changes with "compacted".
+// The encoded changes are kept in a queue of blocks. When the queue exceeds its size limit, the
+// oldest block is dropped. The history is only kept in memory, and is not part of snapshots or of
+// the state's digest. So after a replica restores a snapshot, its history is empty, and requests
+// for older changes fail with "compacted".
 //
 // A single large write must not push out changes that an up-to-date watcher has yet to read,
-// because that would end the watch. So one command counts as at most kCommandCountedMax bytes
-// against the size limit. The real memory is limited by kBytesMax, enough for one command:
+// because that would end the watch. So each command counts as at most kCommandCountedMax bytes
+// against the size limit, whatever its real size. A second, hard limit (kBytesMax) bounds the real
+// memory. It leaves room for the most that one command can add:
 //
-//   values    <= 16 MiB   the size limit of a request
-//   previous  <= 1 MiB    kPreviousBytesMax; further previous values of the entry are omitted
-//   keys      <= 40 MiB   10,000 keys deleted by a range, without their previous values
+//   new values  16 MiB  the size limit of a request
+//   old values   1 MiB  kPreviousBytesMax; further old values in the same log entry are omitted
+//   key names   40 MiB  a DeleteRange of 10,000 keys with the longest possible names
 //
-// Only a transaction can write more, by copying large values or appending to several of them, up to
-// limits::kKvWorkBytesMax. Then its first changes are dropped, and begin() shows that.
+// Only a transaction can add more (up to limits::kKvWorkBytesMax), by copying large values or
+// appending to several of them. Its earliest changes are then dropped, and begin() moves past them.
 #pragma once
 
 #include <algorithm>
@@ -59,8 +60,9 @@ class History {
   // However much one command writes, at most this many bytes count against the history's size
   // limit. So a large command cannot push out the changes that watchers are about to read.
   static constexpr size_t kCommandCountedMax = limits::kKvHistoryBytesMax / 16;
-  // The history keeps the replaced values of keys up to this many bytes per log entry, and omits
-  // the rest. Copying a large old value would take as long as the write itself.
+  // A change normally includes the key's old value. Once the old values in one log entry add up to
+  // this size, further ones are omitted, because copying a large old value would take as long as
+  // the write itself.
   static constexpr size_t kPreviousBytesMax = 1024 * 1024;
   // The hard limit on the history's memory. Unlike the normal size limit, it counts large commands
   // in full (see kCommandCountedMax). It is large enough for the largest command.
@@ -80,8 +82,8 @@ class History {
     Stamp at = {};                   // the timestamp of the command
     Stamp expires = Stamp::never();  // the key's expiry time after a put or a touch
   };
-  // Call these before applying a log entry, and before each command in it. They reset the limits
-  // kPreviousBytesMax and kCommandCountedMax.
+  // Call begin_entry() before applying a log entry, and begin_command() before each command in it.
+  // They reset the limits kPreviousBytesMax and kCommandCountedMax.
   void begin_entry() { previous_left_ = kPreviousBytesMax; }
   void begin_command() { countable_left_ = kCommandCountedMax; }
   // REQUIRES: revisions increase. Gaps are allowed, for changes that belong to another history.
@@ -111,9 +113,9 @@ class History {
   // holds the decompressed values, is destroyed. REQUIRES: begin() <= query.after.
   void read(const Changes& query, ChangeList& list, std::deque<std::string>& unpacked) const;
 
-  // Visits every change after a revision, of all keyspaces, until `see` returns false. Values are
-  // as they were stored, perhaps compressed. Returns true if it has reached the end. REQUIRES:
-  // begin() <= after.
+  // Calls `see` for every change after the revision `after`, in all keyspaces, until `see` returns
+  // false. Values are passed as they are stored, so they may be compressed. Returns true if all
+  // changes were visited. REQUIRES: begin() <= after.
   bool visit(Revision after, const std::function<bool(Entry& entry)>& see) const;
   // Decompresses the new value of an entry, if it is compressed. The entry then points into
   // `unpacked`.

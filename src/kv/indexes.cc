@@ -16,8 +16,8 @@ namespace {
 
 using Stage = IndexStage;
 
-// Indexing an existing key costs one step of the build, plus one for every this many bytes of its
-// value.
+// An index is built a limited number of steps at a time. Each key counts as one step, plus one step
+// per kBytesPerStep bytes of its value.
 constexpr uint64_t kBytesPerStep = 1'024;
 
 // True if writes must keep the entries of the index up to date.
@@ -30,7 +30,8 @@ bool needs_work(Stage stage) {
   return stage == Stage::kBuilding || stage == Stage::kClearing || stage == Stage::kDropping;
 }
 
-// The value at the index's path, in its ordered encoding; empty if there is none.
+// Extracts the indexed field from the JSON `value`, and returns it in the order-preserving encoding
+// of ordered.h. Returns an empty string if there is nothing to index.
 std::string ordered_of(const IndexRecord& index, std::string_view value) {
   std::string ordered;
   (void)append_ordered(find_field(value, index.path), ordered);
@@ -142,8 +143,9 @@ void SecondaryIndexes::add_entry(Index& index, const std::string& entry) {
   }
 }
 
-// True if a key other than `key` already has an indexed value. `prefix` is the index's entry prefix
-// followed by that encoded value. An expired key does not count.
+// True if the index already has an entry with a given value for a key other than `key`. `prefix` is
+// the common prefix of the index's entries, followed by that value in encoded form. Expired keys
+// are ignored.
 bool SecondaryIndexes::is_taken(KeyspaceId keyspace, const std::string& prefix,
                                 std::string_view key, Stamp at) const {
   for (Table::Cursor entry = table_.at_or_after(prefix);
@@ -172,7 +174,8 @@ Status SecondaryIndexes::check_unique(KeyspaceId keyspace, std::string_view key,
   return Status::success();
 }
 
-// The values of a batch are compared with the existing ones and with each other.
+// Checks that no value in the batch violates a unique index, either with an existing key or with
+// another item of the batch.
 Status SecondaryIndexes::check_unique(const PutMany& command, Stamp at) const {
   for (const Index& index : of(command.keyspace)) {
     if (!index.record.unique || !is_kept(index.record.stage) || MUTANT(unique_ignores_batches)) {
@@ -259,7 +262,8 @@ void SecondaryIndexes::put_definition(KeyspaceId keyspace, const Index& index) {
 
 // ---- incremental build and removal -------------------------------------------------------------
 
-// A unique index whose build finds a duplicate is cleared, and then remains in the stage kFailed.
+// If building a unique index finds a duplicate value, the entries built so far are removed, and the
+// index remains in the stage kFailed.
 bool SecondaryIndexes::maintain(KeyspaceId keyspace, Stamp at, uint64_t& left) {
   for (size_t number = 0; number < of(keyspace).size();) {
     Index& index = changeable(keyspace)[number];
@@ -355,7 +359,8 @@ bool SecondaryIndexes::derive(const TableKeyParts& parts, std::string_view recor
     indexes_[parts.keyspace].push_back(std::move(index));
     return true;
   }
-  // A definition sorts before the entries in the table, so a restore has already seen the index.
+  // This record is an index entry. Its index is already known, even during a restore, because index
+  // definitions sort before index entries in the table.
   EntryName entry;
   if (!parse_entry(parts.name, entry) || !record.empty() || ordered_size(entry.place) == 0) {
     return false;

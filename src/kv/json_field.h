@@ -25,15 +25,16 @@ struct JsonScalar {
 // one counts.
 [[nodiscard]] JsonScalar find_field(std::string_view json, std::string_view path);
 
-// Resolves escapes to UTF-8; half a surrogate pair becomes U+FFFD. REQUIRES: `text` is that of a
-// string from find_field() or parse_scalar().
+// Decodes the escape sequences of a JSON string to UTF-8. An unpaired surrogate becomes U+FFFD.
+// REQUIRES: `text` is the text of a string scalar from find_field() or parse_scalar().
 [[nodiscard]] std::string unescape(std::string_view text);
 
-// Parses a JSON text that is one scalar; returns none for anything else.
+// Parses a JSON text that consists of a single scalar. For any other text, the result has the kind
+// kNone.
 [[nodiscard]] JsonScalar parse_scalar(std::string_view json);
 
-// Returns kInvalidArgument unless the path has 1 to limits::kKvIndexPathBytesMax bytes and no empty
-// name.
+// Validates a field path such as "user.age". Returns kInvalidArgument if the path or one of its
+// components is empty, or if the path is longer than limits::kKvIndexPathBytesMax.
 [[nodiscard]] Status check_path(std::string_view path);
 
 }  // namespace quorate::kv

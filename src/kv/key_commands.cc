@@ -211,9 +211,9 @@ Answer KeyCommands::run(const ExpireDue& command, const ApplyContext& context) {
   return expired;
 }
 
-// The functions below guard commands: they evaluate the compares of a transaction, and check
-// fencing tokens. The largest token seen so far (the fence mark) is stored as one table record per
-// lock and keyspace. So it is part of snapshots and of the digest, and it expires like a key.
+// The functions below check preconditions: the comparisons of a transaction, and fencing tokens.
+// For each lock and keyspace, the largest token seen so far (the fence mark) is stored as a record
+// in the table. So it is included in snapshots and in the digest, and it expires like a key.
 namespace {
 
 template <class T>
@@ -274,10 +274,10 @@ Status pass_fence(Keys& keys, KeyspaceId keyspace, const Fence& fence, Stamp at)
 }
 
 // ---- token buckets ------------------------------------------------------------------------------
-// Buckets use integer arithmetic: a token is a million micro-tokens, and the remainder of a
-// refill's division is carried over. So a bucket that is used a million times a second gains
-// exactly as much as one that is used once. A denied request changes nothing; the refill counts
-// from the last grant.
+// The token buckets of rate limits use integer arithmetic. They count in millionths of a token, and
+// carry the rounding remainder of each refill over to the next. So a bucket refills at exactly the
+// same rate, no matter how often it is used. A denied request changes nothing, so each refill
+// covers the time since the last allowed request.
 namespace {
 
 using Wide = unsigned __int128;

@@ -50,7 +50,7 @@ class KeyCommands {
   std::string previous_;  // the replaced value, if the current Put returns it
 };
 
-// Evaluates one compare of a transaction.
+// Returns true if this comparison of a transaction holds.
 [[nodiscard]] bool holds(const Keys& keys, const Compare& compare, KeyspaceId keyspace, Stamp at);
 // Records a fencing token. Fails if a larger token of the same lock was recorded before.
 [[nodiscard]] Status pass_fence(Keys& keys, KeyspaceId keyspace, const Fence& fence, Stamp at);

@@ -175,8 +175,8 @@ struct SetRange {
   bool operator==(const SetRange&) const = default;
 };
 
-// Takes `cost` tokens, if available, from a bucket that holds at most `burst` and gains `tokens`
-// per `period`. A bucket that does not exist yet is full.
+// Takes `cost` tokens from a token bucket, if it has that many. The bucket holds at most `burst`
+// tokens, and is refilled at a rate of `tokens` per `period`. A new bucket starts full.
 struct RateLimit {
   using Answer = Rated;
   static constexpr Verb kVerb = {.name = "rate_limit",

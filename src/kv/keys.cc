@@ -138,7 +138,8 @@ Status Keys::check_write(const KeyHandle& handle, std::string_view value, Stamp 
 
 // ---- writing ------------------------------------------------------------------------------------
 
-// Every use of the old value must precede table_.put(), which may move or overwrite it.
+// This function must not read the old value after it calls table_.put(), which may move or
+// overwrite that value.
 void Keys::write(KeyHandle& handle, std::string_view value, Stamp expires, redis::Type type,
                  Stamp fields_expire) {
   const Item& before = handle.item;
@@ -196,7 +197,8 @@ void Keys::write(KeyHandle& handle, std::string_view value, Stamp expires, redis
   rows_.eviction().note_use(handle.key.view(), log_.at());
 }
 
-// Returns true if the value should be compressed; then stored_ holds the result.
+// Compresses the value into stored_ and returns true, or returns false if the value should be
+// stored uncompressed.
 bool Keys::packs(KeyspaceId keyspace, std::string_view value) {
   const uint64_t above = spaces_.record(keyspace).compress_above;
   if (above == 0 || value.size() < above || value.size() > limits::kKvCompressBytesMax) {
@@ -320,8 +322,8 @@ void Keys::expire_first() {
 
 // ---- derived data -------------------------------------------------------------------------------
 
-// Keyspace settings and index definitions are only ever added here. `sign` is never -1 for them,
-// because Undo does not roll them back.
+// For keyspace settings and index definitions, this function only handles added records. A removal
+// (`sign` is -1) only comes from a rollback, and Undo never rolls those records back.
 bool Keys::derive(std::string_view key, std::string_view record, int64_t sign) {
   TableKeyParts parts;
   if (!parse_key(key, parts)) {

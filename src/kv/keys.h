@@ -3,10 +3,14 @@
 // updates the expiry queue, the usage of the keyspace, the secondary indexes, the stored elements
 // of a collection, and the change log. It also counts the work that commands do.
 //
-//   1. An expired key counts as missing: reads skip it, and a write removes it first (with a change
-//      of its own), so that nothing depends on when the leader's expiry command comes.
-//   2. due_ holds exactly the (expiry, table key) of all keys, buckets and fences that expire.
-//   3. fields_due_ holds exactly the (earliest expiry of a field, table key) of hashes with TTLs.
+// Invariants:
+//   1. An expired key counts as missing. A read skips it, and a write first removes it and logs
+//      that removal as a separate change. So no result depends on how soon the leader proposes the
+//      removal of expired keys.
+//   2. The expiry queue due_ has exactly one (expiry time, table key) pair for each key, rate limit
+//      bucket and fencing token that expires.
+//   3. fields_due_ has exactly one such pair for each hash whose fields have TTLs, with the
+//      earliest expiry time of its fields.
 #pragma once
 
 #include <cstdint>
@@ -34,8 +38,8 @@ inline constexpr uint64_t kPackingWork = 3;
 inline constexpr uint64_t kLargeWork = 4;
 inline constexpr uint64_t kIndexingWork = 2;
 inline constexpr uint64_t kRemovedPerWork = 8;
-// Converts between the two units of cost: copying this many bytes takes about as long as one step
-// of a Redis command's budget.
+// This folder measures work in copied bytes, whereas Redis commands measure it in steps
+// (redis::Budget). One step takes about as long as copying this many bytes.
 inline constexpr uint64_t kWorkPerStep = 64;
 
 // A key that is about to be written. Keys::find() fills in its current record and its position in
@@ -92,8 +96,8 @@ class Keys {
   // `before` to `after`. `before` is never() for a new record.
   void put_expiring(const Table::Place& place, std::string_view record, Stamp before, Stamp after);
   // Removes the record with this table key: a key, a rate limit bucket, a fencing token or an index
-  // record. A key may have expired, and its removal is logged as a change of this `kind`. REQUIRES:
-  // the record exists, and `table_key` does not point into the table.
+  // record. If the record is a key, expired or not, its removal is logged as a change of this
+  // `kind`. REQUIRES: the record exists, and `table_key` does not point into the table.
   void erase(std::string_view table_key, Change::Kind kind);
   // Removes the record that expires first. REQUIRES: next_expiry() is not never().
   void expire_first();
@@ -110,9 +114,9 @@ class Keys {
   // Clears all in-memory data that is derived from the table, before a snapshot is restored.
   void clear();
 
-  // The record is empty if the key does not exist or has expired.
+  // Looks a key up for a read. Returns an empty record if the key does not exist or has expired.
   [[nodiscard]] KeyRecord read(KeyspaceId keyspace, std::string_view key, Stamp now) const;
-  // Checks the quota and every unique index.
+  // Fails if writing `value` to the key would exceed the quota or violate a unique index.
   [[nodiscard]] Status check_write(const KeyHandle& handle, std::string_view value, Stamp at) const;
   [[nodiscard]] bool has_listeners() const {
     return !rows_.listeners().empty() && publisher_ != nullptr;
@@ -123,7 +127,8 @@ class Keys {
   [[nodiscard]] uint64_t work() const { return work_; }
   // The budget steps (redis::Budget) that the Redis commands of the current log entry have used.
   [[nodiscard]] uint64_t steps() const { return steps_; }
-  // The keys that this replica has removed because of their TTL. The count is not replicated.
+  // The number of keys that this replica has removed because of their TTL. The count is not
+  // replicated.
   [[nodiscard]] uint64_t expired_keys() const { return expired_keys_; }
   // True if the current log entry has done so much work that an incremental command, such as
   // DeleteRange, must stop and leave the rest to a later command.

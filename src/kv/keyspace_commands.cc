@@ -104,8 +104,9 @@ Answer KeyspaceCommands::run(const Cleanup& command, const ApplyContext& context
   return Settled{max - left};
 }
 
-// Removes keys, buckets, fences and indexes of a database; returns true if none is left. Index
-// entries go before their definitions, because a snapshot with an undefined index is invalid.
+// Removes up to `left` records of a database: keys, rate limit buckets, fencing tokens and indexes.
+// Returns true if none remains. The entries of an index are removed before its definition, because
+// a snapshot taken in between would be invalid if it had entries without a definition.
 bool KeyspaceCommands::clear_database(KeyspaceId keyspace, uint64_t& left) {
   const TableKey begins[] = {{keyspace, RecordKind::kKey, {}},
                              {keyspace, RecordKind::kBucket, {}},

@@ -419,8 +419,8 @@ void Keyspaces::drop(const std::string& name, Done<Keyspace> done) {
       }
       return;
     }
-    // Refuse the drop while the cache service has settings (a region) for this keyspace. The cache
-    // would go on serving and saving the keyspace's values.
+    // Refuse the drop while the cache service has settings for this keyspace. The cache would go on
+    // serving and saving the keyspace's values.
     meta_.query(meta::GetObject{ServiceId::kCache, found.name}, {},
                 [this, found, shared](const meta::Answer& region, const Origin&) {
                   if (region.status().code() == Code::kNotFound) {

@@ -1,16 +1,18 @@
 // SPDX-License-Identifier: Apache-2.0
 // Keyspaces: finds keyspaces by their names, and creates, changes and drops them.
 //
-// The catalogue (meta group) has the names, and the data groups have quotas and keys. No atomic
-// commit covers both, so a change takes several idempotent steps, which any client may repeat:
+// The names are stored in the catalogue, which lives in the meta group. The quotas and keys are
+// stored in the data groups. No atomic commit spans several Raft groups, so a change takes three
+// idempotent steps, which any client may repeat:
 //
-//   create, change    catalogue: settling -> every group: set_keyspace, set_compression ->
-//                     catalogue: ready
-//   drop              catalogue: dropping -> every group: drop_keyspace -> catalogue: gone
+//                      to create or change                     to drop
+//   1. catalogue       store the settings, marked "settling"   mark the keyspace "dropping"
+//   2. every group     SetKeyspace, SetCompression             DropKeyspace
+//   3. catalogue       mark the keyspace "ready"               remove the keyspace
 //
-// A client that finds a keyspace "settling" completes the steps before using it, so that no write
-// precedes its quota. A keyspace that is being dropped is invisible to clients. Everything runs on
-// one event loop, like Api.
+// A client that finds a keyspace marked "settling" completes the steps before using it, so that the
+// quota is in force before the first write. A keyspace that is being dropped is invisible to
+// clients. As with Api, all calls must come from the node's event loop.
 #pragma once
 
 #include <functional>
@@ -34,8 +36,8 @@ inline constexpr std::string_view kDefaultKeyspace = Caller::kDefaultScopeName;
 
 // Returns the name by which a Redis database can be addressed like a keyspace. Databases 1 to 15
 // are "db1" to "db15" in the default keyspace, and "shop:db1" to "shop:db15" in the keyspace
-// "shop". Database 0 is the keyspace itself. The others share its settings, exist as long as it
-// does, and are not in the catalogue.
+// "shop". Database 0 is the keyspace itself. Databases 1 to 15 share the keyspace's settings, exist
+// as long as the keyspace does, and are not in the catalogue.
 [[nodiscard]] std::string name_of_database(uint32_t number,
                                            std::string_view keyspace = kDefaultKeyspace);
 // Returns the database number in a name such as "shop:db3", or 0 if the name has none.
@@ -53,7 +55,7 @@ struct KeyspaceSettings {
   uint64_t revision = 1;  // grows with each change
   uint64_t keys_max = 0;  // the quota for all groups together; 0: no quota
   uint64_t bytes_max = 0;
-  // Values of at least this size are compressed; 0: never.
+  // Values of at least this size are compressed. 0 turns compression off.
   uint64_t compress_above = limits::kKvCompressAboveDefault;
   bool operator==(const KeyspaceSettings&) const = default;
 };

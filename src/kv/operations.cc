@@ -26,7 +26,7 @@ class CommandBuilder {
     return word(digits_.emplace_back(std::to_string(number)));
   }
   CommandBuilder& lifetime(const Lifetime& lifetime) {
-    // Commands count in milliseconds. Rounding up keeps a key from expiring early.
+    // Redis commands take times in milliseconds. Round up, so that the key does not expire early.
     const int64_t millis = std::max<int64_t>((lifetime.micros() + 999) / 1'000, 1);
     switch (lifetime.kind()) {
       case Lifetime::Kind::kForever: break;
@@ -93,7 +93,8 @@ void append_row(const SetRange& op, std::string& out) {
   CommandBuilder{"_kv.setrange", op.key}.number(op.offset).word(op.value).append_to(out);
 }
 
-// Reads the values of a map in RESP2, in their order. A missing value reads as zero or empty.
+// Reads the values of a RESP2 map one after the other, and skips their names. A missing value is
+// returned as zero or empty.
 class MapReader {
  public:
   explicit MapReader(std::string_view reply) : rest_(reply) { (void)next_part(); }

@@ -146,7 +146,8 @@ class Decoder {
     return byte;
   }
 
-  // Reads the extra bytes of a count. Stops early once the count exceeds the size of the output.
+  // Completes a literal count or match length. In LZ4, the value 15 means that further bytes
+  // follow, which are added to it. Reading stops early if the sum exceeds the size of the output.
   size_t read_more(size_t count) {
     if (count < kInToken) {
       return count;

@@ -19,12 +19,13 @@
 
 namespace quorate::kv {
 
-// Compresses `value` into `packed` in linear time. Returns true if that saves at least an eighth.
+// Compresses `value` into `packed` in linear time. Returns true if the result is at least one
+// eighth smaller.
 [[nodiscard]] bool pack(std::string_view value, std::string& packed);
 
-// Appends the value of `size` bytes. Returns false if `packed` is not a block of exactly that size;
-// then `value` may have grown, by no more than `size`. REQUIRES: `size` is within the limit of a
-// value, since the memory is allocated first.
+// Decompresses `packed`, and appends the result to `value`. Returns false unless `packed` is valid
+// and decompresses to exactly `size` bytes; `value` may then have grown by up to `size` bytes.
+// REQUIRES: `size` does not exceed the maximum value size, because the memory is allocated first.
 [[nodiscard]] bool unpack(std::string_view packed, size_t size, std::string& value);
 
 }  // namespace quorate::kv

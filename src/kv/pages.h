@@ -194,7 +194,8 @@ struct IndexList {  // the answer to indexes
   bool operator==(const IndexList&) const = default;
 };
 
-// An item found through an index. `place` is its position there: the encoded value, then the key.
+// A key that was found through an index. `place` is its sort key in that index: the encoded value
+// of the indexed field, followed by the key.
 struct Hit {
   std::string_view place = {};
   Item item = {};  // without its key

@@ -22,10 +22,10 @@
 
 namespace quorate::kv {
 
-// Each keyspace has the 16 databases of Redis. Database 0 is the keyspace itself. The others are
-// stored like keyspaces, with consecutive ids above kBeforeDatabases, which is the largest id of a
-// keyspace. They live in the groups of their parent, and share its rights, settings, scripts and
-// channels. base/caller.cc repeats this numbering.
+// Each keyspace has 16 databases, as in Redis. Database 0 is the keyspace itself. Databases 1 to 15
+// are stored like separate keyspaces, with consecutive ids above kBeforeDatabases (the largest id
+// of a real keyspace). They live in the same Raft groups as their parent keyspace, and share its
+// rights, settings, scripts and channels. base/caller.cc has a copy of this numbering.
 inline constexpr uint32_t kExtraDatabases = redis::kDatabases - 1;
 inline constexpr uint32_t kBeforeDatabases = limits::kKeyspacesMax - kExtraDatabases;
 [[nodiscard]] constexpr KeyspaceId keyspace_of(KeyspaceId parent, redis::Db db) {
@@ -57,7 +57,8 @@ inline constexpr Rule kKeyNames = {.min = 1,
                                    .resource = Resource::kName,
                                    .each = &kKeyName};
 inline constexpr Rule kKeyPrefix = {.max = limits::kKeyBytesMax};
-// One byte longer than a key, so that a range can begin right after a key: at the key plus "\0".
+// The bound of a range may be one byte longer than the longest key. A range can then begin right
+// after any key, at that key followed by "\0".
 inline constexpr Rule kRangeBound = {.max = limits::kKeyBytesMax + 1};
 inline constexpr Rule kIndexName = {.min = 1, .max = limits::kNameBytesMax, .example = R"("ages")"};
 // The rule for a `with_values` field. Clients do not set that field directly, but give its
@@ -78,7 +79,8 @@ struct Range {
   bool operator==(const Range&) const = default;
 };
 
-// Fails with Reason::kWrongType if the value of a collection is requested.
+// Reads one key. Fails with Reason::kWrongType if the value is requested but the key is a
+// collection, such as a list.
 struct Get {
   using Answer = Found;
   static constexpr Verb kVerb = {"get", "Get a key.", rights::kRead};
@@ -156,7 +158,7 @@ struct Scan {
 // empty result means that there is no upper bound.
 [[nodiscard]] std::string prefix_end(std::string_view prefix);
 
-// The changes with a revision greater than `after`, in order.
+// Reads the changes of keys whose revision is greater than `after`, oldest first.
 struct Changes {
   using Answer = ChangeList;
   static constexpr Verb kVerb = {"watch", "List the changes of keys.", rights::kRead};

@@ -1,25 +1,43 @@
 // SPDX-License-Identifier: Apache-2.0
-// The encoding of the records in the key-value table.
+// The encoding of the records in the sorted table that holds all key-value data of a Raft group.
 //
-//   table key = (keyspace number * 8 + kind) varint, name        kind: 0 key, 1 bucket, 2 space,
-//                                                                3 index, 4 row, 5 chore
-//   key       = flags u8, modified varint, modified - created varint, version varint,
-//               [expiry stamp, if flag 1], [value bytes varint, if flag 2], [the earliest expiry
-//               stamp of a hash's fields, if flag 32], value. With flag 2 the value is compressed
-//               (kv/packed.h). The bits 2 to 4 hold the type; the value of a collection is its
-//               head.
-//   row       = see redis/store.h. Rows and chores of all keyspaces are stored under keyspace 0.
-//   chore     = see kv/rows.h
-//   bucket    = expiry stamp, refill stamp, micro-tokens varint, remainder varint
-//   space     = fate u8 (0 live, 1 being removed, 2 removed; plus 4 if the optional fields follow),
-//               revision varint, key quota varint, byte quota varint, [compression revision
-//               varint, compression threshold varint]. Name: "quota".
-//   fence     = a fence mark (verb/fence.h), of kind 2. Name: 0x00, name of the mark.
-//   index     = number varint, stage u8, unique u8, path bytes, cursor bytes. Name: 0x00, name of
-//               the index.
-//   entry     = empty. Name: 0x01, index number u16 big-endian, encoded value (kv/ordered.h), key.
+// The table key of a record is the varint (keyspace number * 8 + RecordKind), followed by a name.
+// No varint is a prefix of another, so the records of one keyspace and kind are adjacent, and
+// sorted by name. Below, [brackets] mark optional fields, a "stamp" is a time in 8 bytes, and
+// "bytes" is a length-prefixed string.
 //
-// A varint is prefix-free, so the keys of one keyspace are adjacent, in the order of their names.
+// kKey (0): a client's key, which is also the name of the record.
+//   record = flags u8, revision of the last change varint, that revision minus the revision of the
+//            creation varint, version varint, [expiry stamp], [uncompressed size varint],
+//            [earliest expiry stamp of a hash's fields], value
+//   flags  = bit 0     the expiry stamp is present
+//            bit 1     the value is compressed (kv/packed.h), and its uncompressed size is present
+//            bits 2-4  the redis::Type
+//            bit 5     the expiry stamp of the hash's fields is present
+//   For a collection such as a list, the value is its header (redis::Head in redis/store.h).
+//
+// kBucket (1): the token bucket of a rate limit.
+//   record = expiry stamp, stamp of the last refill, millionths of tokens varint, rounding
+//            remainder varint
+//
+// kSpace (2), with the name "quota": the settings of the keyspace.
+//   record = flags u8, revision varint, key quota varint, byte quota varint, [compression revision
+//            varint, compression threshold varint]
+//   flags  = bits 0-1  0 in use, 1 dropped and being emptied, 2 dropped and empty
+//            bit 2     the two compression fields are present
+//
+// kSpace (2), with a name that begins with 0x00: the largest fencing token seen for a lock. The
+// rest of the name and the record are defined in verb/fence.h.
+//
+// kIndex (3): the definition of a secondary index, or one of its entries.
+//   definition  name   = 0x00, name of the index
+//               record = index number varint, stage u8, unique u8, path bytes, cursor bytes
+//   entry       name   = 0x01, index number u16 big-endian, encoded value (kv/ordered.h), key
+//               record = empty
+//
+// kRow (4): elements of a collection, or metadata such as a script. See redis/store.h.
+// kChore (5): a note of pending background work. See kv/rows.h.
+// These last two kinds are always stored under keyspace 0, whichever keyspace they belong to.
 #pragma once
 
 #include <cstdint>
@@ -57,8 +75,8 @@ inline constexpr uint64_t kNominalOverheadBytes = 64;
 [[nodiscard]] inline uint64_t nominal_bytes(const Table& table) {
   return table.bytes() + table.size() * kNominalOverheadBytes;
 }
-// The limit on nominal_bytes() for the table of one group. A table uses more than 32 GiB of real
-// memory before it reaches this limit, even with the shortest records. At the limit, it still needs
+// The maximum nominal size of one group's table. It is high enough that a table can always use more
+// than 32 GiB of real memory, even if its records are tiny. It is low enough that the table needs
 // less than half of the chunks that its allocator (state/slab.h) can address.
 inline constexpr uint64_t kNominalBytesMax = uint64_t{96} * 1024 * 1024 * 1024;
 
@@ -192,7 +210,8 @@ class KeyHeader {
 struct KeyRecord {
   // The metadata. `item.key` is not set, and `item.value` is only set for an uncompressed string.
   Item item = {};
-  // The value exactly as stored: a plain or compressed string, or the head of a collection.
+  // The value exactly as stored: a plain or compressed string, or the header of a collection
+  // (redis::Head).
   std::string_view stored = {};
   bool is_packed = false;
   Stamp fields_expire = Stamp::never();  // see redis::Key
@@ -261,7 +280,8 @@ struct KeyRecord {
   return record;
 }
 
-// The item with its value. A compressed value is decompressed into `unpacked`.
+// Returns the record's Item, with its value filled in. A compressed value is decompressed into
+// `unpacked`.
 [[nodiscard]] inline Item opened(const KeyRecord& record, std::string& unpacked) {
   Item item = record.item;
   if (record.is_packed) {
@@ -273,8 +293,9 @@ struct KeyRecord {
   return item;
 }
 
-// Parses the value of a collection's key (its head), which has the id and size of the collection.
-// The type-specific fields are left out. For a string, it returns an empty head with id 0.
+// Parses the header (redis::Head) that is stored under a collection's key, and returns the id and
+// size of the collection without the type-specific fields. For a string, it returns an empty header
+// with id 0.
 [[nodiscard]] inline redis::Head head_of(const KeyRecord& record) {
   redis::Head head;
   const bool is_valid = !record.item.is_collection() || redis::parse_head(record.stored, head);
@@ -287,8 +308,8 @@ struct Bucket {
   Stamp end;  // the bucket is full by then, so its record can expire
   Stamp filled_at;
   uint64_t micro_tokens = 0;
-  // A refill divides by the period. The remainder is kept for the next refill, so that rounding
-  // loses no tokens.
+  // Computing a refill involves an integer division by the period. Its remainder is carried over to
+  // the next refill, so that no tokens are lost to rounding.
   uint64_t remainder = 0;
 };
 
@@ -331,7 +352,7 @@ struct SpaceRecord {
   uint64_t compress_above = limits::kKvCompressAboveDefault;  // 0: never
 };
 inline constexpr std::string_view kSpaceName = "quota";
-// The first byte in the name of a record that stores the largest fencing token of a lock.
+// The largest fencing token of each lock is stored in a record whose name begins with this byte.
 inline constexpr char kMark = 0;
 inline constexpr uint8_t kSaysCompression = 4;
 

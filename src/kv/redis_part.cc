@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 // RedisPart and RedisStore. This file runs Redis commands (as reads, from the log, and
 // speculatively on the leader), implements the store that they work on, and does the leader's
-// background work: sweeping garbage, returning unacknowledged pops, removing dead listeners and
-// evicting keys.
+// background work: freeing the elements of deleted collections, undoing blocking pops that were not
+// acknowledged, removing the subscriptions of dead nodes, and evicting keys.
 #include "kv/redis_part.h"
 
 #include <algorithm>
@@ -20,26 +20,28 @@
 namespace quorate::kv {
 namespace {
 
-// A Run of pipelined commands stops once its replies exceed this size. The client's node sends the
-// remaining commands in a new Run.
+// A batch of pipelined commands (a Run) stops early once its replies exceed this size. The client's
+// node then sends the remaining commands in a new batch.
 constexpr size_t kPipelineReplyBytes = 1024 * 1024;
-// The limit on the recorded writes (effects) plus the replies of a script or other speculative Run.
-// Both go into one command of the log, and must fit there.
+// When the leader runs a script or another speculative command, it records the writes and replies,
+// and proposes them as a single command. This is their maximum total size, so that they fit.
 constexpr size_t kSpeculationBytesMax = limits::kRequestBytesMax - 256 * 1024;
 // A buffer that has grown beyond this is not kept for the next command.
 constexpr size_t kKeptBufferBytes = 2 * kPipelineReplyBytes;
-// A batch of pipelined commands also stops after work that equals copying this many bytes. The
-// remaining commands need a new request, which an overloaded node can reject.
+// A batch of pipelined commands also stops early once it has done as much work as copying this many
+// bytes. The remaining commands need a new request, which an overloaded node can reject.
 constexpr uint64_t kPipelineWorkBytes = limits::kValueBytesMax;
-// A batch of pipelined commands (a Run) stops after 1/64 of the work limit Budget::steps. Once a
-// log entry has used 1/16 of that limit, its remaining batches are rejected as overloaded.
+// These keep one log entry from taking much longer than a single command may. A batch of pipelined
+// commands stops early once it has used 1/64 of a command's work limit (Budget::steps). Once a
+// whole log entry has used 1/16 of that limit, its remaining batches are rejected as overloaded.
 constexpr uint64_t kPipelineStepsDivisor = 64;
 constexpr uint64_t kEntryStepsDivisor = 16;
-// The budget steps for one change of the table, including a possible undo. In a large table, both
-// miss the CPU cache at several levels of the tree.
+// The cost of one change to the table, in steps of redis::Budget. It includes the cost of a
+// possible rollback. In a large table, the change and the rollback each cause several CPU cache
+// misses.
 constexpr uint64_t kStepsPerChange = 14;
-// The memory that the budget is charged per record, in addition to its key and value. It is a
-// constant, because the real overhead differs between replicas.
+// Each record counts this many bytes against a command's memory budget, in addition to its key and
+// value. A constant is used because the real overhead differs between replicas.
 constexpr uint64_t kRecordOverheadBytes = 32;
 
 void reuse(std::string& buffer) {
@@ -49,10 +51,10 @@ void reuse(std::string& buffer) {
   }
 }
 
-// False for the commands that change keyspace settings or index definitions, which Undo cannot roll
-// back. Speculative execution skips them. If a script follows such a command in the log, its
-// recorded writes then belong to a different state. replay() detects that by the digest, and the
-// script is retried.
+// Returns false for the commands that change keyspace settings or index definitions, which Undo
+// cannot roll back. Speculative execution is always rolled back, so it must skip these commands. A
+// script that follows one of them is therefore run on a different state than the replicas will
+// have. replay() detects this by comparing digests, and the script is retried.
 bool can_be_undone(const Command& command) {
   return !std::holds_alternative<SetKeyspace>(command) &&
          !std::holds_alternative<SetCompression>(command) &&
@@ -102,7 +104,8 @@ bool may_have_come_and_gone(const Run& run, const History& history) {
   bool is_found = false;
   history.visit(first, [&](const History::Entry& entry) {
     const auto watched = absent.find({entry.keyspace, entry.change.key});
-    // An expiry is ignored: the key may already have been past its TTL when it was watched.
+    // The expiry of the key does not count as a change. The key may have been past its TTL, and so
+    // reported as missing, when it was watched.
     const Change::Kind kind = entry.change.kind;
     is_found = (kind == Change::Kind::kPut || kind == Change::Kind::kDelete) &&
                watched != absent.end() && entry.change.revision > watched->second;
@@ -198,7 +201,8 @@ Answer RedisPart::run(const Run& command, const ApplyContext& context) {
     session.interpreter = interpreter_.get();
     session.effects = &effects_;
   }
-  // The quota is checked once for a whole transaction, but for each command of a pipeline.
+  // store.commit() checks the quota. For a transaction, it does so once at the end. In a pipeline,
+  // each command commits on its own, so only an undo savepoint is needed here.
   if (is_atomic) {
     store.begin();
   } else {
@@ -214,7 +218,7 @@ Answer RedisPart::run(const Run& command, const ApplyContext& context) {
       undo_.end();
     }
     if (refusal.ok()) {
-      // Only scripts fill `destructive`, and they never take the early return above.
+      // Report the commands that scripts have called, for the audit log and for INFO.
       ran->destructive = std::move(session.destructive);
       ran->script_calls = std::move(session.script_calls);
       return std::move(*ran);
@@ -257,6 +261,9 @@ bool RedisPart::conditions_hold(const Run& run, Stamp now) const {
          std::all_of(run.compares.begin(), run.compares.end(), holds);
 }
 
+// The change history differs between replicas, so it must not affect a replicated write. WATCH
+// therefore only consults it if this replica alone runs the commands: in a read, or in speculative
+// execution on the leader.
 Result<Ran> RedisPart::perform(const Run& run, redis::Session& session) {
   reuse(replies_);
   redis::Reply reply(replies_, run.is_resp3 ? 3 : 2, limits::kRedisReplyBytesMax);
@@ -270,7 +277,7 @@ Result<Ran> RedisPart::perform(const Run& run, redis::Session& session) {
     return Status(Code::kTooLarge, "the conditions compare more than 64 MiB of compressed values");
   }
   session.steps += decompressed_bytes / kWorkPerStep;
-  // Replicas have different histories, so WATCH only uses one in a read or speculative execution.
+  // WATCH may only use the local change history if no other replica runs these commands.
   const bool is_only_here = session.store == nullptr || session.effects != nullptr;
   Ran ran{.held = conditions_hold(run, session.now) &&
                   !(is_only_here && may_have_come_and_gone(run, keys_.log().history()))};
@@ -323,7 +330,7 @@ Result<Ran> RedisPart::perform(const Run& run, redis::Session& session) {
   ran.revision = log_.revision();
   ran.replies = replies_;
   ran.has_unacked_pop = has_unacked_pop_;
-  // At format level 0, a write reports no hits or misses, to match the answer of older replicas.
+  // Older releases (level 0) report no hits or misses for a write, and all replicas must agree.
   ran.lookups = session.store == nullptr || run.level > 0 ? session.lookups : redis::Lookups();
   return ran;
 }
@@ -462,7 +469,8 @@ redis::Key RedisStore::find(redis::Address at, bool with_value) const {
   return key;
 }
 
-// Returns UINT8_MAX only if the key is missing or has expired. The lookup does not count as a use.
+// Returns UINT8_MAX only if the key is missing or has expired. The lookup does not count as an
+// access for LRU or LFU.
 uint8_t RedisStore::frequency_of(redis::Address at) const {
   const TableKey key(keyspace_of(parent_, at.db), RecordKind::kKey, at.key);
   if (!live_record(keys_.table(), key, now_).item.found()) {
@@ -548,8 +556,8 @@ RedisStore::Cost RedisStore::collect_cost() {
           .memory_bytes = part_.undo_.journal().bytes() - journal_bytes_before_ + growth};
 }
 
-// The changes of the table are counted from the undo journal, because it sees all of them,
-// including index entries and the removal of expired keys.
+// The number of table changes is taken from the undo journal, because the journal also has the
+// indirect ones, such as index updates and the removal of expired keys.
 uint64_t RedisStore::work() const {
   const Journal& journal = part_.undo_.journal();
   return journal.size() * kStepsPerChange * kWorkPerStep + journal.bytes() + keys_.work() +
@@ -584,7 +592,8 @@ Status RedisStore::check_growth() const {
   if (const bool has_more_keys = used.keys > used_before_.keys; has_more_keys || bytes > 0) {
     RETURN_IF_ERROR(keys_.spaces().check_room(parent_, has_more_keys ? 1 : 0, bytes, true));
   }
-  // Pops, XREADGROUP and EXPIRE add a little data, but must still succeed in a full group.
+  // Pops, XREADGROUP and EXPIRE add a little data, but must still succeed when the group has
+  // reached its size limit. So they may exceed that limit by 1/16.
   const uint64_t bytes_max = kNominalBytesMax + (drains ? kNominalBytesMax / 16 : 0);
   if (nominal_bytes(keys_.table()) > std::max(nominal_bytes_before_, bytes_max)) {
     return group_is_full();
@@ -721,9 +730,9 @@ Answer RedisPart::run(const Release& command, const ApplyContext& context) {
   return Settled{command.pop_ids.size()};
 }
 
-// Puts back the element of a blocking pop that was never acknowledged, ignoring the quota. If its
-// key has been overwritten with another type, the element is lost, just as if it had stayed in the
-// list.
+// Puts the element of an unacknowledged blocking pop back, even if that exceeds the quota. If the
+// key has been overwritten with another type in the meantime, the element is dropped. The overwrite
+// would also have destroyed it if it had never been popped.
 void RedisPart::give_back(const Rows::UnackedPop& unacked, const ApplyContext& context) {
   if (keys_.spaces().check_room(unacked.keyspace, 0, 0).code() == Code::kNotFound) {
     return;  // the keyspace was dropped
@@ -905,9 +914,10 @@ std::string RedisPart::expire_fields_command(Stamp now) const {
 
 // ---- scheduling of background work --------------------------------------------------------------
 
-// Returns when due_step() should be called next. A subscribed node (a listener) is removed when its
-// heartbeats stop, but the state machine does not see heartbeats and so cannot know that time. So
-// while any listener exists, this says "now", and due_step() computes how long to wait.
+// Returns the time at which due_step() should be called next. A node's Pub/Sub subscriptions are
+// removed when its heartbeats stop, but only due_step() has access to the times of the heartbeats.
+// So while any node has subscriptions, this returns "immediately", and due_step() computes how long
+// to wait.
 Stamp RedisPart::next_due() const {
   const bool has_work = rows_.has_garbage() || !rows_.listeners().empty() || is_eviction_due();
   const std::optional<Eviction::Goal>& goal = rows_.eviction().goal();
@@ -944,8 +954,8 @@ DueStep RedisPart::due_step(Stamp now, const Heard& heard, uint64_t sweep_items)
       step = {choose_victims(keyspace, 0, now), kEvictionRetryPause};
     }
   }
-  // The elements of deleted collections count towards the table's size until they are swept. Do not
-  // evict before that, or live keys would be removed needlessly.
+  // The elements of deleted collections count towards the table's size until a background Sweep has
+  // freed them. Do not evict before that, or live keys would be removed needlessly.
   if (const uint64_t excess = bytes_over_goal();
       step.command.empty() && excess > 0 && !rows_.has_garbage()) {
     const KeyspaceId parent = choose_keyspace(seed_at(log_.revision(), now));

@@ -1,18 +1,23 @@
 // SPDX-License-Identifier: Apache-2.0
-// RedisPart: the part of the key-value state machine that runs batches of Redis commands (Runs):
-// from the log, as reads, and speculatively on the leader. It also does background work: it frees
-// the elements of deleted collections, puts back elements whose blocking pop was not acknowledged,
-// removes the subscriptions of dead nodes, and evicts keys.
+// RedisPart: the part of the key-value state machine that executes batches of Redis commands
+// (Runs). A batch is applied from the log, run as a read, or run speculatively on the leader.
+// RedisPart also does background work: it frees the elements of deleted collections, puts back
+// elements whose blocking pop was not acknowledged, removes the subscriptions of dead nodes, and
+// evicts keys.
 //
-// RedisStore: one keyspace as Redis commands see it.
+// RedisStore: the interface through which Redis commands read and write one keyspace.
 //
 // The replicated state is in Keys and Rows. RedisPart only owns the Lua interpreter and the buffers
 // that its answers point into.
 //
-//   1. An atomic Run, and each command of any other Run, stays within the budget or is undone.
-//   2. A pipeline ends early, and the later Runs of an entry are refused as overloaded, once they
-//      have used a small part of the budget's steps. So an entry costs little more than one budget.
-//   3. Replaying a script's recorded writes needs no budget, because the script stayed within one.
+// A redis::Budget limits the work and memory of commands as follows:
+//   1. A transaction has one budget for all its commands. In a pipeline, each command has its own.
+//      A transaction or command that exceeds its budget is rolled back.
+//   2. A pipeline stops early once it has used a small fraction of a budget. Likewise, once a log
+//      entry has used a small fraction, its remaining batches are rejected as overloaded. So
+//      applying one entry costs little more than one budget.
+//   3. A script's recorded writes are replayed without a budget, because the leader has already
+//      enforced one when it ran the script.
 #pragma once
 
 #include <functional>

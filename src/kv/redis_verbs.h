@@ -34,7 +34,8 @@ struct Run {
     kEffects = 3,   // the writes that the leader recorded while it ran a script
   };
   // Says whether a script or other speculative command may add data. That depends on the free
-  // memory of the node that the client is connected to, so that node decides and sends the result.
+  // memory of the node that the client is connected to, so that node sets this value in the
+  // request.
   enum class Growth : uint8_t {
     kAny = 0,
     kNone = 1,
@@ -80,8 +81,9 @@ struct Run {
   // popped element back, in case the reply is lost. It keeps that record until it applies a Release
   // with this id, or the connection's next pop.
   std::string_view pop_id = {};
-  // For kEffects: the digest and timestamp of the speculative execution, which must match when the
-  // effects are applied, and the encoded answer for the client.
+  // These fields are only used with kEffects. They hold the state's digest and the timestamp with
+  // which the leader ran the script, and the encoded answer for the client. A replica only applies
+  // the recorded writes if the digest and the timestamp still match.
   uint64_t digest = 0;
   Stamp at = {};
   std::string_view answer = {};
@@ -131,9 +133,9 @@ struct Run {
   bool operator==(const Run&) const = default;
 };
 
-// Tells the group the fate of blocking pops (see Run::pop_id). With `gives_back`, the replies will
-// never reach the clients, so the elements are pushed back. Otherwise the pops are acknowledged,
-// and the group forgets them.
+// Tells the group whether the replies of blocking pops have reached their clients (see
+// Run::pop_id). If `gives_back` is true, they have not, and the group pushes the popped elements
+// back. Otherwise the pops are acknowledged, and the group deletes its records of them.
 struct Release {
   using Answer = Settled;
   std::vector<std::string_view> pop_ids = {};
@@ -173,7 +175,8 @@ struct Listen {
   bool operator==(const Listen&) const = default;
 };
 
-// Evicts keys from a keyspace that is over its quota, or after a Shrink. The leader chooses them.
+// Evicts the given keys. The leader chooses them and proposes this command if a keyspace is over
+// its quota, or if a node has asked for memory to be freed (Shrink).
 struct Evict {
   using Answer = Settled;
   KeyspaceId keyspace = {};

@@ -189,7 +189,7 @@ template <class V>
   return wanted;
 }
 
-// The response points into both arguments.
+// Builds the response for a client. It points into both arguments, which must outlive it.
 template <class V>
 [[nodiscard]] ResponseOf<V> response_of(const typename V::Answer& answer, const Wanted& wanted) {
   if constexpr (std::same_as<ResponseOf<V>, typename V::Answer>) {

@@ -17,7 +17,8 @@ constexpr char kUnackedPopPrefix[] = {static_cast<char>(RecordKind::kChore), 'h'
 // Deleting a collection erases this many of its records at once. The rest are erased in the
 // background.
 constexpr uint64_t kRowsErasedAtOnce = 16;
-// A pop id consists of this many bytes for the connection, followed by the number of the pop.
+// The id of a blocking pop begins with this many bytes that identify the connection. The number of
+// the pop follows.
 constexpr size_t kConnectionBytes = 16;
 constexpr size_t kUseSlots = 1 << 20;
 // The parameters of the LFU counter, with Redis's defaults. A new key starts above zero, so that it
@@ -146,7 +147,7 @@ bool Rows::erase_rows(std::string_view prefix, uint64_t& left) {
     if (left == 0) {
       return false;
     }
-    // A large row counts as several steps.
+    // Erasing a row uses up one step of `left`, plus one step for each 8 KiB of its size.
     left -= std::min<uint64_t>(left, 1 + (first.key().size() + first.record().size()) / 8'192);
     erase(key.assign(first.key()));
   }

@@ -3,20 +3,25 @@
 // collections ("rows"), the scripts, settings and subscriptions of keyspaces ("meta rows", see
 // redis/store.h), and notes of pending background work ("chores").
 //
-// Eviction: the eviction policies of keyspaces, the size that eviction must keep the table at, and
-// the approximate access times and frequencies of keys.
+// Eviction: holds the eviction policies of keyspaces, the target size of the table during eviction,
+// and the approximate access times and frequencies of keys.
 //
-// A chore is one of:
-//   eviction goal       name:  'e'
-//                       value: target varint, ceiling varint, end stamp
-//   garbage             name:  'g', the prefix of rows that belong to no key
-//                       value: empty
-//   unacknowledged pop  name:  'h', the connection
-//                       value: deadline stamp, keyspace varint, db u8, pop id bytes, the command
-//                              that pushes the element back
+// There are three kinds of chores:
+//   Evict keys down to a target size (Eviction::Goal).
+//     name:  'e'
+//     value: target varint, ceiling varint, end stamp
+//   Erase "garbage": leftover rows, such as those of a deleted collection.
+//     name:  'g', the common prefix of those rows
+//     value: empty
+//   Undo a blocking pop unless it is acknowledged in time (Rows::UnackedPop).
+//     name:  'h', the id of the client's connection
+//     value: deadline stamp, keyspace varint, db u8, pop id bytes, the command that pushes the
+//            element back
 //
-//   1. The rows of each collection id belong to exactly one key, or are garbage.
-//   2. All members are derived from the table, except access statistics and times of subscription.
+// Invariants:
+//   1. The rows of a collection either belong to exactly one key, or are marked as garbage.
+//   2. All in-memory data can be rebuilt from the table, except for the access statistics and the
+//      times at which nodes have subscribed.
 #pragma once
 
 #include <cstdint>
@@ -63,7 +68,8 @@ class Eviction {
   // True if the eviction policy allows evicting from the keyspace. `expiring` is the number of its
   // keys that have a TTL.
   [[nodiscard]] bool may_evict(KeyspaceId keyspace, int64_t expiring) const;
-  // The time since the last use of a key, in steps of 4 ms. REQUIRES: there is a policy.
+  // Returns the time since the key was last accessed, in units of 4 ms. REQUIRES: some keyspace has
+  // an eviction policy.
   [[nodiscard]] uint32_t age_of(std::string_view table_key, Stamp now) const {
     return tick_of(now) - used_at_[slot_of(table_key)];
   }
@@ -85,8 +91,8 @@ class Eviction {
   }
 
   std::map<KeyspaceId, std::string> policies_;  // only has the keyspaces that evict keys
-  // The time of the last use, indexed by the hash of the key. Keys with the same index share a
-  // time. It is empty until a policy is set.
+  // The last access times of keys, indexed by a hash of the key. Keys that collide share one entry.
+  // The vector is empty until an eviction policy is set.
   mutable std::vector<uint32_t> used_at_;
   // The logarithmic LFU counters, indexed like used_at_. Empty until an LFU policy is set.
   mutable std::vector<uint8_t> counts_;

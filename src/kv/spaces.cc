@@ -25,7 +25,7 @@ uint64_t nominal_size(int64_t keys, int64_t bytes) {
   return static_cast<uint64_t>(keys) * kNominalOverheadBytes + static_cast<uint64_t>(bytes);
 }
 
-// The size that a rate limit bucket counts as: its key, plus four numbers of 8 bytes.
+// Returns the size that is charged for a rate limit bucket: its key, plus four 8-byte numbers.
 uint64_t bucket_size(std::string_view table_key) { return table_key.size() + 32; }
 
 Usage usage_of(const Amount& used) {
@@ -89,8 +89,9 @@ bool Spaces::restore(KeyspaceId keyspace, std::string_view record) {
   return is_valid;
 }
 
-// Also keeps has_any_quota_ up to date. It only searches all keyspaces if this one has lost its
-// quota; otherwise restoring many keyspaces would take quadratic time.
+// This also updates has_any_quota_. It only scans all keyspaces for that purpose if this keyspace
+// has lost its quota. Scanning on every call would make restoring many keyspaces take quadratic
+// time.
 void Spaces::set_record(KeyspaceId keyspace, const SpaceRecord& record) {
   Space& space = spaces_[keyspace];
   const bool was_limited = is_limited(space.record);
@@ -154,9 +155,10 @@ Status Spaces::check_room(KeyspaceId keyspace, uint64_t keys, int64_t bytes, boo
     used.keys += static_cast<int64_t>(keys);
     used.bytes += static_cast<int64_t>(grown);
   }
-  // If keys can be evicted, apply the looser limit of twice the quota plus some slack. That does
-  // not hold for a value that alone exceeds the quota, since eviction cannot make room for it.
-  // Without a byte quota, bytes_max - 1 wraps around to the largest number, so any value passes.
+  // Eviction lags behind writes, so a keyspace with evictable keys may grow to twice its quota plus
+  // some slack. The usage is scaled down here to that effect. The exception is a write that alone
+  // fills the whole quota, since eviction cannot make room for it. (Without a byte quota, bytes_max
+  // is 0 and bytes_max - 1 wraps around, so the exception never applies.)
   if (eviction_.may_evict(found->first, used.expiring) && grown <= quota.bytes_max - 1) {
     used.keys = std::max<int64_t>(used.keys - kEvictionLagKeys, 0) / 2;
     used.bytes = std::max<int64_t>(used.bytes - kEvictionLagBytes, 0) / 2;

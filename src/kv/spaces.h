@@ -1,10 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-// Spaces: the keyspaces of one group: their sizes, settings and quotas, and whether they were
-// dropped. Their names are in the catalogue (keyspaces.h).
+// Spaces: tracks the keyspaces in one Raft group: their sizes, settings and quotas, and whether
+// they were dropped. Their names are in the catalogue (keyspaces.h).
 //
-//   1. A keyspace has an entry exactly while it has keys or a record. All members are derived
-//      from the table.
-//   2. The databases of Redis have no records. They share the record of their parent keyspace.
+// Invariants:
+//   1. A keyspace has an entry here if and only if it has keys or stored settings (a SpaceRecord).
+//      All data in this class can be rebuilt from the table.
+//   2. The Redis databases 1 to 15 have no stored settings. They use those of their keyspace.
 #pragma once
 
 #include <cstdint>
@@ -86,7 +87,7 @@ class Spaces {
            evictable_bytes() > 0;
   }
   [[nodiscard]] Usage usage(KeyspaceId keyspace) const;
-  // The sum of all keyspaces.
+  // Returns the total usage of all keyspaces.
   [[nodiscard]] Usage usage() const;
   void prefetch() const;
   // `counted` is the usage that the caller has recounted from the table, for every keyspace that

@@ -43,8 +43,8 @@ Result<Command> State::decode_command(std::string_view bytes) {
   return command;
 }
 
-// Returns false if the log entry has used up its work limit. The command may be retried at once,
-// because the retry comes in another entry.
+// Returns false if the log entry has used up its work limit. The command is then rejected, but may
+// be retried at once, because the retry is part of a new entry with a fresh limit.
 bool State::begin(const ApplyContext& context) {
   if (!keys_.begin(context)) {
     return false;
@@ -64,7 +64,8 @@ Answer State::run(const V& command, const ApplyContext& context) {
   } else if constexpr (std::is_same_v<V, RateLimit>) {
     return take_tokens(keys_, command, context.at);
   } else if constexpr (std::is_same_v<V, Run> || std::is_same_v<V, Release>) {
-    // These commands may yield, so their work does not block the event loop and is not counted.
+    // These commands can yield to the event loop. Track their work in paused_work_, so that work(),
+    // which only measures blocking work, can leave it out.
     const uint64_t work = table_.work();
     Answer answer = redis_->run(command, context);
     paused_work_ += table_.work() - work;
@@ -161,8 +162,9 @@ Stamp State::next_due() const {
   return next == Stamp::never() ? next : std::min(next, kLatest);
 }
 
-// Expiry comes first, because it has a deadline and the other background work has none. But in a
-// busy cache some key is always due, so expiry may be delayed a little in favour of eviction.
+// Chooses the next background command. Removing expired keys has the highest priority, because only
+// that work has a deadline. But in a busy cache some key has always just expired, so expiry may be
+// delayed a little in favour of eviction.
 //
 // A group has only one background command in flight, so with strict priorities a steady stream of
 // expiring keys would starve all other work. Therefore half of the calls prefer work of a lower
@@ -271,8 +273,9 @@ size_t State::memory_bytes() const {
          redis_->memory_bytes();
 }
 
-// Each history counts only up to its usual size. It grows beyond that for a while after a large
-// command, such as an eviction, and that growth must not cause further evictions.
+// The histories of changes and of Pub/Sub messages are only counted up to their normal size limit.
+// A large command, such as an eviction, makes a history exceed that limit for a while, and this
+// must not trigger further evictions.
 State::Memory State::memory() const {
   const uint64_t records = record_memory_bytes();
   const uint64_t evictable = spaces_.evictable_bytes();

@@ -1,24 +1,27 @@
 // SPDX-License-Identifier: Apache-2.0
 // State: the key-value state machine of one Raft group.
 //
-// All records are in one Table (record.h), so that snapshot and digest cover all of them. The only
-// other state is the revision. State owns the parts below and dispatches each verb to one of them.
-// A part depends only on parts in lower rows:
+// All records are in one Table (record.h), so that the table's snapshot and digest cover all of
+// them. The only other replicated state is the revision. State owns the components below, and
+// dispatches each command or query to one of them. A component only depends on those listed below
+// it:
 //
-//   KeyCommands   KeyspaceCommands   KeyQueries   RedisPart      execute the verbs
-//   Undo                                                         rolls changes back
-//   Keys                                                         changes and expires keys
-//   Spaces   SecondaryIndexes                                    sizes and quotas; indexes
-//   Rows                                                         collections, pops, listeners
-//   Table    ChangeLog                                           records; revision and history
+//   KeyCommands  KeyspaceCommands  KeyQueries  RedisPart   execute commands and queries
+//   Undo                                                   rolls changes back
+//   Keys                                                   changes and expires keys
+//   Spaces  SecondaryIndexes                               sizes and quotas; indexes
+//   Rows                                                   collection elements, subscriptions
+//   Table  ChangeLog                                       records; revision and history
 //
-//   1. No write makes a keyspace larger than its quota, unless it evicts keys, and none changes a
-//      dropped one.
-//   2. No command costs more work than limits::kKvWorkBytesMax, and those of one entry of the log
-//      little more than kKvEntryWorkBytesMax together: further ones are refused and change nothing.
-//      For the commands of Redis, see redis_part.h.
+// Invariants:
+//   1. A write never takes a keyspace over its quota, unless the keyspace has an eviction policy.
+//      A write never changes a dropped keyspace.
+//   2. The work of one command is at most limits::kKvWorkBytesMax. Once the commands of a log entry
+//      have reached kKvEntryWorkBytesMax together, its remaining commands are rejected and change
+//      nothing. redis_part.h describes the limits for Redis commands.
 //
-//   image = version u8 (4), revision u64, image of the table (table.h)
+// A snapshot consists of the format version u8 (currently 4), the revision u64, and the snapshot of
+// the table (table.h).
 #pragma once
 
 #include <cstdint>
@@ -48,7 +51,8 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
  public:
   struct Options {
     size_t history_bytes_max = limits::kKvHistoryBytesMax;
-    // Items per background command that builds or clears an index, or erases dropped data.
+    // The maximum number of items that one background command processes when it builds or clears an
+    // index, or erases dropped data.
     uint64_t cleanup_items = limits::kExpireItemsMax;
     // Creates the Lua interpreter, when this replica first runs a script as the leader. If null,
     // scripts are rejected.
@@ -81,8 +85,8 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   // REQUIRES: the query passed check().
   [[nodiscard]] Answer query(const Query& query, Stamp now) const;
   // Reads a key without the overhead of query(). The item's found() is false if the key does not
-  // exist. A compressed value is decompressed, and its view survives at least one more call of
-  // get().
+  // exist. A compressed value is decompressed, and the result stays valid through at least the next
+  // call of get().
   [[nodiscard]] Item get(KeyspaceId keyspace, std::string_view key, Stamp now) const {
     return queries_.get(keyspace, key, now);
   }
@@ -92,8 +96,8 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   [[nodiscard]] Item get_more(const Get& query, Stamp now) const {
     return queries_.get_more(query, now);
   }
-  // Runs one command of Redis as a read, in the keyspace and with the rights of `run`. If it
-  // ends with kDone, the keys that it has looked up are added to `lookups`.
+  // Runs one Redis command as a read, using the keyspace and rights in `run`. If the outcome is
+  // kDone, the command's keyspace hits and misses are added to `lookups`.
   [[nodiscard]] redis::Outcome read(const Run& run, redis::Arguments words, Stamp now,
                                     redis::Reply& reply, redis::Lookups& lookups) const;
 
@@ -108,16 +112,18 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   // True if the keyspace was dropped and its last key is gone.
   [[nodiscard]] bool is_removed(KeyspaceId keyspace) const { return queries_.is_removed(keyspace); }
 
-  // When background work is next due. Capped at the year 2262, so that the wait fits a Duration.
+  // Returns the time at which background work is next due. It is capped at the year 2262, so that
+  // the time until then fits into a Duration.
   [[nodiscard]] Stamp next_due() const;
   [[nodiscard]] DueStep due_step(Stamp now, const Heard& heard) const;
   [[nodiscard]] std::string due_command(Stamp now) const;
-  // The leader tracks heartbeats by "subject". Here a subject is the id of a node process with
-  // Pub/Sub subscriptions. subjects() lists those that a heartbeat query keeps alive.
+  // The leader records the time of the last heartbeat for each "subject". In this service, a
+  // subject is the id of a node process that has Pub/Sub subscriptions. If `query` is a heartbeat
+  // from such a process, subjects() appends its id to `out`.
   void subjects(const Query& query, std::vector<std::string>& out) const;
   [[nodiscard]] bool has_subject(std::string_view subject) const;
-  // A counter that grows with each Pub/Sub message, and with each change that may unblock a client
-  // such as one in BLPOP.
+  // A counter that grows with each Pub/Sub message, and with each change that may unblock a waiting
+  // command such as BLPOP.
   [[nodiscard]] uint64_t wake_count() const { return log_.wake_count(); }
 
   [[nodiscard]] std::unique_ptr<SnapshotSource> freeze();

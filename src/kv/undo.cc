@@ -7,7 +7,8 @@ namespace quorate::kv {
 namespace {
 
 constexpr size_t kUndoStepsPerYield = 256;
-// Undoing a change is one step, plus one for this many bytes of the old and the new record.
+// A rollback counts its work in steps, to decide when to yield. Each change is one step, plus one
+// step per kUndoBytesPerStep bytes of its old and new record.
 constexpr size_t kUndoBytesPerStep = 256;
 
 }  // namespace

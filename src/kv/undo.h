@@ -1,10 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
 // Undo: rolls back a command, a transaction or a speculative execution. It restores the old records
-// of the table, and with them the derived data, the revision and the history.
+// of the table, and with them the in-memory data derived from the table, the revision and the
+// change history.
 //
 // Keyspace settings and index definitions cannot be rolled back, and must not change after begin().
 //
-//   1. The journal has the table's changes since the outermost mark; without a mark it is empty.
+// Invariant: the journal holds all changes to the table since the outermost savepoint. It is empty
+// if there is no savepoint.
 #pragma once
 
 #include <vector>

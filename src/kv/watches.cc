@@ -13,13 +13,14 @@
 namespace quorate::kv {
 namespace {
 
-// Page limits, so that a lagging watch does not block the event loop. JSON escaping can make a page
-// six times larger, and that must stay below the buffer limit of an HTTP stream.
+// The maximum number and total size of the changes that a watch delivers at once (a page), so that
+// catching up does not block the event loop. JSON escaping can make a page six times larger, and
+// the result must still fit into the buffer of an HTTP stream.
 constexpr uint64_t kPageItems = 256;
 constexpr uint64_t kPageBytes = limits::kHttpStreamBytesMax / 8;
 constexpr size_t kChangeBytes = 100;  // overhead of a change, besides its strings
-// A watch on more groups than this gets proportionally smaller pages. Each change is sent with a
-// cursor, whose length grows with the number of groups.
+// A watch that covers more than this many groups gets proportionally smaller pages. The reason is
+// that each change is sent with a cursor, whose length grows with the number of groups.
 constexpr uint64_t kPlacesOfFullPage = 64;
 // The minimum interval between two queries to a group's leader.
 constexpr Duration kLeaderAskPause = Duration::millis(100);
@@ -229,7 +230,8 @@ Instant Watches::PrefixWatch::advance(size_t place, const LocalRead& here, Insta
     note_dropped(place);
     return Instant::never();
   }
-  // Ask the leader if this node has no replica, or if its history no longer has these changes.
+  // Ask the leader if this node has no replica, or if the local history no longer has these
+  // changes.
   if (state == nullptr || state->history().begin() > after) {
     if (now < sources_[place].ask_at) {
       return sources_[place].ask_at;

@@ -1,11 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
-// Watches: clients that wait for changes of keys, and the position of each of them.
+// Watches: delivers changes of keys to the clients that watch them, and tracks each client's
+// progress.
 //
-// A watch covers the groups in which keys with its prefix may live, and has a position in each: the
-// revision up to which everything was delivered. Changes come from this node's own replica, whose
-// history only has committed changes. If there is no replica, or its history does not reach back
-// far enough, they come from the group's leader. So a watch survives changes of leader, and can
-// continue at another node with the same positions.
+// A watch covers every Raft group that may hold keys with its prefix. For each group it has a
+// position: the revision up to which all changes were delivered. Changes are read from the history
+// of the local replica, which only has committed changes. If this node has no replica, or the
+// history does not reach back far enough, they are fetched from the group's leader. So a watch
+// survives a leader change, and can resume on another node from the same positions.
 //
 //   1. The changes of one group are delivered exactly once, in revision order.
 //   2. A position never decreases, and never passes the last revision examined.
@@ -14,7 +15,8 @@
 //   4. A watch ends when its keyspace is dropped. Its cursors are not valid for a new keyspace
 //      with the same name.
 //
-// A WatchLoop (verb/watch_loop.h) decides when a watch continues. The owner must poll loop().
+// A WatchLoop (verb/watch_loop.h) schedules the deliveries. The code that owns this object must
+// poll loop().
 #pragma once
 
 #include <cstdint>
@@ -43,10 +45,10 @@ class Watches {
     Positions after = {};  // where to resume in each group; empty: start now
   };
 
-  // Receives the events of one watch. If the watch ends with an error, on_end() gets
-  // precondition_failed if the history no longer reaches back far enough ("compacted"), not_found
-  // if the keyspace was dropped, invalid_argument if the cursor belongs to another watch, a
-  // permission error, or a network or I/O error from the start of the watch.
+  // Receives the events of one watch. on_end() may get these errors: precondition_failed (the
+  // history no longer reaches back far enough), not_found (the keyspace was dropped), and
+  // invalid_argument (the cursor belongs to another watch). It may also get a permission error, or
+  // a network or I/O error that occurred while the watch was starting.
   class Sink : public WatchClient {
    public:
     // The watch is established: every change after the cursor will be delivered.

@@ -64,8 +64,8 @@ constexpr Flag kImportFlags[] = {
 
 // Every optional field with documentation becomes a flag, except for these.
 constexpr std::string_view kNoFlags[] = {"by", "return_previous"};
-// The placeholders that the help shows after a flag, as in "--start KEY", where the default for the
-// field's type would say too little.
+// The help shows a placeholder after each flag, as in "--start KEY". It normally follows from the
+// field's type. The fields below have a more specific placeholder.
 constexpr std::pair<std::string_view, std::string_view> kValueNames[] = {
     {"if_modified", "REVISION"},
     {"prefix", "PREFIX"},
@@ -75,9 +75,9 @@ constexpr std::pair<std::string_view, std::string_view> kValueNames[] = {
 
 constexpr size_t kMany = limits::kBatchItemsMax;
 
-// Completes a CLI command from the declaration of the request that it sends: it adds the summary if
-// there is none, the detailed help, and a flag for each optional field. The result points into
-// static storage that is never freed.
+// Fills in a CLI command from `verb`, the declaration of the request that the command sends. It
+// adds the summary (unless the command has its own), the detailed help, and a flag for each
+// optional field. The result points into static storage that is never freed.
 Command with_verb(const VerbInfo& verb, Command command) {
   static std::deque<std::string> texts;
   static std::deque<std::vector<Flag>> flag_lists;
@@ -350,7 +350,8 @@ Exit run_declared(Session& session, const VerbInfo& verb) {
   if (!fields.ok()) {
     return session.usage_error(fields.status().message());
   }
-  // The value is the positional argument that follows those of the other required fields.
+  // Each required field is a positional argument. So the position of "value" is the number of
+  // required fields that are declared before it.
   const std::vector<FieldInfo> all = verb::fields_of(verb);
   const auto at = std::ranges::find(all, "value", &FieldInfo::name);
   const auto word = std::count_if(all.begin(), at, std::mem_fn(&FieldInfo::is_required));

@@ -32,7 +32,7 @@ namespace quorate::cli {
                                                const boost::json::object& fields,
                                                std::string value = {});
 // Runs a whole CLI command: reads the fields and the value, sends the request, and prints the
-// response with the template Verb::said.
+// response with the request's output template (Verb::said), such as "ok, version {version}".
 [[nodiscard]] Exit run_declared(Session& session, const verb::VerbInfo& verb);
 
 // ---- commands that need more than run_declared() ------------------------------------------------

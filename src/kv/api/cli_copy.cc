@@ -18,8 +18,8 @@ using redis::Type;
 
 constexpr uint64_t kElementsAtOnce = 500;
 constexpr size_t kCommandsAtOnce = 1'000;
-// Once a command or a batch of commands has this size, no more elements or commands are added to
-// it.
+// The target size of a command and of a batch of commands. Nothing more is added once this size is
+// reached.
 constexpr size_t kEnoughBytes = 1024 * 1024;
 
 size_t size_of(const Strings& words) {
@@ -175,8 +175,8 @@ class CollectionReader {
 
   // Copies the pending entries of a consumer group by means of XCLAIM. A pending entry may have
   // been deleted from the stream, but XCLAIM needs it to exist. So a placeholder is added and
-  // claimed for each id, before the real entries are copied. XTRIM removes the placeholders,
-  // because XDEL would raise the stream's maximum deleted ID.
+  // claimed for each id, before the real entries are copied. The placeholders are then removed with
+  // XTRIM instead of XDEL, which would raise the stream's maximum deleted ID.
   Status read_pending(const std::string& group) {
     for (std::string from = "-"; !from.empty();) {
       const Result<std::vector<ReplyTree>> replies = source_.run(
@@ -195,8 +195,9 @@ class CollectionReader {
           sink_.failures.emplace(
               key_, "it has an entry that XNACK released, which Quorate does not support");
         }
-        // NOMKSTREAM only marks this XADD as a placeholder. Copies are compared by hashing these
-        // commands, and a placeholder must not hash like a real entry with an empty field.
+        // NOMKSTREAM has no effect here, except that it makes the command look different. A copy is
+        // verified by hashing these commands, and a placeholder must not get the same hash as a
+        // real entry with an empty field.
         RETURN_IF_ERROR(emit({"XADD", key_, "NOMKSTREAM", id, "", ""}));
         RETURN_IF_ERROR(
             emit({"XCLAIM", key_, group, each.at(1).text, "0", id, "RETRYCOUNT", each.at(3).text,
@@ -231,8 +232,8 @@ class CollectionReader {
     const std::string& last = stream_.field("last-generated-id").text;
     const std::string deleted_id = deleted.is_null() ? "0-0" : deleted.text;
     // In Redis 7.0, a stream's maximum deleted ID can be above its last ID. Reproducing that takes
-    // two XSETID commands. A newer target rejects the second, and the key is reported as not
-    // copied.
+    // two XSETID commands. A target that behaves like a newer Redis rejects the second command, and
+    // the key is then reported as not copied.
     const bool is_above_last = kv::parse_entry_id(last) < kv::parse_entry_id(deleted_id);
     RETURN_IF_ERROR(
         emit({"XSETID", key_, is_above_last ? deleted_id : last, "ENTRIESADDED",

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// Copies keys with ordinary Redis commands. A key is read as the commands that rebuild it. An
-// import or a restore runs them, an export prints them, and a comparison hashes them.
+// Copies keys by means of ordinary Redis commands. Reading a key produces the commands that would
+// rebuild it, such as RPUSH for a list. An import or a restore runs these commands, an export
+// prints them, and a comparison hashes them.
 #pragma once
 
 #include <cstdint>
@@ -44,7 +45,8 @@ class KeyWriter final : public KeySink {
   std::vector<Strings> commands_;
   Strings keys_;  // the key of each command in commands_
   size_t bytes_ = 0;
-  // The collections that were started. finish() deletes those whose copy has failed.
+  // The keys of the collections that this object has begun to write. If copying one of them has
+  // failed, finish() deletes the partial copy.
   Strings collections_;
   // True if the target supports HPEXPIREAT. It is unset until a hash field with a TTL is copied.
   std::optional<bool> has_field_expiry_;
@@ -54,7 +56,7 @@ class KeyWriter final : public KeySink {
 // differs.
 [[nodiscard]] Result<std::map<std::string, std::string>> compare_keys(
     Peer& source, Peer& target, std::span<const std::string> keys);
-// Returns those of the keys that exist.
+// Returns the subset of `keys` that exist on the peer.
 [[nodiscard]] Result<Strings> existing_keys(Peer& peer, std::span<const std::string> keys);
 // Returns the source code of each Redis function library, by the library's name.
 [[nodiscard]] Result<std::map<std::string, std::string>> libraries_of(Peer& peer);

@@ -193,7 +193,7 @@ Exit kv_persist(Session& session) {
 Exit kv_incr(Session& session) { return increment(session, false); }
 Exit kv_decr(Session& session) { return increment(session, true); }
 
-// The exit code says whether the tokens were granted, so that a script needs no output.
+// The exit code says whether the tokens were granted, so that a script need not parse the output.
 Exit kv_rate_limit(Session& session) {
   const Result<json::object> fields = fields_given(session, kv::kInfoOf<kv::RateLimit>);
   if (!fields.ok()) {
@@ -268,8 +268,8 @@ void set_ttl(const std::string& ttl, json::array& items) {
   }
 }
 
-// Formats a key and its value as a line. The bytes are exact, unless the output is a terminal.
-// There they are escaped, because a terminal would interpret control characters.
+// Formats a key and its value as one line. The bytes are written unchanged, unless the output is a
+// terminal. For a terminal they are escaped, because it would interpret control characters.
 std::string line_of(Session& session, const kv::ShownItem& item, bool keys_only) {
   const auto text = [&session](const std::string& bytes) {
     return session.io().out_is_terminal ? shown(bytes) : bytes;
@@ -347,8 +347,8 @@ std::string index_line(const kv::IndexesResponse::Index& index) {
 
 }  // namespace
 
-// Sends batches of a size that the server accepts. Each is one request, stored atomically per
-// group.
+// Splits the items into batches within the server's size limits, and sends one request per batch.
+// Each Raft group stores its part of a batch atomically.
 Exit kv_put_many(Session& session) {
   Result<json::array> items = items_to_put(session);
   if (!items.ok()) {
@@ -563,8 +563,8 @@ Exit kv_txn(Session& session) {
   return shown == Exit::kDone && !held ? Exit::kRefused : shown;
 }
 
-// If a node fails, continues at another one from the last cursor. Gives up when no node has
-// accepted the watch within --timeout.
+// If the node fails, the watch resumes on another node from the last cursor. The command gives up
+// if no node accepts the watch within --timeout.
 Exit kv_watch(Session& session) {
   const Arguments& arguments = session.arguments();
   const Result<uint64_t> count = parse_whole(arguments.value("--count").value_or("0"), "--count");

@@ -231,8 +231,9 @@ Status RedisChanges::start(const RedisUrl& url, const std::string& authority) {
   return peer_.ask({"SUBSCRIBE", "__redis__:invalidate"}).status();
 }
 
-// Reads invalidations until two PINGs have been answered. One is not enough: Redis sends broadcast
-// invalidations at the end of an event loop iteration, possibly after the first reply.
+// Reads all pending invalidations, using the reply to a PING as the end marker. This takes two
+// PINGs, because Redis sends broadcast invalidations at the end of an event loop iteration,
+// possibly after its reply to the first.
 Status RedisChanges::poll() {
   for (int ping = 0; ping < 2; ++ping) {
     Result<std::vector<ReplyTree>> replies = peer_.run({{"PING"}});

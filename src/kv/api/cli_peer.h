@@ -43,7 +43,8 @@ class KeyspacePeer final : public Peer {
   const std::string keyspace_;
 };
 
-// redis://[[user]:password@]host[:port][/db], or rediss:// for TLS.
+// A parsed URL of the form redis://[[user]:password@]host[:port][/db]. The scheme rediss:// selects
+// TLS.
 struct RedisUrl {
   bool is_tls = false;
   std::string user = {};
@@ -79,8 +80,8 @@ class RedisPeer final : public Peer {
   size_t taken_ = 0;  // the bytes of received_ that have been parsed
 };
 
-// Reports the keys that change in a Redis, by CLIENT TRACKING in broadcast mode. Redis does not say
-// in which database a key has changed, and does not report changes of consumer groups.
+// Reports the keys that change on a Redis server, using CLIENT TRACKING in broadcast mode. Redis
+// does not say in which database a key has changed, and does not report changes of consumer groups.
 class RedisChanges {
  public:
   [[nodiscard]] Status start(const RedisUrl& url, const std::string& authority);

@@ -65,10 +65,9 @@ class NotingSink final : public KeySink {
   KeyWriter& writer_;
 };
 
-// Copies the keys of a Redis server, and verifies the copy. With --follow, each key is always
-// either verified since its last change, or listed as changed (RedisChanges::keys), or listed as
-// failed (Database::failures). So the final check covers all keys without reading the verified ones
-// again.
+// Copies the keys of a Redis server, and verifies the copy. With --follow, each key is in one of
+// three states: verified since its last change, changed (RedisChanges::keys), or failed
+// (Database::failures). So the final check need not read the verified keys again.
 class RedisImport {
  public:
   explicit RedisImport(Session& session)
@@ -199,7 +198,7 @@ class RedisImport {
                       "a time, as in redis://HOST/" + text + " --keyspace NAME");
   }
 
-  // Marks the databases that have keys in Redis now. Fails if the import would miss one.
+  // Records which Redis databases currently have keys. Fails if the import cannot copy one of them.
   Status note_used_databases() {
     if (!covers_server_) {
       databases_.front().is_used = true;
@@ -456,9 +455,11 @@ class RedisImport {
   }
 
   // True if a SWAPDB may have run in Redis since the last call. SWAPDB sends no invalidations, so
-  // this watches its counter in INFO commandstats. CONFIG RESETSTAT could hide a swap, so a reset
-  // counts too: it shows as a counter that has fallen, or an INFO counter that has not grown. If
-  // Redis reports no statistics, the last round assumes a swap.
+  // this function watches the command's counter in INFO commandstats.
+  //
+  // CONFIG RESETSTAT could hide a swap, so it is treated like one. The statistics were reset if any
+  // counter has decreased, or if our own INFO calls have not increased the counter for INFO. If
+  // Redis reports no statistics at all, a swap is assumed once, in the last round of copying.
   bool may_have_swapped(Round round) {
     auto before = std::exchange(calls_, count_calls());
     if (calls_.empty()) {
@@ -491,9 +492,9 @@ class RedisImport {
     return each_batch("comparing", &RedisImport::compare);
   }
 
-  // Lists the keys that exist only in Redis or only in Quorate, which may have evicted a key after
-  // it was verified. The user's application is down for the switchover, so this must be fast: the
-  // key names are only read if the key counts differ.
+  // Lists the keys that exist on only one side. That can happen even to a verified key, because
+  // Quorate may have evicted it since. The user's application is down for the switchover, so this
+  // must be fast: it only reads the key names if the key counts differ.
   Status list_unmatched(Database& database) {
     RETURN_IF_ERROR(select(database));
     const Result<client::Answer> stats =

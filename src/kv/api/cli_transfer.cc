@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// quorate kv: export and import as JSON lines, with one page or batch in memory.
+// Implements "quorate kv export" and "quorate kv import" for JSON lines. Both stream their data,
+// and keep only one page or batch of keys in memory.
 #include <algorithm>
 #include <boost/json/array.hpp>
 #include <boost/json/serialize.hpp>
@@ -38,7 +39,7 @@ std::string exported_line(const json::object& item) {
 }
 
 // Fails if one of the Redis databases 1 to 15 has keys to export. A JSON line does not name its
-// database, so an export covers only one, and would silently miss those keys.
+// database, so an export covers only one database, and would silently miss those keys.
 Status check_other_databases(Session& session) {
   for (uint32_t db = 1; db < redis::kDatabases; ++db) {
     const std::string name = kv::name_of_database(db);
@@ -74,7 +75,8 @@ Status export_json(Session& session, const ExportOutput& output, uint64_t& expor
   });
 }
 
-// Rejects unknown fields, which would be lost silently. A misspelled expiry is an example.
+// Checks the fields of one input line. An unknown field, such as a misspelled "ttl", is an error,
+// because it would otherwise be ignored silently.
 Status check_line(const json::object& entry) {
   constexpr std::string_view kTexts[] = {"key", "key_base64", "value", "value_base64", "ttl"};
   for (const auto& [field, value] : entry) {
@@ -226,7 +228,8 @@ Exit kv_import(Session& session) {
     return session.fail(lines.status());
   }
   Upload upload(session, arguments.value("--keyspace").value_or(""));
-  // Skip expired entries instead of deleting their keys, which may have been created again since.
+  // Skip input lines whose expiry time has passed. By default, Upload would delete their keys, but
+  // such a key may have been created again since the export.
   upload.leave_ended();
   const Status status = import_lines(*lines, upload);
   if (!status.ok()) {

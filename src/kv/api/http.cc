@@ -23,8 +23,8 @@
 
 namespace quorate::http {
 
-// A request whose query parameters have been checked against its route, with the keyspace that it
-// names.
+// An HTTP request together with the keyspace that it addresses. Its query parameters have already
+// been validated for its route.
 struct Asked {
   const Request& request;
   kv::KeyspaceId keyspace;
@@ -222,7 +222,8 @@ Status KvRows::put(const Asked& asked, const Responder& responder) {
     return declared<kv::Put>(asked, responder);
   }
   const kv::Put put{asked.keyspace, request.parameter("key"), request.body};
-  // Unlike writer_of(), this captures nothing, which saves the callback an allocation.
+  // Unlike the function from writer_of(), this lambda captures nothing, so storing the callback
+  // needs no allocation.
   const auto write = [](const kv::Written& written, JsonWriter& json, Stamp now) {
     write_fields(kv::PutResponse::of(written, {}), now, json);
   };
@@ -567,7 +568,8 @@ Response value_response(const Request& request, const kv::Item& item, bool meta,
   Response response;
   const bool is_json =
       meta || request.header("Accept").value_or("").starts_with("application/json");
-  // A JSON response with a TTL has the field ttl_ms, which keeps changing, so it is never a 304.
+  // Never respond with 304 Not Modified if the key has a TTL and the response is JSON. Its field
+  // ttl_ms keeps changing, even if the key does not.
   const bool counts_down = is_json && item.expires != Stamp::never();
   if (!counts_down && names_tag(request.header("If-None-Match").value_or(""), tag_of(item))) {
     response.status = 304;
@@ -616,8 +618,8 @@ Status KvRows::get(const Asked& asked, const Responder& responder) {
   get.key = request.parameter("key");
   get.with_value = !meta;
   if (get.with_value && is_large_here(api_, get)) {
-    // get() could answer directly from the local replica. get_any() sends a regular query instead,
-    // so that the node's throttle on expensive queries applies to the large value.
+    // Reads of large values must be throttled. Api::get() may read the local replica directly,
+    // which bypasses the node's throttle, so send a regular query with get_any() instead.
     get_any(get, options, responder);
     return Status::success();
   }
@@ -809,9 +811,10 @@ kv::Run run_in(kv::KeyspaceId keyspace, std::string_view commands) {
       .keyspace = kv::parent_keyspace(keyspace), .db = kv::db_of(keyspace), .commands = commands};
 }
 
-// Runs Redis commands that only read, and guarantees a reply to at least the first. It tries a
-// cheap query first. If the first command needs more time than a query may take, the leader runs
-// the commands again speculatively, where they can pause.
+// Runs read-only Redis commands, and guarantees a reply to at least the first. They are first sent
+// as a query, which is cheap but must finish quickly. If even the first command takes too long for
+// that, they are sent again to run on the leader like a script (speculatively). In that mode, a
+// command can yield to the event loop.
 void read_by_commands(kv::Api& api, GroupId group, const kv::Run& run,
                       const kv::ReadOptions& options, verb::DoneOf<kv::Run> done) {
   api.run_query(group, run, options,
@@ -1036,9 +1039,9 @@ class Commanding : public std::enable_shared_from_this<Commanding> {
     run.level = api_.proposer().active_level();
     pending_->group = group;
     pending_->commands = share.commands;
-    // Name the client, for reports of long-running commands. Leave it out if there is an
-    // idempotency key: a retry may come from another address, and must still encode to the same
-    // bytes.
+    // Include the client's identity, so that a long-running command can be attributed to it. Leave
+    // it out if the request has an idempotency key: a retry may come from another address, and must
+    // still encode to the same bytes.
     if (const Request& request = pending_->request; writing_.key.none()) {
       run.client = request.peer;
       run.user = request.caller == nullptr ? std::string_view() : request.caller->name();

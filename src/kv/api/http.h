@@ -19,8 +19,8 @@
 
 namespace quorate::http {
 
-// A batch of Redis commands from an HTTP request that its group has not answered yet. When the node
-// reports a long-running command, it searches these entries to name the client.
+// A batch of Redis commands that came in over HTTP and is still waiting for its Raft group. When
+// the node reports a long-running command, it searches these entries for the client that sent it.
 struct PendingRun {
   const Request& request;
   GroupId group = {};

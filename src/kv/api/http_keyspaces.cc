@@ -153,8 +153,9 @@ Status describe(const Rows& rows, const Request& request, const Responder& respo
   return Status::success();
 }
 
-// A page of keyspaces that is being assembled. The Redis databases are only listed if they have
-// keys, so the response is sent when the last of their key counts has arrived.
+// Assembles one page of the list of keyspaces. The Redis databases db1 to db15 are only listed if
+// they have keys, so their keys must be counted first. The response is sent when the last count has
+// arrived.
 struct Listing {
   Responder responder;
   kv::Keyspaces::List page;

@@ -90,8 +90,9 @@ class WatchStream final : public EventStream<kv::Watches::Sink> {
     send(name_of(change.kind), body + end);
   }
   void on_page(size_t changes) override { has_moved_ = changes == 0; }
-  // Sends a "progress" event if the cursor has moved without a change. A stream of JSON lines gets
-  // one in any case, to show that it is alive; server-sent events have their own pings for that.
+  // Sends a "progress" event if the cursor has advanced past changes that did not match the watch.
+  // A stream of JSON lines gets the event on every heartbeat, as a keep-alive. Server-sent events
+  // have their own keep-alive pings.
   void on_heartbeat() override {
     large_.clear();  // frees the cache; a lagging stream encodes its change again
     if (has_room() && (std::exchange(has_moved_, false) || !events_)) {

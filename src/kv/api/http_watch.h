@@ -1,12 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
 // KeyWatches: streams the changes of keys to the HTTP clients of this node that watch them.
 //
-// A watch is a stream of events, one JSON object each: lines (application/x-ndjson), or server-sent
-// events with the cursor as their id for clients that accept text/event-stream. The first event is
-// "ready". A "progress" event now and then advances the cursor past changes that did not match, and
-// shows that the stream is alive. A cursor has a revision for each group: "1:204,2:77". If the
-// client loses its right to read the keys, it gets an "error", and the stream ends. Internal to the
-// folder.
+// A watch is a stream of events, each of them a JSON object. They are sent as JSON lines
+// (application/x-ndjson), or as server-sent events if the client accepts text/event-stream. Each
+// event has a cursor from which the client can resume; it is also the id of a server-sent event. A
+// cursor consists of group:revision pairs, as in "1:204,2:77".
+//
+// The first event is "ready". An occasional "progress" event advances the cursor past changes that
+// did not match, and shows that the stream is alive. If the client loses its right to read the
+// keys, it gets an "error" event, and the stream ends. Only this folder uses this header.
 #pragma once
 
 #include <deque>
