@@ -21,8 +21,8 @@ struct Ending {
   std::string error;
 };
 
-// The steps that a failed command is charged for its exception. Unwinding the stack takes about ten
-// microseconds.
+// The cost of the exception that aborts a failed command, in steps of its Budget. Unwinding the
+// stack takes about ten microseconds.
 constexpr uint64_t kExceptionSteps = 100;
 
 constexpr char kReplyTooLarge[] = "TOOLARGE the response would have more than 15 MiB; ask for less";
@@ -44,10 +44,13 @@ constexpr std::string_view kForeignChannel =
     "ERR this keyspace has several partitions, and a script can only publish to the channels of "
     "its own; give the channel the hash tag of its keys";
 
-// Returns the error as a status if it reports a limit that Redis does not have, and otherwise ok.
-// Such an error undoes the whole script or transaction (see Session::limit). So a command that
-// rejects input which Redis accepts must use one of the errors below. The code EXISTS only counts
-// if a unique index is violated; otherwise it reports a condition that the client asked for.
+// Detects errors that come from a limit of Quorate that Redis does not have. It returns such an
+// error as a Status, and ok for all others. Such an error rolls back the whole script or
+// transaction (see Session::limit). So if a command rejects input that Redis accepts, it must use
+// one of the errors listed here.
+//
+// EXISTS is only such an error if a unique index was violated. Otherwise it means that the client's
+// own condition, such as NX, has failed.
 Status limit_in(std::string_view error) {
   const Status status = parse_error(error);
   const bool is_limit = status.code() == Code::kTooLarge || status.code() == Code::kQuotaExceeded ||
@@ -333,8 +336,9 @@ uint64_t Call::random() {
 void Call::pause() {
   require(!reply.is_full(), kReplyTooLarge);
   if (session.steps > session.steps_max) {
-    // A write that exceeds its budget fails with TOOLARGE. A read has a small budget, because it
-    // cannot yield to the event loop. It ends with kTooLong, and is retried as a write, which can.
+    // A write that exceeds its budget fails with TOOLARGE. A read has a much smaller budget,
+    // because it cannot yield to the event loop. So a read ends with kTooLong instead, and is then
+    // retried on the write path, where it can yield.
     require(session.store == nullptr, kTooManySteps);
     end_like(Outcome::kTooLong);
   }
@@ -366,7 +370,8 @@ void Call::charge_changes() {
 
 // ---- keys ---------------------------------------------------------------------------------------
 
-// An invalid key name cannot exist. Reads treat it as missing, and only writes reject it.
+// No key can exist under an invalid name, such as an empty one. So a read reports the key as
+// missing, and only a write fails with an error.
 Key Call::find(Address at, bool with_value) {
   const Key key = key_error(at.key).empty() ? session.view.find(at, with_value) : Key();
   if (lookups_to_count_ > 0) {

@@ -8,11 +8,11 @@
 //
 // Commands must be deterministic: now() is their only clock, and random() their only randomness.
 //
-// A command that exceeds its Budget fails with TOOLARGE. Operations on keys and rows charge their
-// own work and memory. A function must call maybe_yield() during a long computation, and allocate()
-// when it collects data. The charges decide whether a write succeeds, so they must be the same on
-// all replicas: they must not depend on capacities, on sizeof, or on how the standard library
-// sorts.
+// A Budget limits the work and memory of a command; exceeding it fails with TOOLARGE. Accesses to
+// keys and collections are charged to the budget automatically. In addition, a command must call
+// maybe_yield() during a long computation, and allocate() when it collects data. These charges
+// decide whether a write succeeds, so they must be the same on all replicas. They must not depend
+// on container capacities, on sizeof, or on the standard library's sort algorithm.
 #pragma once
 
 #include <cstdint>
@@ -96,7 +96,7 @@ struct Blocked {
   std::vector<std::string> again = {};  // the command to retry; empty: the same command
 };
 
-// The steps that a command's Budget is charged for looking up a key or a collection element. In a
+// The cost of looking up a key or a collection element, in steps of the command's Budget. In a
 // large table, such a lookup is a CPU cache miss.
 inline constexpr uint64_t kLookupSteps = 4;
 
@@ -104,7 +104,8 @@ inline constexpr uint64_t kLookupSteps = 4;
 struct Budget {
   // The limit on work. A step is about 100 ns of CPU time; Call::maybe_yield() charges the steps.
   uint64_t steps = 56'000'000;
-  // The limit on the sum of the undo records, the growth of the state, and temporary data.
+  // The limit on memory. It covers the old records that are saved for a rollback, the growth of the
+  // state, and temporary data.
   uint64_t memory_bytes = 448 * 1024 * 1024;
 };
 
@@ -145,8 +146,8 @@ struct Session {
   uint64_t temporary_bytes = 0;  // allocated by the running commands
   Db effects_db = 0;             // the database that is selected at the end of `effects`
   Lookups lookups = {};
-  // The names of the commands such as FLUSHALL that scripts have called, without duplicates. The
-  // audit log records them.
+  // The names of the destructive commands, such as FLUSHALL, that scripts have called, without
+  // duplicates. The audit log records them.
   std::vector<std::string_view> destructive = {};
   std::vector<ScriptCalls> script_calls = {};  // empty at format level 0
 };
@@ -154,9 +155,9 @@ struct Session {
 enum class Outcome : uint8_t {
   kDone,     // the command succeeded or replied with an error
   kStopped,  // stopped by its Yielder: nothing changed, and the reply is an error
-             // The last two outcomes only occur if a command was attempted as a read
-             // (Session::store is null). No reply was written, and the caller must run the command
-             // again with a store.
+             // kWrites and kTooLong only occur if a command was attempted as a read (Session::store
+             // is null). No reply was written, and the caller must run the command again with a
+             // store.
   kWrites,   // it needs to change the state
   kTooLong,  // it needs more than Session::steps_max, or an interpreter
 };
@@ -207,8 +208,9 @@ class Call {
   [[nodiscard]] bool is(size_t at, std::string_view lower_word) const {
     return at < size() && is_word(arguments[at], lower_word);
   }
-  // Like is() above, for an option that was added at format level `since`. Below that level it
-  // returns false, so the command fails with the same error as on a replica with an older release.
+  // Like is() above, for an option that was added in a later release, whose format level is
+  // `since`. While the cluster runs at a lower level, this returns false. The command then fails
+  // with the same error as on a replica that still runs the older release.
   [[nodiscard]] bool is(size_t at, std::string_view lower_word, Level since) const {
     return session.level >= since.number() && is(at, lower_word);
   }
@@ -258,9 +260,9 @@ class Call {
   // Returns the address of a key in the selected database. The functions below take either a key
   // name in that database, or an Address, which can refer to any database.
   [[nodiscard]] Address address(std::string_view key) const { return {session.db, key}; }
-  // These look up a key. The value of a string is only guaranteed to be returned with `with_value`,
-  // or by the two functions that expect a type. Those two fail with WRONGTYPE if the key has
-  // another type.
+  // These functions look up a key. They may omit the value of a string, unless `with_value` is true
+  // or the function expects a specific type. The two functions that expect a type fail with
+  // WRONGTYPE if the key has a different one.
   [[nodiscard]] Key find(std::string_view key) { return find(address(key)); }
   [[nodiscard]] Key find(Address at, bool with_value = false);
   [[nodiscard]] Key find(std::string_view key, Type type);
@@ -269,8 +271,8 @@ class Call {
   // keyspace_misses. By default, a read command counts all its lookups, and a write command none.
   // To match Redis, a write should count its source keys, and no key should be counted twice.
   void count_lookups(size_t count = SIZE_MAX) { lookups_to_count_ = count; }
-  // Replaces a key of any type by a string, which must not be longer than limits::kValueBytesMax.
-  // An expiry time in the past removes the key.
+  // Stores a string under the key, and replaces any existing value of any type. The string must not
+  // be longer than limits::kValueBytesMax. An expiry time in the past removes the key.
   void put_string(std::string_view key, std::string_view value, Stamp expires) {
     put(address(key), {.value = value, .expires = expires});
   }
@@ -279,8 +281,8 @@ class Call {
   bool remove(std::string_view key) { return remove(address(key)); }
   bool remove(Address at);
   bool expire(std::string_view key, Stamp expires);
-  // Both replace the target and keep the source's expiry time. REQUIRES: the source exists and is
-  // not the target.
+  // move() and copy() both replace the target and keep the source's expiry time. REQUIRES: the
+  // source exists and is not the target.
   void move(Address source, Address target);
   void copy(Address source, Address target);
   // Returns the store for writing. If the command is being attempted as a read, there is no store,

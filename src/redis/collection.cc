@@ -12,8 +12,8 @@
 namespace quorate::redis {
 namespace {
 
-// The longest name of a row. The 64 extra bytes are for the tag, and for the hash or score that
-// precedes the member in the name.
+// The maximum size of the name under which an element is stored (its row name). The name is a
+// member preceded by a tag and by a hash or score, for which 64 bytes are reserved.
 constexpr size_t kRowNameBytesMax = limits::kRedisMemberBytesMax + 64;
 // The approximate memory of a row in addition to its name and value.
 constexpr uint64_t kRowOverheadBytes = 16;
@@ -27,8 +27,8 @@ std::string behind(std::string prefix) {
   return prefix;
 }
 
-// The budget steps for a search in the table. Long keys cost more, because each level of the
-// table's index may compare the whole key.
+// Returns the cost of a search in the table, in steps of the command's Budget. Long keys cost more,
+// because each level of the table's index may compare the whole key.
 uint64_t steps_to_seek(size_t key_bytes) { return kSeekSteps + key_bytes / 64; }
 // Repositioning a cursor is cheaper, because its search path is still in the CPU cache.
 uint64_t steps_to_seek_again(size_t key_bytes) { return 2 + key_bytes / 64; }
@@ -127,7 +127,7 @@ size_t Collection::score_bytes() const { return type_ == Type::kSortedSet ? Scor
 bool Collection::save() {
   const bool stays = count > 0 || type_ == Type::kStream;
   // A new collection may have written element records (rows) and then ended up empty. Store its key
-  // anyway: the removal below finds the rows to free through the stored key.
+  // even then, so that remove() below can find those rows and free them.
   if (stays || (!found_ && id_ != 0)) {
     encode_fields();
     std::string value;
@@ -171,8 +171,8 @@ Rows::Decoded Rows::decoded() const {
   return cached;
 }
 
-// Returns the table key of a row. A name that is too long is cut to one byte more than the limit:
-// it then still sorts at the same position, but cannot equal any stored name.
+// Returns the table key of a row. An overlong name is truncated to kRowNameBytesMax + 1 bytes. The
+// truncated name sorts at the same position, and is still too long to match any stored name.
 std::string Rows::key_of(std::string_view name) const {
   name = name.substr(0, kRowNameBytesMax + 1);
   call_->maybe_yield_for(tag_.size() + name.size());

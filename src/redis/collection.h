@@ -1,10 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
-// Collection: a list, set, sorted set, hash or stream while a command uses it. Rows: its elements,
-// as an ordered map from names to values. README.md shows the rows of each type.
+// Collection: a handle through which a command uses a list, set, sorted set, hash or stream. Rows:
+// the table records that store its elements, presented as an ordered map from names to values.
+// README.md shows the rows of each type.
 //
-// A collection holds a copy of its head (the value of its key), which only save() writes back. So a
-// command must not open one key twice if it changes either object. The exception is an object that
-// is opened with kReplace.
+// The value under a collection's key is a header, called its head. A Collection works on a copy of
+// the head, which only save() writes back. So two Collection objects for the same key would get out
+// of sync, and a command must not open a key twice if it changes either object. The exception is an
+// object that is opened with kReplace, which starts empty.
 #pragma once
 
 #include <array>
@@ -23,17 +25,18 @@ namespace quorate::redis {
 
 class Collection;
 
-// The steps that a command's budget is charged for one search in the ordered table of rows.
+// The cost of one search in the sorted table, in steps of the command's Budget.
 inline constexpr uint64_t kSeekSteps = 6;
 
 // A row is a table record that stores part of a collection, such as one member of a set. Rows gives
 // access to those rows of one collection whose names begin with a given tag, such as "m" for
-// members. All names in this interface omit the tag. Arguments may point into rows. put() fails if
-// a name is longer than limits::kRedisMemberBytesMax, or a value longer than
-// limits::kValueBytesMax. Rows is a view that is cheap to copy; its collection must outlive it.
+// members. All names in this interface omit the tag. It is safe to pass string_views that point
+// into stored rows. put() fails if a name is longer than limits::kRedisMemberBytesMax, or a value
+// longer than limits::kValueBytesMax. Rows is a view that is cheap to copy; its collection must
+// outlive it.
 //
-// A compact set or sorted set has no stored rows. It can still be read through this class, which
-// then uses a decoded copy, but only Members can change it.
+// A small set or sorted set is stored in a single value (compact.h), and has no rows. This class
+// can still read it, from a decoded copy, but only the class Members can change it.
 class Rows {
  public:
   using Decoded = std::shared_ptr<const compact::DecodedRows>;
@@ -58,12 +61,13 @@ class Rows {
   class Cursor {
    public:
     [[nodiscard]] bool valid() const { return is_valid_; }
-    // Valid until the cursor moves.
+    // Returns the name of the current row. The view is valid until the cursor moves.
     [[nodiscard]] std::string_view name() const {
       return decoded_ == nullptr ? std::string_view(key_).substr(prefix_)
                                  : decoded_->rows()[rank_].name;
     }
-    // Valid until the next change. REQUIRES: the row was not erased.
+    // Returns the value of the current row. The view is valid until the store next changes.
+    // REQUIRES: the row has not been erased.
     [[nodiscard]] std::string_view value() const;
     void next();
     void previous();
@@ -82,8 +86,8 @@ class Rows {
     uint64_t revision_ = 0;  // at_ is only valid while the store has this revision
     std::string key_;
     size_t prefix_ = 0;
-    // key_ may grow to this size for free. Growth beyond it counts against the command's memory
-    // budget.
+    // The size of key_ that is already accounted for. If key_ grows larger, the growth is charged
+    // to the command's memory budget.
     size_t charged_bytes_ = 128;
     bool is_valid_ = false;
   };
@@ -91,7 +95,7 @@ class Rows {
   [[nodiscard]] Cursor last() const;
   [[nodiscard]] Cursor at_or_after(std::string_view name) const;
   [[nodiscard]] Cursor before(std::string_view name) const;
-  // The row at this zero-based position.
+  // Returns a cursor at the row with this zero-based position.
   [[nodiscard]] Cursor at_rank(uint64_t rank) const;
 
  private:
@@ -128,10 +132,10 @@ class Collection {
   // The size of the key's value (the head) plus all rows of the collection, as quotas count it.
   [[nodiscard]] uint64_t bytes() const { return bytes_ + fields.size(); }
   [[nodiscard]] Rows rows(std::string_view tag) { return {call_, *this, tag}; }
-  // Writes the head, which is the value that is stored under the collection's key. Call it after
-  // changing rows or the public fields below, and only then, because watchers see it as a change of
-  // the key. If `count` is 0, it removes the key instead and returns false; only a stream may be
-  // empty.
+  // Writes the collection's header (its head) under its key. Call it after changing rows or the
+  // public fields below. Do not call it if nothing has changed, because watchers would see a change
+  // of the key. If `count` is 0, it removes the key instead and returns false, except for a stream,
+  // which may be empty.
   bool save();
 
   uint64_t count = 0;  // the number of elements, maintained by the subclass
@@ -170,8 +174,8 @@ class Collection {
   std::array<Rows::Decoded, 2> decoded_;  // by DecodedRows::Order
 };
 
-// The name prefixes of the two table records that store the TTL of a hash field: one sorted by
-// field, and one by expiry time. See plain/hash.h.
+// The TTL of a hash field is stored in two table records: one sorted by field, and one by expiry
+// time. Their names begin with these tags. See plain/hash.h.
 inline constexpr std::string_view kFieldTtlTag = "t";
 inline constexpr std::string_view kExpiryOrderTag = "e";
 // Visits the fields of a stored hash that have a TTL, in the order of their names. That includes
@@ -179,7 +183,7 @@ inline constexpr std::string_view kExpiryOrderTag = "e";
 void for_each_field_ttl(const state::Table& table, const Head& head,
                         const std::function<void(std::string_view field, Stamp expires)>& visit);
 
-// Big-endian numbers sort bytewise in numeric order.
+// These encode and decode big-endian numbers, which sort in numeric order when compared as bytes.
 void append_big_endian(uint64_t number, std::string& out, size_t bytes = sizeof(uint64_t));
 [[nodiscard]] uint64_t read_big_endian(std::string_view text, size_t bytes = sizeof(uint64_t));
 

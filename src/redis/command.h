@@ -37,9 +37,11 @@ enum Flag : uint32_t {
   kBlocking = 1u << 11,      // may call Call::block()
   kMayReplicate = 1u << 12,  // changes the state, but no key by itself: PUBLISH, EVAL
                              // The remaining flags do not exist in Redis.
-  // The reply reveals no stored value, so the write right is enough to run the command.
+                             //
+                             // kBlind: the reply reveals no stored value, so a client only needs
+                             // write permission, not read permission.
   kBlind = 1u << 13,
-  kAllKeys = 1u << 14,     // needs its right for every key of the keyspace: KEYS, FLUSHDB
+  kAllKeys = 1u << 14,     // needs permission for all keys of the keyspace: KEYS, FLUSHDB
   kEveryGroup = 1u << 15,  // runs in each group of the keyspace: SCRIPT LOAD
   // Only nodes and other commands may send the command. Its name begins with an underscore.
   kInternal = 1u << 16,
@@ -51,8 +53,8 @@ enum Flag : uint32_t {
   kRunsLua = 1u << 18,      // only the leader can run it, even if it only reads
   kStopsScript = 1u << 19,  // is served even while a script is running: SCRIPT KILL
   kPut = 1u << 20,          // SET: without options, it can be sent as the faster kv::Put
-  // The command reads keys that its arguments do not name, so the client's rights (Access) must be
-  // sent along with it: SORT_RO.
+  // The command may read keys that are not among its arguments, as SORT_RO does with BY or GET. The
+  // client's rights (Access) must be sent along, so that those keys can be checked.
   kReadsOtherKeys = 1u << 21,
   kSelectsDb = 1u << 22,  // changes the database of the connection
   kDangerous = 1u << 23,  // a grant can deny it (rights::kDangerous): KEYS, FLUSHALL
@@ -107,7 +109,7 @@ struct ScriptCalls {
 };
 
 // Estimates how many bytes a command copies, within the state or into its reply, if one of its keys
-// holds a string of `size` bytes. A node throttles commands that copy much.
+// holds a string of `size` bytes. A node uses the estimate to throttle expensive commands.
 using Copied = uint64_t (*)(Arguments arguments, uint64_t size);
 [[nodiscard]] inline uint64_t nothing_copied(Arguments, uint64_t) { return 0; }
 [[nodiscard]] inline uint64_t all_copied(Arguments, uint64_t size) { return size; }
@@ -131,15 +133,15 @@ struct Keys {
   int first = 0;  // position among the arguments; 0: none
   int last = 0;   // negative: counted from the end
   int step = 0;
-  // Set if first, last and step are not enough: if the positions of the keys depend on other
-  // arguments, or if the keys need different rights. The function appends each key with its rights.
-  // It must tolerate any arguments of the right arity. If they are malformed, the command itself
-  // must fail.
+  // An optional function that appends each key of the command to `uses`, with the rights that it
+  // needs. Set it if `first`, `last` and `step` cannot describe the keys, because their positions
+  // depend on other arguments or they need different rights. It must tolerate any arguments of the
+  // right arity; rejecting malformed ones is the job of the command itself.
   void (*find)(Arguments arguments, KeyUses& uses) = nullptr;
   Copied copied = nullptr;  // null: see Command::copied()
-  // Set for a command such as LMOVE, which moves or delivers existing data but can add a little,
-  // such as the name of a new key. A node at its memory limit still accepts such a command, until
-  // it has also used up its memory reserve.
+  // True for a command like LMOVE, which mostly moves or delivers existing data, but may need a
+  // little more memory, for example for the name of a new key. A node at its memory limit still
+  // accepts such a command, until it has also used up its memory reserve.
   bool uses_reserve = false;
 
   [[nodiscard]] constexpr Keys with(Copied estimate) const {
@@ -180,8 +182,9 @@ class Level {
   uint8_t number_;
   OfOptions of_options_;
 };
-// The commands of a released format level must never change, because old and new replicas must
-// agree on them. A new command or option needs the next level.
+// A format level is a version of the command set. Once a level is released, its commands must never
+// change, because old and new replicas must execute them identically. A new command or option
+// belongs to the next level.
 inline constexpr Level kLevel0{0};
 inline constexpr Level kLevel1{1};
 
@@ -199,8 +202,9 @@ struct Command {
   std::string_view group;  // as in COMMAND DOCS, such as "string"
   std::string_view since;  // the version of Redis that introduced it
   Level level;
-  // One line for COMMAND DOCS. The summary of a subcommand is also part of the reply to HELP, which
-  // the state machine produces, so changing it needs a new format level.
+  // A one-line description for COMMAND DOCS. For a subcommand, it also appears in the reply to
+  // HELP. That reply comes from the state machine and must be the same on all replicas, so changing
+  // a subcommand's summary needs a new format level.
   std::string_view summary;
   void (*function)(Call& call) = nullptr;     // null if there are subcommands
   std::span<const Command> subcommands = {};  // named without the parent: "create"

@@ -88,7 +88,7 @@ DecodedRows::DecodedRows(std::string_view fields, size_t score_bytes, Order orde
       bytes_.append(at.score()).append(at.member());
     }
   }
-  // The views are made last, because appending may have moved the bytes.
+  // Create the string_views only now, because appending may have reallocated bytes_.
   rows_.reserve(ends.size());
   const std::string_view all = bytes_;
   size_t begin = 0;

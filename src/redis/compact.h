@@ -28,7 +28,7 @@ inline constexpr size_t kBytesMax = 2 * 1024;
 // iterator moves.
 class Iterator {
  public:
-  // `score_bytes` is 0 for a set.
+  // `score_bytes` is the size of the score after each member: 0 for a plain set.
   Iterator(std::string_view fields, size_t score_bytes)
       : fields_(fields), reader_(fields), score_bytes_(score_bytes) {}
 
@@ -38,7 +38,8 @@ class Iterator {
   [[nodiscard]] bool find(std::string_view member);
 
   [[nodiscard]] std::string_view member();
-  // If true, member() is a view into the iterator, and not into `fields`.
+  // True if the member is stored as an integer. member() then points to text in a buffer of the
+  // iterator, instead of into `fields`.
   [[nodiscard]] bool is_integer() const { return header_ % 2 == 1; }
   [[nodiscard]] std::string_view score() const { return score_; }
   // The byte range of `fields` that the current member and its score occupy.
@@ -61,7 +62,7 @@ void append(std::string& fields, std::string_view member);
 // Adds a member. `score` is empty for a set. REQUIRES: the member is not in the fields.
 void insert(std::string& fields, std::string_view member, std::string_view score);
 
-// Decodes a compact set into the sorted records (rows) in which a large set stores its members.
+// A decoded copy of a compact set, in the same form of sorted records (rows) that a large set uses.
 // Commands that iterate or need ranks read this copy through redis::Rows, so the same code works
 // for both encodings.
 class DecodedRows {
@@ -76,10 +77,10 @@ class DecodedRows {
     std::string_view value;
   };
   [[nodiscard]] const std::vector<Row>& rows() const { return rows_; }
-  // The number of rows before this name.
+  // Returns the number of rows that sort before `name`.
   [[nodiscard]] size_t rank(std::string_view name) const;
-  // The memory that the budget is charged for this object. It does not use sizeof or capacities, so
-  // that all replicas compute the same number.
+  // Returns the size of this object, as charged to the command's memory budget. It does not use
+  // sizeof or capacities, so that all replicas compute the same number.
   [[nodiscard]] size_t bytes() const { return bytes_.size() + 32 * rows_.size(); }
 
  private:

@@ -18,7 +18,8 @@
 
 namespace quorate::redis {
 
-// The flags of scripts and functions. Flag i has bit i. The bits are stored, so keep the order.
+// The names of the flags of scripts and functions. The flag at index i is stored as bit i, so the
+// order must not change.
 inline constexpr std::array<std::string_view, 5> kScriptFlags = {
     "no-writes", "allow-oom", "allow-stale", "no-cluster", "allow-cross-slot-keys"};
 inline constexpr uint8_t kNoWrites = 1 << 0;
@@ -60,7 +61,7 @@ class Interpreter {
   // Writes the script's result or error to the reply. An error does not undo the script's writes.
   virtual void run(Call& call, const Invocation& invocation) = 0;
 
-  // SHA-1 in lower-case hexadecimal digits.
+  // Returns the SHA-1 hash of `source` in lower-case hexadecimal.
   [[nodiscard]] virtual std::string hash_of(std::string_view source) const = 0;
 };
 

@@ -13,7 +13,8 @@ namespace quorate::redis {
 namespace {
 
 constexpr uint64_t kPackedCountMax = 128;
-// More random elements than this cannot fit into a reply, because each takes at least six bytes.
+// The maximum count for commands such as SRANDMEMBER. More elements cannot fit into a reply,
+// because each takes at least six bytes.
 constexpr uint64_t kRandomCountMax = limits::kRedisReplyBytesMax / 6;
 
 }  // namespace

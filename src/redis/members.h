@@ -31,13 +31,14 @@ void append_member_row(std::string_view member, std::string& out);
 }
 
 // Members: a set or a sorted set. A small set is stored in a single value (compact.h). When it
-// grows too large, it is converted for good to separate records per member. Scores are encoded with
-// Score::bytes(), and are empty in a plain set.
+// grows too large, it is permanently converted to separate records for its members. Scores are
+// encoded with Score::bytes(), and are empty in a plain set.
 class Members : public Collection {
  public:
   using Collection::Collection;
 
-  // Returns the score, which is valid until the next change.
+  // Returns the member's encoded score, or nullopt if it is not in the set. The view is valid until
+  // the next change.
   [[nodiscard]] std::optional<std::string_view> find(std::string_view member) const;
   // `old` must be the member's current score, or nullopt if the member is new.
   void put(std::string_view member, std::string_view score, std::optional<std::string_view> old);
@@ -60,7 +61,8 @@ class Pattern {
   Pattern(Call& call, std::string_view text);
   [[nodiscard]] bool matches(std::string_view name) const;
 
-  // The budget steps for compiling a pattern of `bytes` bytes, and for matching a name against it.
+  // These return the cost, in steps of the command's Budget, of compiling a pattern of `bytes`
+  // bytes and of matching a name against the pattern.
   [[nodiscard]] static uint64_t steps_to_compile(size_t bytes) { return 4 * bytes; }
   [[nodiscard]] static uint64_t steps_to_match(size_t bytes, size_t name_bytes) {
     return name_bytes * (1 + bytes / 64) / 32;
@@ -91,7 +93,7 @@ inline constexpr size_t kPackedBytesMax = 64;
 
 using WriteMember = std::function<void(std::string_view member, std::string_view value)>;
 // scan_members() writes the whole reply of SSCAN, HSCAN or ZSCAN. It calls `write` for each member,
-// which returns the number of reply elements that it has appended.
+// and `write` returns the number of reply elements that it has appended.
 using WriteScanned = std::function<size_t(std::string_view member, std::string_view value)>;
 void scan_members(Call& call, Collection& collection, const WriteScanned& write);
 

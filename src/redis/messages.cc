@@ -17,7 +17,8 @@ std::string subscriptions_prefix(const View& view, Subscription kind) {
          static_cast<char>(kind);
 }
 
-// Calls visit(channel or pattern, count) for each subscription to `name`, or for all if it is null.
+// Calls visit(channel or pattern, count) for each subscription to `name`, or for all subscriptions
+// if no name is given.
 template <class Visit>
 void each_subscription(const View& view, Subscription kind, const std::string_view* name,
                        Visit&& visit) {
@@ -40,8 +41,8 @@ uint64_t count_subscribers(const View& view, Subscription kind, std::string_view
 
 // Returns false only if nobody is subscribed to the channel. The check must be quick, because it
 // may run for each of many expired keys at a point where the state machine cannot pause. So it only
-// compares the literal prefixes of a few patterns, and returns true in doubt. That is harmless:
-// each node matches a message again before it delivers it.
+// compares the literal prefixes of a few patterns, and returns true if it is not sure. A false
+// positive is harmless: each node matches a message again before it delivers it.
 bool may_have_receivers(const View& view, std::string_view channel) {
   constexpr size_t kPatternsMax = 32;
   const std::string prefix = subscriptions_prefix(view, Subscription::kPattern);
@@ -164,8 +165,8 @@ void channel_keys(Arguments arguments, KeyUses& uses) {
   }
 }
 
-// PUBSUB CHANNELS reveals the names of all channels, so it needs the read right for all names,
-// which the empty key stands for.
+// PUBSUB CHANNELS reveals the names of all channels, so it needs read permission for all names. The
+// empty key means "all names".
 void every_channel(Arguments, KeyUses& uses) { uses.push_back({"", rights::kRead}); }
 
 constexpr uint32_t kAnyState = kLoading | kStale;

@@ -1,9 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 // Messages: publishing, subscriptions, and keyspace notifications.
 //
-// Each group of a keyspace stores all subscriptions of the keyspace in metadata rows, so that it
-// can count the receivers of a message in the whole cluster. A listener is a node process,
-// identified by a random number that changes with each restart.
+// Every Raft group of a keyspace stores a copy of all its subscriptions, so that any group can
+// count the receivers of a message in the whole cluster. Subscriptions are stored per node process,
+// which is called a listener. Its id is a random number that changes with each restart. Each
+// subscription is one metadata row (see store.h), shown here as name -> value:
 //
 //   row = kind u8, channel or pattern as bytes, listener u64 big-endian -> count of clients varint
 #pragma once
@@ -31,7 +32,7 @@ inline constexpr std::string_view kPolicySetting = "maxmemory-policy";
 [[nodiscard]] std::string_view setting_of(const View& view, std::string_view name);
 
 // Publishes the keyspace notifications for an event, if notify-keyspace-events enables them. It
-// calls `charge` with the budget steps that its work costs.
+// calls `charge` with the cost of its work, in steps of a Budget.
 void notify(Store& store, Event event, std::string_view name, Address at,
             const std::function<void(uint64_t steps)>& charge);
 // Extracts the id of the subscribed node process (the listener) from the table key of a

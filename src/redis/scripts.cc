@@ -1,15 +1,19 @@
 // SPDX-License-Identifier: Apache-2.0
-// Scripts and functions: the storage of their sources, and the commands that run them.
+// Stores the sources of Lua scripts and functions, and implements the commands that run them.
+//
+// The sources are stored in the keyspace's metadata rows (see store.h), shown here as name ->
+// value. Scripts that EVAL has cached get an increasing sequence number ("age"), so that the oldest
+// can be evicted first. A script from SCRIPT LOAD has age 0, and is never evicted.
 //
 // MetaRows::kScripts:
-//   `s` hash    -> age u64, source. Age 0 marks a script from SCRIPT LOAD, which is never evicted.
-//   `a` age u64 -> hash
-//   `u` user    -> the bytes that count against kUserBytesMax, u64
+//   `s` SHA-1   -> age u64, source
+//   `a` age u64 -> SHA-1
+//   `u` user    -> total size of the scripts that the user has loaded u64 (see kUserBytesMax)
 // MetaRows::kFunctions:
-//   `l` library                -> the words of its command `_library`
-//   `f` function in lower case -> flags u8, name as bytes, library
+//   `l` library name             -> the encoded `_library` command that has stored the library
+//   `f` lower-case function name -> flags u8, length-prefixed function name, library name
 // Both:
-//   `b` -> the bytes that count against kMetaRowsBytesMax, u64
+//   `b` -> total size of all scripts, or of all libraries, u64 (see kMetaRowsBytesMax)
 #include <algorithm>
 
 #include "base/crc.h"
@@ -21,8 +25,9 @@ namespace quorate::redis {
 namespace {
 
 constexpr uint64_t kMetaRowsBytesMax = 64 * 1024 * 1024;
-// The limit on SCRIPT LOAD for a user who may not write all keys. Only SCRIPT FLUSH removes such
-// scripts, so a restricted user must not be able to use up the space.
+// The maximum total size of the scripts that a restricted user (one without write permission for
+// all keys) can store with SCRIPT LOAD. Such scripts are never evicted, so without this limit the
+// user could take up all the space for scripts.
 constexpr uint64_t kUserBytesMax = 8 * 1024 * 1024;
 // Each script or function counts this many bytes against the limits above, in addition to its
 // source. That also bounds the number of tiny scripts.
@@ -173,9 +178,9 @@ void run_invocation(Call& call, Interpreter::Invocation invocation, std::optiona
   call.session.db = db;
 }
 
-// True if EVAL may add this script to the script cache. A user who may not write all keys has a
-// lower size limit, and so cannot fill the node's memory. A script that is not cached still runs,
-// and clients send it again when EVALSHA fails.
+// True if EVAL may add this script to the script cache. For a user without write permission for all
+// keys, the cache has a lower size limit, so that such a user cannot fill the node's memory. A
+// script that is not cached still runs, and clients send it again when EVALSHA fails.
 bool may_cache(Call& call, std::string_view source) {
   return call.session.access.may(rights::kWrite, {}) ||
          read_big_endian(Rows(call, MetaRows::kScripts).find("b").value_or("")) + source.size() <=
@@ -238,7 +243,7 @@ void put_script(Call& call) {
                   "OOM a user who may not write all keys can load at most 8 MiB of scripts");
     users.put(call[4], eight_bytes(sum));
   }
-  // Evict the oldest scripts from EVAL until the new script fits.
+  // Until the new script fits, evict the oldest of the scripts that EVAL has cached.
   for (uint64_t added = bytes; account(call, MetaRows::kScripts, added, 0) > kMetaRowsBytesMax;) {
     const Rows::Cursor oldest = ages.first();
     Call::require(oldest.valid(), kMetaRowsAreFull);

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// The commands without keys that transactions and scripts need, and the settings of a keyspace.
+// Implements keyless commands such as PING, SELECT and TIME for use in transactions and scripts,
+// and the internal commands that read and change the settings of a keyspace.
 #include <algorithm>
 
 #include "redis/collection.h"

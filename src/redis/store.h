@@ -1,16 +1,20 @@
 // SPDX-License-Identifier: Apache-2.0
-// Store: the keys of one keyspace in one group, as the commands of Redis see them. The key-value
-// machine implements it; commands use it through Call and Collection.
+// Store: the interface through which Redis commands access the keys of one keyspace in one Raft
+// group. The key-value state machine implements it, and commands use it through Call and
+// Collection.
 //
-// The value of a collection's key is its head, and its elements are rows of the machine's table:
+// A collection such as a set is stored in several records of the state machine's sorted table. The
+// value under its key is a header (the "head"), and its elements are separate records ("rows").
+// "Metadata rows" hold the settings, scripts, functions and subscriptions of a keyspace.
 //
-//   head      = id varint, count varint, bytes of the rows varint, fields of the type
-//   row's key = kRowMark, length of the id u8, id big-endian, name
-//   meta row  = kRowMark, 0, keyspace u32 big-endian, MetaRows u8, name
+//   head                  = collection id varint, element count varint, total size of the rows
+//                           varint, type-specific fields
+//   key of a row          = kRowMark, length of the id u8, collection id big-endian, name
+//   key of a metadata row = kRowMark, 0, keyspace u32 big-endian, MetaRows u8, name
 //
-// The id is a revision, so it is unique in the group, and renaming a key only moves its head. The
-// id is 0 until the collection gets its first row. Metadata rows hold the settings, scripts,
-// functions and subscriptions of a keyspace.
+// Rows refer to their collection by its id, so renaming a key only moves the head. The id is the
+// revision at which the first row was written, which makes it unique in the group. Until then, it
+// is 0.
 #pragma once
 
 #include <array>
@@ -53,9 +57,8 @@ enum class MetaRows : char {
   kSubscriptions = 's',
 };
 inline constexpr char kRowMark = 4;
-// rows_prefix() returns the prefix that the table keys of all rows of the collection `id` share.
-// meta_rows_prefix() returns the prefix of all metadata rows (settings, scripts, ...) of a
-// keyspace.
+// rows_prefix() returns the common key prefix of all rows of the collection `id`.
+// meta_rows_prefix() does the same for the metadata rows (settings, scripts, ...) of a keyspace.
 [[nodiscard]] std::string rows_prefix(uint64_t id);
 [[nodiscard]] std::string meta_rows_prefix(uint32_t keyspace);
 
@@ -98,7 +101,8 @@ class View {
   // removed.
   [[nodiscard]] virtual std::string keys_prefix(Db db) const = 0;
   [[nodiscard]] virtual uint32_t keyspace() const = 0;
-  // Grows with each change of a key or a row, and with each message.
+  // Returns a counter that grows with each change to a key or a collection element, and with each
+  // Pub/Sub message.
   [[nodiscard]] virtual uint64_t revision() const = 0;
   // False if the group has no subscriptions at all.
   [[nodiscard]] virtual bool has_listeners() const = 0;
@@ -118,7 +122,7 @@ class Store : public View {
   virtual void remove(Address at, bool keeps_rows) = 0;
   // REQUIRES: the key is found, and the time is in the future.
   virtual void expire(Address at, Stamp expires) = 0;
-  // REQUIRES: `place` was obtained from table() after its last change.
+  // Writes a row. REQUIRES: the table has not changed since `place` was obtained from it.
   virtual void put_row(const state::Table::Place& place, std::string_view value) = 0;
   // REQUIRES: the row exists.
   virtual void erase_row(const state::Table::Place& place) = 0;

@@ -21,7 +21,8 @@ constexpr TtlOption kTtlOptions[] = {{"ex", Ttl::Kind::kRelative, 1'000},
                                      {"exat", Ttl::Kind::kAbsolute, 1'000},
                                      {"pxat", Ttl::Kind::kAbsolute, 1}};
 
-// As in SET, a syntax error takes precedence over an invalid number that comes before it.
+// Parses the options of a KV.* command. If they have both an invalid number and a syntax error, the
+// syntax error is reported, even if it comes later. SET does the same.
 class KvOptionParser {
  public:
   KvOptionParser(Arguments arguments, uint32_t accepted, KvOptions& options)

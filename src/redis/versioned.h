@@ -51,7 +51,7 @@ struct Ttl {
   Kind kind = Kind::kNone;
   int64_t millis = 0;  // from now for kRelative, since 1970 for kAbsolute
 
-  // The new expiry time of a key that has the expiry time `current`.
+  // Returns the key's new expiry time, given its `current` one.
   [[nodiscard]] Stamp expiry(Stamp now, Stamp current) const;
 };
 
@@ -71,7 +71,8 @@ struct KvOptions {
   bool with_value = true;
 };
 
-// The parsers take a whole command of the right arity. They return the error, or an empty string.
+// Each parser below takes all arguments of a command, whose arity must have been checked. It
+// returns the error text, or an empty string on success.
 //
 // Parses the options from position `at` to the end.
 [[nodiscard]] std::string parse_kv_options(Arguments arguments, size_t at, uint32_t accepted,

@@ -148,8 +148,8 @@ class ResultWriter {
 
   // Writes a Lua table that stands for a single value, such as {err = "..."} or {double = 1.5}.
   // Returns false for any other table. The class Reply cannot write big numbers, or verbatim
-  // strings other than "txt". For these, write the most similar type and patch the bytes that
-  // differ.
+  // strings other than "txt". So this function writes the most similar type, and then patches the
+  // type byte or the format name in the output.
   bool write_scalar(int table) {
     const size_t begin = reply_.out().size();
     const bool is_resp3 = reply_.protocol() == 3;
@@ -276,7 +276,8 @@ std::string_view command_error(const Job& job) {
                ? kNotAllowed
                : "ERR Unknown Redis command called from script";
   }
-  // From format level 1 on, a blocking command times out at once, as it does in a transaction.
+  // At format level 1 and later, a script may call a blocking command, which then times out
+  // immediately, as it does in a transaction. At level 0, such a call is an error.
   const bool times_out =
       (command->flags & kBlocking) != 0 && job.call.session.level >= kLevel1.number();
   if (!times_out && (command->flags & kNoScript) != 0) {

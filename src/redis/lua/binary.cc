@@ -45,11 +45,12 @@ double fraction_of(uint64_t bits, size_t size) {
 
 // ---- MessagePack --------------------------------------------------------------------------------
 
-// A table that is nested more deeply is packed as nil.
+// The maximum nesting depth for cmsgpack.pack. A table at a deeper level is encoded as nil.
 constexpr int kPackedDepthMax = 16;
 
-// Writes a MessagePack type code and a number in the smallest width that fits. `code` stands for a
-// width of `size` bytes, and each following code for twice the width: 0xcc is uint8, 0xcd uint16.
+// Writes a MessagePack type code, followed by `number` in the smallest width that fits. `code` is
+// the type code for a width of `size` bytes. Each increment of the code doubles the width: for
+// example, 0xcc is uint8 and 0xcd is uint16.
 void pack_head(Text& text, uint64_t number, int code, size_t size) {
   for (; size < 8 && number >> (8 * size) != 0; size *= 2) {
     ++code;

@@ -14,14 +14,15 @@ extern "C" {
 namespace quorate::redis::lua {
 namespace {
 
-// Keys in the Lua registry. kAllGlobals names the table of globals for running scripts, and the
-// next key the table for loading a function library. Scripts only see a read-only proxy, whose
-// metatable is stored under the third key.
+// Keys in the Lua registry. kAllGlobals holds the globals for running a script, and kLoadingGlobals
+// the restricted globals for FUNCTION LOAD. Lua code sees either table only through a read-only
+// proxy, whose metatable is stored under kGlobalsMetatable.
 constexpr char kAllGlobals[] = "globals";
 constexpr char kLoadingGlobals[] = "loading";
 constexpr char kGlobalsMetatable[] = "metatable";
-// The most elements that fit into the Lua heap. A sparse table can report a much larger length, and
-// a library function that loops up to that length would run for too long without yielding.
+// The maximum number of table elements that fit into the Lua heap. A sparse table can report a much
+// larger length, and a library function that loops up to that length would run for too long without
+// yielding.
 constexpr int64_t kElementsMax = kHeapBytesMax / 16;
 
 // ---- proxies ------------------------------------------------------------------------------------
@@ -44,10 +45,10 @@ void make_strict(lua_State* lua) {
 // forwards reads and refuses writes. A script cannot get at that metatable; getmetatable() returns
 // another read-only, empty table instead.
 //
-// unwrap() finds the original table as element 1 of the proxy's metatable. A separate map from
-// proxy to table would be hashed by address. The order of garbage collection, and with it the
-// points at which a script yields, would then differ between two runs of the simulator with the
-// same seed.
+// The original table is stored as element 1 of the proxy's metatable, where unwrap() finds it. A
+// separate map from proxies to tables would make the simulator nondeterministic: Lua would hash the
+// proxies by address, which affects the order of garbage collection, and so the points at which a
+// script yields.
 void protect(lua_State* lua, bool shows_metatable = true) {
   const int table = lua_gettop(lua);
   lua_newtable(lua);
@@ -111,7 +112,8 @@ int64_t length_of_first(lua_State* lua) {
 }
 
 // Limits and counts the work of table.insert and table.remove, which shift all elements after a
-// position without yielding. The position is optional; a call with it has kWithPosition arguments.
+// position without yielding. The position argument is optional. It is present if the call has at
+// least kWithPosition arguments.
 template <int kWithPosition>
 void guard_shift(lua_State* lua) {
   guard_change(lua);
@@ -275,8 +277,9 @@ void add_base(lua_State* lua) {
   guard<guard_change>(lua, "setmetatable");
   guard<guard_unpack>(lua, "unpack");
   guard<unwrap>(lua, "next");
-  // Make pairs() use the guarded next() from above as its iterator, which it keeps in an upvalue. A
-  // script can then iterate over a read-only proxy without getting the writable table behind it.
+  // pairs() keeps its iterator function in an upvalue. Replace that with our guarded next() from
+  // above, so that a script can iterate over a read-only proxy without obtaining the writable table
+  // behind it.
   lua_getfield(lua, -1, "pairs");
   lua_getfield(lua, -2, "next");
   lua_setupvalue(lua, -2, 1);

@@ -9,7 +9,8 @@
 namespace quorate::redis::lua {
 namespace {
 
-// Limits on the sandboxes that are cached between scripts, and thus on the compiled code.
+// Sandboxes are cached between scripts, together with their compiled code. These constants limit
+// the size of that cache.
 constexpr size_t kKeptSandboxesMax = 64;
 constexpr size_t kKeptBytesMax = 16 * 1024 * 1024;
 constexpr size_t kErrorBytesMax = 64 * 1024;

@@ -18,17 +18,20 @@ constexpr char kHeapIsFull[] =
     "OOM the script needs more than 64 MiB of memory; it has changed nothing";
 constexpr int kHookMask = LUA_MASKCOUNT | LUA_MASKCALL;
 constexpr size_t kInstructionsPerHookMax = 1000;
-// The debug hook counts a script's instructions. After a large allocation, the allocator makes the
-// hook run at once, but it can only do so for the main Lua thread. So in a coroutine, the hook runs
-// after every instruction.
+// Lua's debug hook runs every so many instructions, and lets the script yield. After a large
+// allocation, single instructions can be slow, so our allocator shortens that interval. But it can
+// only do so for the main Lua thread. A coroutine therefore always uses the shortest interval.
 constexpr int kInstructionsPerCoroutineHook = 1;
-// A single Lua instruction may read a whole string or table, for example to compare two strings. So
-// each instruction is charged one extra tick per this many bytes of the largest allocation so far.
+// A script's work is counted in ticks of about 10 ns. A single Lua instruction may read a whole
+// string or table, for example to compare two strings. So each instruction costs extra ticks: the
+// size of the largest allocation so far, divided by this number.
 constexpr size_t kBytesPerInstructionTick = 2048;
-// A Lua state is not reused after a single allocation above this size. Later scripts would be
-// slowed down, because the hook that counts instructions runs more often after a large allocation.
+// A Lua state is discarded after the script if it has made a single allocation above this size.
+// Reusing it would slow down later scripts, because the hook that counts instructions runs more
+// often after a large allocation.
 constexpr size_t kKeptBlockBytesMax = 1024 * 1024;
-// Limits FUNCTION LOAD to several tenths of a second.
+// FUNCTION LOAD is aborted once the library's code has passed this many points at which it could
+// yield. That takes several tenths of a second.
 constexpr uint64_t kLoadingYieldPointsMax = 10'000;
 
 constexpr char kKeysCollide[] =
@@ -151,11 +154,13 @@ void Sandbox::maybe_yield() {
   }
 }
 
-// Aborts a script that has filled a table with colliding keys. Lua rehashes a table without calling
-// the hook, in a time that is quadratic in the length of the collision chains, so this could block
-// the event loop. A rehash begins with an allocation, but the allocator is not told for which
-// table. So this measures the chains of all large tables. An allocation that merely has the size of
-// a hash part contains no pointers into itself, and so counts as having no chains.
+// Aborts a script that has filled a table with colliding keys. Rehashing such a table takes
+// quadratic time, and Lua does not call our hook meanwhile, so it would block the event loop.
+//
+// Every rehash begins by allocating a new node array, and our allocator then calls this function.
+// It does not know which table is growing, so it walks the collision chains in all allocations that
+// have the size of a large node array. If such an allocation is really something else, it has no
+// pointers into itself, and so appears to have no chains.
 void Sandbox::check_hash_collisions() {
   for (const std::string_view nodes : hash_parts_) {
     const auto begin = reinterpret_cast<uintptr_t>(nodes.data());
@@ -172,8 +177,8 @@ void Sandbox::check_hash_collisions() {
   }
 }
 
-// Frees the blocks directly. lua_close() is unsafe, because a longjmp may have left the state
-// inconsistent.
+// Destroys the Lua state by freeing all its allocations directly. lua_close() would be unsafe,
+// because a longjmp may have left the state inconsistent.
 void Sandbox::clear(state::Yielder* yielder) {
   for (size_t count = 1; blocks_.next != &blocks_; ++count) {
     std::free(std::exchange(blocks_.next, blocks_.next->next));
@@ -225,8 +230,8 @@ void* Sandbox::allocate(void* sandbox, void* old, size_t old_size, size_t size) 
 }
 
 // A full collection of a million objects would block the event loop, so this collects in steps and
-// yields between them. The cycle that is under way may have marked objects that have died since, so
-// a second cycle follows.
+// yields between them. It runs two cycles, because the cycle in progress may already have marked
+// objects as live that have become garbage since.
 void Sandbox::collect_garbage(lua_State* lua) {
   constexpr int kStepKibibytes = 64;
   for (int cycles = 0; cycles < 2; cycles += lua_gc(lua, LUA_GCSTEP, kStepKibibytes)) {
@@ -260,8 +265,9 @@ void Sandbox::prepare_coroutine(lua_State* lua) {
   lua_sethook(lua, hook, kHookMask, kInstructionsPerCoroutineHook);
 }
 
-// Lua recognizes bytecode by its first byte, so the source is prefixed with a space. The source is
-// fed in small pieces so that we can yield: compiling some programs takes quadratic time.
+// Scripts must not load bytecode. Lua recognizes bytecode by its first byte, so prefixing the
+// source with a space rules it out. The source is passed to Lua in small pieces so that we can
+// yield in between, because compiling some programs takes quadratic time.
 bool Sandbox::compile(lua_State* lua, std::string_view code, const char* name) {
   struct Pieces {
     std::string_view next;

@@ -93,8 +93,9 @@ class Sandbox {
   const char* error_ = nullptr;
 };
 
-// Text: builds a string on the Lua heap. It owns the stack slot that it pushes, and needs one more
-// free slot. Unlike with luaL_Buffer, the caller may push other values meanwhile.
+// Text: builds a string on the Lua heap. It pushes one value onto the Lua stack to hold its buffer,
+// and needs room for one more. Unlike with luaL_Buffer, the caller may push other values while the
+// string is being built.
 class Text {
  public:
   explicit Text(lua_State* lua) : lua_(lua), sandbox_(Sandbox::of(lua)) {
@@ -119,13 +120,15 @@ class Text {
   size_t size_ = 0;
 };
 
-// Returns the string at an index, converting a number in place. Empty for all other types.
+// Returns the string at index `at` of the Lua stack. A number is first converted to a string in
+// place. For any other type, the result is empty.
 [[nodiscard]] std::string_view text_at(lua_State* lua, int at);
 [[nodiscard]] std::string_view check_text(lua_State* lua, int at);
 inline void push_text(lua_State* lua, std::string_view text) {
   lua_pushlstring(lua, text.empty() ? "" : text.data(), text.size());
 }
-// Pushes a field, ignoring metatables, and returns its type. `at` must not be relative to the top.
+// Pushes the field `name` of the table at stack index `at`, ignoring metatables, and returns its
+// Lua type. `at` must not be relative to the top of the stack.
 int push_field(lua_State* lua, int at, std::string_view name);
 // Truncates to an integer. Values out of range become INT64_MIN, as in Redis on x86.
 [[nodiscard]] inline int64_t whole_of(double number) {

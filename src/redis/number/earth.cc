@@ -18,7 +18,8 @@ constexpr double kRadiusMeters = 6372797.560856;
 constexpr double kHalfEquatorMeters = 20037726.37;
 constexpr double kRadiansPerDegree = std::numbers::pi / 180;
 
-// One axis of the geohash grid: the degrees from -reach to +reach, cut into 2^level equal strips.
+// One axis (longitude or latitude) of the geohash grid. It ranges from -reach to +reach degrees,
+// and is divided into 2^level strips of equal width.
 struct Axis {
   double reach;
   int level;
@@ -35,8 +36,8 @@ struct Axis {
   [[nodiscard]] Score middle_of(uint32_t strip) const {
     return Score(std::clamp((begin_of(strip) + end_of(strip)) / 2, -reach, reach));
   }
-  // Returns the previous (`way` is -1), the same (0) or the next (1) strip. The first and the last
-  // strip are neighbours.
+  // Returns the strip at offset `way` (-1, 0 or 1) from `strip`. The axis wraps around, so the
+  // first and the last strip are neighbours.
   [[nodiscard]] uint32_t beside(uint32_t strip, int way) const {
     return way == 0 ? strip : (strip + static_cast<uint32_t>(way)) & ((1u << level) - 1);
   }
@@ -47,7 +48,8 @@ struct Extent {
   Score center;
   double half;
 
-  // True if the center's strip and its two neighbours cover the extent.
+  // True if the extent lies within three strips of the grid: the one that contains its center, and
+  // the two next to it.
   [[nodiscard]] bool fits(Axis axis) const {
     const uint32_t strip = axis.strip_of(center);
     return !(axis.end_of(axis.beside(strip, 1)) < center.value() + half ||

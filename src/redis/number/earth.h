@@ -2,9 +2,9 @@
 // Earth: coordinates, their scores in sorted sets, and distances on a sphere, as Redis computes
 // them.
 //
-// A score interleaves 26 bits of each coordinate, so every cell of a coarser grid is a range of
-// scores. Place::score() is the same on every machine. The other results may differ in their last
-// bit.
+// A position is stored as a geohash: a score that interleaves 26 bits of each coordinate. So each
+// cell of a coarser grid corresponds to one contiguous range of scores. Place::score() gives the
+// same result on every machine. The other functions may differ between machines in the last bit.
 #pragma once
 
 #include <optional>
@@ -34,7 +34,7 @@ struct Place {
   [[nodiscard]] Score distance_to(Place other, Score unit) const;
 };
 
-// A circle or a box.
+// The search area of a command such as GEOSEARCH: a circle or a box.
 struct Area {
   Place center;
   bool is_box = false;

@@ -45,7 +45,8 @@ Score Score::from_bytes(std::string_view bytes) {
 
 std::string Score::text() const {
   char text[32];
-  // Most scores are integers, which format five times as fast. Zero is excluded because of -0.
+  // Most scores are integers, which format five times as fast. Zero takes the slow path, because
+  // converting -0 to an integer would lose its sign.
   if (value_ != 0 && std::abs(value_) < 1e17 && value_ == std::trunc(value_)) {
     return {text, std::to_chars(text, std::end(text), static_cast<int64_t>(value_)).ptr};
   }

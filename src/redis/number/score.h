@@ -17,7 +17,8 @@ class Score {
  public:
   static constexpr size_t kBytes = 8;
 
-  // Redis parses numbers with strtod(), and validates them in three ways. None accepts NaN.
+  // Redis parses numbers with strtod(), but validates them differently depending on the command.
+  // NaN is always rejected.
   enum Syntax : uint8_t {
     kValue,    // ZADD: rejects an empty string, leading space, overflow and underflow to 0
     kBound,    // ranges: accepts all of those, and a zero byte ends the string
@@ -30,7 +31,7 @@ class Score {
   }
   // Returns the nearest representable score.
   [[nodiscard]] static Score of(int64_t whole);
-  // Reads the first kBytes of what bytes() has written.
+  // The inverse of bytes(). It decodes the first kBytes of `bytes`, and ignores the rest.
   [[nodiscard]] static Score from_bytes(std::string_view bytes);
 
   Score() = default;  // zero
@@ -51,7 +52,7 @@ class Score {
 
   [[nodiscard]] Score operator+(Score other) const;
   [[nodiscard]] Score operator*(Score other) const;
-  // Zero equals -0.
+  // As in IEEE 754, 0 and -0 compare as equal.
   std::partial_ordering operator<=>(const Score&) const = default;
 
  private:

@@ -16,8 +16,8 @@
 namespace quorate::redis::ordered {
 namespace {
 
-// The memory that the budget is charged for each input key: its Collection, its cursor, and their
-// entries in the containers.
+// Each input key counts this many bytes against the command's memory budget. That covers its
+// Collection, its cursor, and their entries in the containers.
 constexpr uint64_t kSourceBytes = 640;
 
 Score or_zero(Score score) { return score.is_number() ? score : Score(); }
@@ -160,7 +160,8 @@ void Combination::filter(const Emit& emit) const {
 }
 
 void Combination::write_sorted() const {
-  // Maps the sort key (score and member) to the score, because the sort key turns -0 into 0.
+  // The map's key is the encoded score followed by the member, which gives the order of the reply.
+  // The exact score is kept as the value, because the encoding turns -0 into 0.
   std::map<std::string, Score> sorted;
   size_t bytes = 0;
   search([&](Scored scored) {

@@ -32,8 +32,8 @@ class Reading {
  private:
   size_t read_option(size_t at);
   [[nodiscard]] EntryId read_position(size_t index) const;
-  // These two write the entries of one stream that come after the id `after`. They return false if
-  // the stream has nothing new, and then write nothing.
+  // These two functions append a stream's entries with ids above `after` to the reply. If the
+  // stream has nothing new, they write nothing and return false.
   bool serve(std::string_view key, EntryId after) const;
   bool serve_group(Stream& stream, EntryId after) const;
   void write_key(std::string_view key) const;

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// The geo commands. Distances use libm and may differ between machines. So only the leader runs a
-// search that stores its result, and the log gets an internal _GEOSTORE command with that result.
+// The geo commands. Distances use libm and may differ between machines. So a search that stores its
+// result runs only on the leader, and the log gets an internal _GEOSTORE command with that result.
 #include <map>
 #include <string>
 #include <vector>
@@ -102,8 +102,8 @@ class Search {
     std::string row;
     Score distance;
   };
-  // The memory that the budget is charged for each search result, in addition to the member's name.
-  // It includes the arguments that store() builds for the result.
+  // Each search result counts this many bytes against the command's memory budget, in addition to
+  // the member's name. That includes the arguments that store() builds for the result.
   static constexpr uint64_t kHitBytes = 192;
   // The search results. The key is the distance times `direction_`, which is 1 for ASC, -1 for DESC
   // and 0 for unsorted. Results with equal keys stay in the order in which they were found.

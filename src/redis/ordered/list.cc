@@ -15,8 +15,9 @@ namespace {
 // value, which each push and pop rewrites, so blocks must be small.
 constexpr size_t kBlockBytesMax = 512;
 constexpr uint64_t kBlockCountMax = 128;
-// Blocks are sorted by a 96-bit position. The first block starts in the middle of that range, and
-// each element takes up kGap positions. So it takes 2^63 pushes at one end to run out of positions.
+// The stored blocks of a list are ordered by a 96-bit sort key, their position. A new list starts
+// in the middle of that range, so that it can grow in both directions. Positions advance by kGap
+// per element, which leaves room for insertions, and allows 2^63 pushes at either end.
 constexpr List::Position kFirstPosition = List::Position{1} << 95;
 constexpr List::Position kGap = List::Position{1} << 32;
 
@@ -55,11 +56,12 @@ void require_element_size(std::string_view element) {
 
 }  // namespace
 
-// A cursor over the non-empty blocks of a list. It visits the end block that is stored in the key's
-// value (the head), then the blocks that are stored as rows, and then the other end block.
+// A cursor over the non-empty blocks of a list, in either direction. It hides where a block is
+// stored: the first and the last block are in the key's own value, and each block between them is a
+// separate table record (a row).
 class List::Blocks {
  public:
-  // Starts at the first block from one end.
+  // Starts at the end `from` of the list, and moves towards the other end.
   Blocks(List& list, End from) : list_(list), from_(from), end_(from) {
     if (count() == 0) {
       next();
@@ -201,9 +203,9 @@ void List::write_row(Position position, const Elements& elements) {
   }
 }
 
-// A block that is stored as a table record (a row) is always removed as a whole. Any elements that
-// the pop leaves move into the key's own value. This keeps the rows' positions proportional to the
-// list indexes, so that LINDEX still needs only one seek (see list.h).
+// A pop never shrinks a block that is stored as a table record (a row). It erases the whole row,
+// and moves the remaining elements into the end block in the key's own value. The position of a row
+// can then still be computed from a list index, so that LINDEX needs only one seek (see list.h).
 void List::pop(End end, uint64_t max, const Visit& visit) {
   while (max > 0 && count > 0) {
     const Blocks block(*this, end);
@@ -382,10 +384,10 @@ void List::replace(const Blocks& block, const Elements& elements) {
   }
 }
 
-// Returns an unused position between `position` and the next row. If there is no room, it moves
-// some of the following rows apart: the smallest number n of rows that can be spaced more than n
-// apart. That keeps the amortized cost low (Dietz and Sleator, "Two algorithms for maintaining
-// order in a list").
+// Returns an unused position between `position` and the next row. If there is none, it makes room
+// by spreading the next n rows out evenly. It chooses the smallest n for which the new gaps are
+// larger than n. That keeps the amortized cost low (Dietz and Sleator, "Two algorithms for
+// maintaining order in a list").
 List::Position List::free_position_after(Position position) {
   std::vector<std::pair<std::string, std::string>> moved;
   Position gap = kGap;  // used if the loop reaches the end of the list

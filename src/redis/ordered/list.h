@@ -3,19 +3,21 @@
 // last block are in the key's own value (the head), and each other block is a table record (a row).
 // So a push or pop rarely touches a row, and a short list has no rows at all.
 //
-//   head's fields                 (elements of the first block * 2 + 1 if irregular) varint,
-//                                 its elements as bytes, elements of the last block varint,
-//                                 its elements
-//   `p` position u96, count u8 -> its elements
+// The rows are sorted by a number, their position. Normally the distance from one row's position to
+// the next is kGap times the number of elements in the row. Such a list is "regular": a position
+// can be computed from a list index, so any element is found with one seek. Inserting into or
+// removing from a row makes the list "irregular" until it has no rows left. An index is then found
+// by adding up the element counts of the rows.
 //
-// Elements are encoded as in redis/compact.h, so a small integer takes few bytes. A row with one
-// element holds only that element.
+//   in the head   (element count of the first block * 2, plus 1 if irregular) varint,
+//                 the first block with a length prefix,
+//                 element count of the last block varint, the last block
+//   row name      `p`, position u96, element count u8
+//   row value     the block
 //
-//   1. A block with several elements has at most kBlockCountMax of them, and kBlockBytesMax bytes.
-//      An element that is larger is alone in a row.
-//   2. In a regular list, the positions of two neighbouring rows differ by kGap for each element of
-//      the first. An index is then found with one seek. Inserting into or removing from a row makes
-//      the list irregular until it has no rows left, and an index is found by adding up the counts.
+// The elements of a block are encoded as in redis/compact.h, so a small integer takes few bytes. A
+// row with a single element stores it without that encoding. A block with several elements has at
+// most kBlockCountMax elements and kBlockBytesMax bytes. A larger element gets a row of its own.
 #pragma once
 
 #include <array>
@@ -42,14 +44,16 @@ class List final : public Collection {
   void pop(End end, uint64_t max, const Visit& visit);
   // REQUIRES: index < count.
   void set(uint64_t index, std::string_view element);
-  // The new element gets this index. REQUIRES: index <= count.
+  // Inserts the element so that it ends up at `index`. REQUIRES: index <= count.
   void insert(uint64_t index, std::string_view element);
-  // Removes up to `max` equal elements, beginning at one end. Returns their number.
+  // Removes up to `max` occurrences of `element`, searching from the end `from`. Returns the number
+  // of removed elements.
   uint64_t erase(End from, uint64_t max, std::string_view element);
 
   // REQUIRES: the span is within the list.
   void for_each(Span span, const Visit& visit);
-  // Visits the elements from one end until `is_last` returns true. It must not change the store.
+  // Visits the elements from one end until `is_last` returns true. That callback must not change
+  // the store.
   void search(End from, const std::function<bool(std::string_view element)>& is_last);
 
  private:
@@ -66,7 +70,8 @@ class List final : public Collection {
   // Returns a cursor at the block that contains element `index` of the list, and changes `index` to
   // the element's position within that block.
   [[nodiscard]] Blocks seek(uint64_t& index);
-  // The views are valid until `bytes` change, or until the next call.
+  // Decodes a block into its elements. The returned views are valid until `bytes` changes, or until
+  // the next call.
   [[nodiscard]] Elements decode_block(std::string_view bytes, uint64_t elements);
   void pop_from_head(EndBlock& block, End end, const Visit& visit);
 

@@ -11,8 +11,8 @@
 
 namespace quorate::redis::ordered {
 
-// True if the command must behave as in Redis 7.4. At format level 0, it must keep the effects and
-// replies of Redis 7.0, to agree with replicas that run an older release.
+// True if the command must behave as in Redis 7.4. While the cluster is at format level 0, some
+// replicas may run an older release that follows Redis 7.0, so all replicas must behave like 7.0.
 [[nodiscard]] inline bool is_redis_7_4(const Call& call) {
   return call.session.level >= kLevel1.number();
 }
@@ -24,7 +24,8 @@ struct Span {
   uint64_t skip = 0;
   uint64_t count = 0;
 };
-// The elements from `start` to `stop` inclusive. A negative index counts from the end.
+// Converts the inclusive indexes `start` and `stop`, as in LRANGE, to a Span. A negative index
+// counts from the end.
 [[nodiscard]] Span span_of(int64_t start, int64_t stop, uint64_t size);
 
 [[nodiscard]] inline Rows::Cursor at_end(const Rows& rows, End end) {

@@ -18,8 +18,8 @@ struct Scored {
   std::string_view member;
   Score score;
 
-  // A sorted set keeps its order in rows named by the encoded score followed by the member. These
-  // two convert to and from such a name.
+  // To keep its members in order, a sorted set stores a record (a row) for each, whose name is the
+  // encoded score followed by the member. row() builds such a name, and of_row() parses one.
   [[nodiscard]] std::string row() const { return score.bytes().append(member); }
   [[nodiscard]] static Scored of_row(std::string_view row) {
     return {row.substr(Score::kBytes), Score::from_bytes(row)};
@@ -56,7 +56,8 @@ struct Addition {
   void run(Call& call, std::span<const Scored> added) const;
 };
 
-// Writes a list of members, in RESP3 as pairs with their scores.
+// Writes a list of members to the reply, optionally with their scores. In RESP3, a member and its
+// score form a nested pair.
 class MemberList {
  public:
   MemberList(Reply& reply, uint64_t count, bool with_scores)
@@ -70,8 +71,8 @@ class MemberList {
   const bool with_scores_;
 };
 
-// Saves `result`, which was opened with kReplace, over the target key of a command such as
-// ZUNIONSTORE, and replies with its size. An empty result deletes the key.
+// Stores `result` under the destination key of a command such as ZUNIONSTORE, and replies with its
+// size. An empty result deletes the key. REQUIRES: `result` was opened with kReplace.
 void store_result(Call& call, SortedSet& result, std::string_view event);
 
 // These implement ZUNION, ZINTER and ZDIFF, including their STORE variants, and ZINTERCARD.

@@ -126,8 +126,8 @@ class Bound {
 
  private:
   int64_t index_ = 0;
-  // The bound splits the sorted set just before this score or name. It is nullopt for the bound
-  // "+".
+  // The smallest encoded score or member name that lies above the bound. It is nullopt for the
+  // bound "+", which has nothing above it.
   std::optional<std::string> cut_;
 };
 
@@ -160,8 +160,9 @@ uint64_t Bound::rank_in(const SortedSet& set, By by) const {
   if (score == Score::from_bytes(set.order.last().name())) {
     return set.order.rank(Scored{*cut_, score}.row());
   }
-  // The members have different scores, so the name cannot be looked up directly. A range by name
-  // still makes sense if the names ascend with the scores, so use binary search over the ranks.
+  // This is a lexicographical range, but the members have different scores. They are sorted by
+  // score first, so the name cannot be looked up directly. The range still makes sense if the names
+  // ascend with the scores, so use a binary search over the ranks.
   uint64_t low = 0;
   for (uint64_t high = set.count; low < high;) {
     const uint64_t middle = low + (high - low) / 2;

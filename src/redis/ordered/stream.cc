@@ -46,8 +46,8 @@ void append_entry(const Entry& entry, const Entry* first, std::string& out) {
   writer.bytes(entry.values);
 }
 
-// Cuts a name that is too long to one byte over the limit. That bounds the work of a lookup, and
-// the name still matches no existing group or consumer.
+// Truncates an overlong group or consumer name, to bound the cost of looking it up. The result is
+// still one byte over the limit, so it cannot match an existing name.
 std::string_view shortened(std::string_view name) {
   return name.substr(0, limits::kKeyBytesMax + 1);
 }
@@ -405,7 +405,8 @@ void Group::note_empty_poll(std::string_view consumer) const {
   const uint64_t bytes_before = stream_.bytes();
   see(consumer, false);
   // If only the consumer's seen-time has changed, keep save_changes() from rewriting the stream's
-  // key. A rewrite would wake all blocked consumers, whose empty retries would end up here again.
+  // key. A rewrite would wake all blocked consumers. They would find no entries, update their own
+  // seen-times here, and so wake each other again.
   if (was_saved && stream_.bytes() == bytes_before) {
     stream_.saved_revision_ = call.session.view.revision();
   }
@@ -447,8 +448,10 @@ bool Group::acknowledge(EntryId id) const {
 }
 
 void Group::advance(EntryId id, bool is_first) {
-  // The group's entries-read counter can only be incremented if no deleted entry is skipped. Redis
-  // 7.0 misses deletions between `last_id` and `id`, and format level 0 must do the same.
+  // Incrementing the group's entries-read counter is only correct if this step skips no deleted
+  // entry; otherwise the counter must be recomputed. Redis 7.0 overlooks deletions between
+  // `last_id` and `id`. Format level 0 keeps that behaviour, to agree with replicas on an older
+  // release.
   const auto may_skip_entries = [&] {
     return is_redis_7_4(stream_.call()) ? (is_first && last_id < stream_.id_at(End::kFirst)) ||
                                               stream_.has_holes_from(last_id)

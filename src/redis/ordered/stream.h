@@ -1,22 +1,27 @@
 // SPDX-License-Identifier: Apache-2.0
-// Stream: entries in the order of their ids. Group: a consumer group, with its consumers and its
-// pending entries (delivered, but not yet acknowledged).
+// Stream: a Redis stream, whose entries are sorted by id. Group: a consumer group, with its
+// consumers and its pending entries (delivered, but not yet acknowledged).
 //
-//   head's fields               last id, greatest deleted id, entries ever added varint, last block
-//   `e` id of its last entry -> block
-//   `g` group                -> last delivered id, entries read + 1 varint (0: unknown)
-//   `c` group', consumer     -> time when it was seen varint; from format level 1 on also the time
-//                               when it was active + 1 varint (0: never)
-//   `p` group', id           -> consumer', time of the last delivery varint, deliveries varint
-//   `q` group', consumer', id
+// Entries are stored in blocks of a few consecutive entries. The key's own value (the head) holds
+// the last id, the largest deleted id, the number of entries ever added (a varint), and the newest
+// block. So XADD usually writes only the head. Everything else is in separate table records (rows),
+// shown here as name -> value. A prime (') marks a field that is prefixed with its length.
 //
-// An id takes 16 bytes in row names, and two varints in values. A prime (') marks a field that is
-// prefixed with its length.
+//   An older block:
+//     `e` id of its last entry -> block
+//   A consumer group:
+//     `g` group                -> last delivered id, (entries read + 1) varint, or 0 if unknown
+//   A consumer:
+//     `c` group', consumer     -> seen-time varint; from format level 1 on, also
+//                                 (active-time + 1) varint, or 0 if it was never active
+//   A pending entry, listed once by group and once by consumer:
+//     `p` group', id           -> consumer', last delivery time varint, delivery count varint
+//     `q` group', consumer', id
 //
-// A block has a few consecutive entries. The newest block is in the head, so XADD rarely writes a
-// row. As in Redis, an entry refers to the first entry of its block:
+// An id takes 16 bytes in a row's name, and two varints in a value. As in Redis, an entry is
+// encoded relative to the first entry of its block:
 //
-//   entry = (milliseconds - those of the first entry) varint, sequence varint, names', values'
+//   entry = milliseconds since the first entry varint, sequence varint, names', values'
 //
 // `names` and `values` are sequences of length-prefixed strings. `names` is empty if the entry has
 // the same field names as the first entry of its block. That first entry stores its full id.
@@ -73,7 +78,8 @@ class Stream : public Collection {
 
   Stream(Call& call, std::string_view key);
 
-  // REQUIRES: the id is greater than all in the stream, and the words are pairs of name and value.
+  // Appends an entry. REQUIRES: `id` is larger than every id in the stream, and `words` alternates
+  // between field names and values.
   void add(EntryId id, Arguments words);
   // Returns false if there is no such entry.
   bool erase(EntryId id);
@@ -85,8 +91,9 @@ class Stream : public Collection {
 
   // Returns the id of the first or last entry, or kLeastId if the stream is empty.
   [[nodiscard]] EntryId id_at(End end) const;
-  // True if XDEL has left a gap at or after `id`: such an entry was deleted, and an older entry
-  // still exists. A consumer group cannot count the entries that it has read across such a gap.
+  // True if XDEL has left a gap at or after `id`, which means that it has deleted an entry there
+  // while an older entry still exists. Such a gap makes a consumer group's entries-read counter
+  // unreliable.
   [[nodiscard]] bool has_holes_from(EntryId id) const;
   // Returns how many entries with an id up to `id` were ever added, including removed ones, or
   // kUnknown if that cannot be determined.
@@ -152,7 +159,8 @@ class Group {
   // Creates the consumer if it is new.
   void see(std::string_view consumer, bool is_active) const;
   // Updates the consumer's seen-time after a read or claim that found no entry. It does so at most
-  // once a second, so that polling rarely writes to the log, and never at format level 0.
+  // once a second, so that polling rarely writes to the log, and not at all while the cluster
+  // behaves like Redis 7.0 (format level 0).
   void note_empty_poll(std::string_view consumer) const;
   // Removes a consumer and its pending entries, and returns the number of those entries.
   uint64_t remove(std::string_view consumer) const;
@@ -160,7 +168,8 @@ class Group {
   void assign(EntryId id, const Pending& to) const;
   // Returns false if the entry was not pending.
   bool acknowledge(EntryId id) const;
-  // Advances the last delivered id. `is_first` is true for the first entry of a command.
+  // Sets the group's last delivered id to `id`, and updates its entries-read counter. `is_first` is
+  // true for the first entry that a command delivers.
   void advance(EntryId id, bool is_first);
 
   [[nodiscard]] bool found() const { return found_; }

@@ -218,7 +218,8 @@ void require_group(const Call& call, const Group& group) {
   }
 }
 
-// The stream and the group that a subcommand names.
+// Opens the stream and the consumer group that are named in the arguments of a subcommand such as
+// XGROUP SETID.
 struct NamedGroup {
   enum Needs : uint8_t { kNothing, kStream, kGroup };
 

@@ -66,8 +66,9 @@ Span bit_span(int64_t first, int64_t last, uint64_t unit, std::string_view value
   return {span.begin * unit, span.end * unit};
 }
 
-// The next bits of a span, for counting or skipping: 64 bits if the span begins at a byte boundary
-// and is long enough, otherwise a single bit. The order of the bits in `bits` is unspecified.
+// The bits that BITCOUNT or BITPOS processes in one step. These are 64 bits if the remaining range
+// begins at a byte boundary and is long enough, and otherwise a single bit. The order of the bits
+// in `bits` is unspecified.
 struct Word {
   uint64_t bits;
   uint64_t width;
@@ -127,7 +128,8 @@ void bitpos(Call& call) {
     return call.reply.integer(-wanted);
   }
   Span span = span_in(key.value);
-  // Without an end position, the value counts as padded with zeros.
+  // If the client gave no end position, the string is treated as if zeros followed it. A search for
+  // a 0 bit then succeeds just past the end at the latest.
   const bool finds_end = wanted == 0 && !has_last && span.begin < span.end;
   while (span.begin < span.end && bit_at(key.value, span.begin) != (wanted == 1)) {
     const Word word = word_at(call, key.value, span);

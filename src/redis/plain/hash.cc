@@ -13,8 +13,8 @@ namespace {
 // value, so a larger hash is converted to one table record (a row) per field.
 constexpr uint64_t kSmallFieldsMax = 128;
 constexpr size_t kSmallBytesMax = 4 * 1024;
-// The most fields and bytes that one call of remove_expired() erases. They keep the command far
-// below its limits on work and memory.
+// The maximum number of fields and bytes that one call of remove_expired() erases. These limits
+// keep the command far below its budget for work and memory.
 constexpr size_t kExpiredFieldsMax = 1'000;
 constexpr uint64_t kExpiredBytesMax = 4 * 1024 * 1024;
 
@@ -131,8 +131,9 @@ void Hash::for_each_stored(const WriteMember& visit) {
 }
 
 // Fills gaps_ with the positions of the fields that have expired but are still stored, so that
-// visit_at() can skip them. In a large hash it visits only those fields. A full scan would be too
-// slow, because a hash whose fields expire steadily nearly always has a few.
+// visit_at() can skip them. In a large hash, it finds them through the rows that are sorted by
+// expiry time. A full scan would be too slow, because this runs often: if fields expire steadily, a
+// few of them are nearly always waiting to be removed.
 void Hash::find_gaps() {
   call().allocate((count - size()) * sizeof(uint64_t));
   if (is_small_) {
@@ -184,15 +185,16 @@ uint64_t Hash::size() {
   return count - rows(kExpiryOrderTag).rank(time_bytes(call().now() + Duration::millis(1)));
 }
 
-// Skips the lookup if no field has a TTL. A lookup is charged to the command's budget, and a hash
-// without TTLs must be charged exactly as in older releases, which have no field TTLs.
+// The lookup must be skipped if no field has a TTL, and not only for speed. It is charged to the
+// command's budget, and replicas on an older release without field TTLs would not charge it. All
+// replicas must agree on whether a command exceeds its budget.
 Stamp Hash::expiry_of(std::string_view name) {
   const Value time = fields_expire == Stamp::never() ? Value() : rows(kFieldTtlTag).find(name);
   return time.has_value() ? time_in(*time) : Stamp::never();
 }
 
-// This may leave fields_expire earlier than the earliest expiry time of any field. save() computes
-// the exact value.
+// fields_expire tracks the earliest expiry time of any field. After this function, it is only a
+// lower bound, until save() computes the exact value.
 void Hash::set_expiry(std::string_view name, Stamp expiry) {
   const Stamp old = expiry_of(name);
   if (old == expiry) {

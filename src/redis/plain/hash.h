@@ -8,7 +8,8 @@
 //   kExpiryOrderTag, expiry time u64, field -> empty
 //
 // An expired field is treated as missing, but it is stored, and counted in Collection::count, until
-// remove_expired() erases it. The leader proposes that when Collection::fields_expire has passed.
+// remove_expired() erases it. The leader proposes that removal once the earliest expiry time of any
+// field (Collection::fields_expire) has passed.
 #pragma once
 
 #include <string_view>
@@ -25,7 +26,7 @@ class Hash : public Collection {
 
   Hash(Call& call, std::string_view name);
 
-  // Both return true if size() has changed.
+  // put() returns true if the field is new, and erase() returns true if the field existed.
   bool put(std::string_view name, std::string_view value, Ttl ttl = Ttl::kRemove);
   bool erase(std::string_view name);
   // Sets the expiry time of a field; Stamp::never() removes its TTL. REQUIRES: the field exists,
@@ -34,7 +35,7 @@ class Hash : public Collection {
   // Erases expired fields, the earliest first, up to a limit. Returns false if there are none.
   bool remove_expired();
 
-  // All views are valid until the next change.
+  // The string_views that the functions below provide are valid until the next change.
   [[nodiscard]] Value find(std::string_view name);
   void for_each(const WriteMember& visit);
   // Visits the field at this zero-based position, not counting expired fields. REQUIRES: rank <

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// The commands on the TTLs of hash fields, and the others that take "FIELDS count field ...".
+// Implements the commands for the TTLs of hash fields, such as HEXPIRE. It also has HGETEX, HSETEX
+// and HGETDEL, which share the syntax "FIELDS count field ...".
 #include <algorithm>
 #include <array>
 
@@ -58,7 +59,8 @@ Arguments only_fields(const Call& call) {
   return call.arguments.subspan(4);
 }
 
-// The list "FIELDS count ..." of a command whose options may come before or after it.
+// Parses the arguments "FIELDS count field ..." for commands that allow other options before or
+// after them.
 struct FieldList {
   // Reads the list that begins at `at`, and returns the position of its last word.
   size_t read(const Call& call, size_t at, size_t words_each, std::string_view count_error) {
@@ -190,7 +192,8 @@ void hpersist(Call& call) {
   change.save();
 }
 
-// Implements HTTL, HPTTL, HEXPIRETIME and HPEXPIRETIME. Unlike in TTL, seconds are rounded up.
+// Implements HTTL, HPTTL, HEXPIRETIME and HPEXPIRETIME. Unlike the TTL command, they round up to
+// whole seconds.
 template <Time kForm>
 void httl(Call& call) {
   Hash hash(call, call[1]);

@@ -6,7 +6,8 @@
 //   dense  = 6 bits for each register, lowest bits first
 //   sparse = runs: 00nnnnnn or 01nnnnnn nnnnnnnn for n + 1 zeros, 1vvvvvnn for n + 1 times v + 1
 //
-// PFCOUNT is a read here, so the cached count is never used, and always marked as stale.
+// In Redis, PFCOUNT updates the cached count. Our PFCOUNT is read-only, so the cached count is
+// never used, and is always marked as stale.
 #include <algorithm>
 #include <array>
 #include <bit>
@@ -28,7 +29,7 @@ constexpr size_t kHeaderBytes = 16;
 constexpr size_t kDenseBytes = kHeaderBytes + kRegisters * 6 / 8;
 constexpr size_t kSparseBytesMax = 3'000;
 constexpr uint8_t kSparseRankMax = 32;
-// The steps that the command's budget is charged for one pass over all registers.
+// The cost of one pass over all registers, in steps of the command's Budget.
 constexpr uint64_t kStepsPerSketch = 512;
 
 // MurmurHash64A with Redis's seed.

@@ -243,8 +243,8 @@ bool for_each_key(Call& call, Db db, std::string_view first, const VisitKey& vis
   return true;
 }
 
-// Returns the range of positions in the sorted table that the keys of the selected database occupy.
-// As in Redis, expired keys count until they are removed.
+// The keys of the selected database are adjacent in the sorted table. This returns the range of
+// their positions. As in Redis, expired keys are included until they are removed.
 Span ranks_of_keys(const Call& call) {
   const std::string prefix = call.session.view.keys_prefix(call.session.db);
   const state::Table& table = call.session.view.table();

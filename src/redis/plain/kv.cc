@@ -67,8 +67,8 @@ void write_previous(Call& call, const Key& previous) {
 
 // ---- one key ------------------------------------------------------------------------------------
 
-// Returns the key before a write, or fails if the condition does not hold. With the option GET,
-// the value is a view of `copy`, so that it outlives the write.
+// Looks up the key that is about to be written, and fails if the write's condition does not hold.
+// With the option GET, the old value is copied into `copy`, so that it stays valid after the write.
 Key find_for_write(Call& call, const KvOptions& options, std::string& copy) {
   const bool with_value =
       options.with_previous || options.condition.kind == Condition::Kind::kValue;
@@ -110,7 +110,8 @@ void kv_put(Call& call) {
   }
 }
 
-// KV.GET key [NOVALUE]. A transaction or a script reads the newest state, so its staleness is 0.
+// KV.GET key [NOVALUE]. The reply reports a staleness of 0, because a transaction or script always
+// reads the newest state.
 void kv_get(Call& call) {
   const bool with_value = options_from(call, 2, KvOptions::kNoValue).with_value;
   const Key key = with_value ? call.find_string(call[1]) : call.find(call[1]);

@@ -66,8 +66,8 @@ using Value = std::optional<std::string_view>;
 void tell_value(Reply& reply, Value value);
 // Returns a copy of the string, padded with zero bytes to at least this size.
 [[nodiscard]] std::string grown(Call& call, std::string_view value, uint64_t size);
-// Writes `part` at `offset` into the string that the command's first argument names, and returns
-// the new size. `key` must be the result of looking up that string.
+// Writes `part` into a string at `offset`, and returns the string's new size. The string's key is
+// the command's first argument, and `key` must be the result of looking it up.
 [[nodiscard]] uint64_t overwrite(Call& call, const Key& key, uint64_t offset,
                                  std::string_view part);
 
@@ -77,7 +77,8 @@ bool delete_key(Call& call, std::string_view key);
 bool expire_key(Call& call, std::string_view key, Stamp expires);
 bool persist_key(Call& call, std::string_view key);
 void save_changed(Call& call, Collection& collection, Event event, std::string_view name);
-// Saves a collection that was opened with kReplace, and replies with its count.
+// Stores the result of a command such as SUNIONSTORE, and replies with its number of elements.
+// REQUIRES: `result` was opened with kReplace.
 void save_result(Call& call, Collection& result, Event event, std::string_view name);
 
 }  // namespace quorate::redis::plain

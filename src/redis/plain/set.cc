@@ -48,7 +48,8 @@ namespace {
 using TakeRow = std::function<bool(std::string_view row)>;
 using Sets = std::deque<Set>;
 
-// Opens each key once, however often it is named. INFO counts every mention, as in Redis.
+// Opens each key only once, even if the command repeats it. As in Redis, every repetition still
+// counts as a keyspace hit or miss in INFO.
 void open_sets(Call& call, Arguments keys, Sets& sets) {
   std::map<std::string_view, bool> is_found;
   for (const std::string_view key : keys) {

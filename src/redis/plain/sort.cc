@@ -13,8 +13,8 @@
 namespace quorate::redis::plain {
 namespace {
 
-// The memory that the budget is charged for each Item, in addition to its strings. It includes the
-// item's share of the temporary buffer of the sort.
+// Each Item counts this many bytes against the command's memory budget, in addition to its strings.
+// That includes the item's share of the temporary buffer of the sort.
 constexpr uint64_t kSortItemBytes = 128;
 
 bool has_star(std::string_view pattern) { return pattern.find('*') != std::string_view::npos; }
@@ -79,9 +79,9 @@ class Sort {
     }
   };
 
-  // Returns the BY or GET pattern in argument `at`. A pattern with "*" can name any key, and the
-  // checks of rights and hash slots before the command did not cover those keys. So the client must
-  // have the read right for all keys, and this group must have all hash slots.
+  // Returns the BY or GET pattern in argument `at`. A pattern with "*" can refer to any key, so
+  // permissions and hash slots could not be checked in advance. Such a pattern is therefore only
+  // allowed if the client may read all keys, and this Raft group owns all hash slots.
   [[nodiscard]] std::string_view pattern_at(size_t at) const {
     const Access& access = call_.session.access;
     if (has_star(call_[at]) && !(access.has_all_slots() && access.may(rights::kRead, {}))) {
@@ -215,7 +215,7 @@ class Sort {
 
 void sort_key(Call& call) { Sort(call).run(); }
 
-// Finds the keys of SORT for the check of rights. It must skip the operands of options exactly as
+// Finds the keys of SORT for the permission check. It must skip the operands of options exactly as
 // the class Sort does, or a client could hide the STORE target from the check.
 void keys_of_sort(Arguments arguments, KeyUses& uses) {
   uses.push_back({arguments[1], rights::kRead});
