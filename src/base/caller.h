@@ -14,15 +14,16 @@
 
 namespace quorate {
 
-// The rights are bits; roles combine them: reader 1, writer 3, admin 7.
+// Each right is one bit. A role combines them: a reader has kRead, a writer also has kWrite, and an
+// admin has all three.
 namespace rights {
 inline constexpr uint8_t kRead = 1;
 inline constexpr uint8_t kWrite = 2;
 inline constexpr uint8_t kAdmin = 4;
 inline constexpr uint8_t kAll = kRead | kWrite | kAdmin;
-// Marks a category of requests, like @dangerous in Redis: those that read or delete a whole range
-// of keys at once. Such a request asks for this bit in addition to the rights that it needs. Every
-// caller has the bit unless a grant denies it.
+// This bit is a category of requests, like @dangerous in Redis, rather than a right. It marks
+// requests that read or delete a whole range of keys at once. Such a request needs this bit in
+// addition to its normal rights. Every caller has the bit unless a grant denies it.
 inline constexpr uint8_t kDangerous = 8;
 inline constexpr uint8_t kCategories = kDangerous;
 }  // namespace rights
@@ -42,8 +43,8 @@ class Caller {
     uint64_t scope = kDefaultScope;
     std::string prefix;
     uint8_t rights = 0;
-    // Categories that the caller may not use in this service and scope. A denial applies to all
-    // prefixes, and no other grant overrides it.
+    // The request categories, such as kDangerous, that the caller may not use in this service and
+    // scope. A denial applies to all prefixes, and no other grant overrides it.
     uint8_t denied = 0;
     bool operator==(const Grant&) const = default;
   };

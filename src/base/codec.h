@@ -69,8 +69,8 @@ class Writer {
   std::string& out_;
 };
 
-// A Writer with a fixed buffer, for the few fields of a header. They are appended to the output in
-// one step, because each append to a string costs more than encoding the field.
+// A Writer that collects a few fields, such as a header, in a fixed buffer. They are then appended
+// to the output in one step, because appending to a std::string costs more than encoding a field.
 template <size_t kBytesMax>
 class ShortWriter {
  public:
@@ -161,7 +161,8 @@ class Reader {
   }
   std::string_view rest() { return raw(in_.size()); }
 
-  // Reads an item count, and fails if that many items of `bytes_each_min` bytes cannot follow.
+  // Reads an item count. Fails if the remaining input is too short for that many items of at least
+  // `bytes_each_min` bytes each.
   uint64_t count(size_t bytes_each_min) {
     const uint64_t n = varint();
     if (n > in_.size() / (bytes_each_min == 0 ? 1 : bytes_each_min)) {

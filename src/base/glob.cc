@@ -10,7 +10,7 @@
 namespace quorate {
 namespace {
 
-// The bytes that one element of a pattern accepts, one bit for each.
+// A bitmap of the byte values that match one element of a pattern, such as "a", "?" or "[a-z]".
 struct ByteSet {
   std::array<uint64_t, 4> words = {};
 
@@ -76,7 +76,8 @@ std::optional<Glob> Glob::compile(std::string_view pattern) {
   return Glob(pattern);
 }
 
-// Each element has at least one byte, so the size of the pattern limits the number of states.
+// The automaton needs one state per pattern element, and each element takes at least one byte of
+// the pattern. So the pattern's length gives an upper bound on the number of states.
 Glob::Glob(std::string_view pattern)
     : words_(pattern.size() / 64 + 1), stars_(words_), accepts_(256 * words_) {
   for (size_t at = 0; at < pattern.size();) {

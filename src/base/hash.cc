@@ -29,7 +29,8 @@ constexpr Table make_crc16_table() {
 
 constexpr auto kCrc16Table = make_crc16_table();
 
-// Derives the table for a byte that is followed by one more zero byte (slicing-by-4).
+// Builds the next lookup table for the slicing-by-4 CRC algorithm. If table[n] is the CRC of the
+// byte n followed by k zero bytes, the result has the CRCs for k + 1 zero bytes.
 constexpr Table behind(const Table& table) {
   Table next{};
   for (size_t n = 0; n < next.size(); ++n) {

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// Hash functions. Placement and digests depend on the values of crc16() and hash64(), so these must
-// never change. KeyedHash is for hash tables, and has other values in each process.
+// Hash functions. The results of crc16() and hash64() must never change, because the placement of
+// keys and the digests that replicas compare depend on them. KeyedHash is for in-memory hash
+// tables, and gives different results in each process.
 #pragma once
 
 #include <array>
@@ -24,8 +25,8 @@ inline constexpr uint32_t kSlots = 16384;
   return static_cast<uint32_t>((uint64_t{share} * kSlots + shares - 1) / shares);
 }
 
-// Returns the hash slot of a key. As in Redis Cluster, only a non-empty {hash tag} is hashed if the
-// key has one.
+// Returns the hash slot of a key. As in Redis Cluster, if the key contains a non-empty {hash tag},
+// only the tag is hashed.
 [[nodiscard]] uint16_t slot_of(std::string_view key);
 
 // A fast, non-cryptographic 64-bit hash for digests. It is easy to construct inputs that collide

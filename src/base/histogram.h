@@ -1,10 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
 // Histogram: a distribution of durations in a fixed 9 KiB, with a relative error of at most 1/32.
 //
-// Log-linear: values below 32 have a bucket each; above, every power of two is divided into 32
-// equal buckets, up to 2^40 (18 minutes in nanoseconds; larger values count in the last bucket).
-// Recording is a shift and an increment. Histograms of several shards or runs add up exactly. Only
-// integers are used: quantiles are in parts per million, so 999'000 is p99.9.
+// The buckets are log-linear. Each value below 32 has its own bucket. Above that, the range between
+// two powers of two is divided into 32 equal buckets, up to 2^40 (18 minutes in nanoseconds).
+// Larger values go into the last bucket. Recording a value takes only a shift and an increment, and
+// histograms can be merged without losing precision. To avoid floating point, quantiles are given
+// in parts per million: 999'000 is p99.9.
 //
 // Invariants: count() is the sum of the buckets; min() <= quantile(q) <= max() for every q.
 #pragma once
@@ -57,8 +58,8 @@ class Histogram {
   [[nodiscard]] uint64_t min() const { return count_ == 0 ? 0 : min_; }
   [[nodiscard]] uint64_t max() const { return max_; }
   [[nodiscard]] uint64_t mean() const { return count_ == 0 ? 0 : sum_ / count_; }
-  // The value that `parts_per_million` of all values do not exceed, interpolated inside its bucket;
-  // 0 for an empty histogram. REQUIRES: parts_per_million <= 1'000'000.
+  // Returns a quantile, such as the median for 500'000. The result is interpolated within its
+  // bucket, and is 0 for an empty histogram. REQUIRES: parts_per_million <= 1'000'000.
   [[nodiscard]] uint64_t quantile(uint32_t parts_per_million) const;
   // The exact number of values below 2^bits. REQUIRES: kSubBits <= bits <= kValueBits.
   [[nodiscard]] uint64_t count_below_power(int bits) const;

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Strong integers: a term is never mistaken for an index, nor a group for a node.
-// Zero is "none" for every identifier; logs begin at index 1 and terms at 1.
+// Strongly typed integers, so that the compiler rejects a term in place of a log index, or a group
+// id in place of a node id. Zero means "none" for every type; log indexes and terms begin at 1.
 #pragma once
 
 #include <compare>
@@ -22,7 +22,8 @@ class Strong {
   [[nodiscard]] constexpr bool none() const { return value_ == 0; }
   constexpr auto operator<=>(const Strong&) const = default;
 
-  // An offset can be added or subtracted, and two values of one type have a difference.
+  // Only some arithmetic is allowed: adding or subtracting a plain integer, and taking the
+  // difference between two values of the same type.
   constexpr Strong& operator++() {
     ++value_;
     return *this;

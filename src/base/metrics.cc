@@ -19,7 +19,8 @@ bool is_name(std::string_view name) {
   return true;
 }
 
-// A backslash and a line feed are escaped everywhere, a quote in label values only.
+// Escapes text for the Prometheus format. Backslashes and line feeds are always escaped. Double
+// quotes are only escaped if `quote` is true, as label values require.
 void escape(std::string_view text, bool quote, std::string& out) {
   for (const char c : text) {
     if (c == '\\') {
@@ -51,7 +52,7 @@ std::string render(const Labels& labels) {
   return text;
 }
 
-// Nanoseconds as seconds without floating point: 1500 -> 0.0000015.
+// Formats nanoseconds as seconds without floating point: 1500 -> 0.0000015.
 std::string seconds_of(uint64_t nanos) {
   std::string text = std::to_string(nanos / 1'000'000'000);
   std::string fraction = std::to_string(nanos % 1'000'000'000);
@@ -140,8 +141,8 @@ void Metrics::merge(const Metrics& other) {
 void Metrics::write_histogram(std::string_view name, std::string_view labels, Unit unit,
                               const Histogram& histogram, std::string& out) {
   // The exported bucket bounds are powers of two. These are also bounds of Histogram's buckets, so
-  // the counts are exact, and a histogram needs only about thirty lines. Durations start at 8 us,
-  // other values at 32.
+  // the counts are exact, and a histogram needs only about thirty lines. The lowest bound is about
+  // 8 microseconds for durations, and 32 for other values.
   const int first = unit == Unit::kNanos ? 13 : Histogram::kSubBits;
   const int last = unit == Unit::kNanos ? 36 : 30;
   const std::string bucket = std::string(name) + "_bucket";

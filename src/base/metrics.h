@@ -64,7 +64,8 @@ class Metrics {
   // labels.
   void write(std::string& out) const;
 
-  // One series, visited in the order of write(). Exactly one of the three pointers is set.
+  // One time series, as each() passes it to its callback. each() uses the same order as write().
+  // Exactly one of the three pointers is set.
   struct Series {
     std::string_view name;
     std::string_view labels;  // the rendered labels, without braces
@@ -74,7 +75,7 @@ class Metrics {
     const Histogram* histogram = nullptr;
   };
   void each(const std::function<void(const Series&)>& visit) const;
-  // The printed form of a value: nanoseconds as seconds.
+  // Formats a value for the output. Nanoseconds are converted to seconds.
   [[nodiscard]] static std::string shown(uint64_t value, Unit unit);
 
  private:

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Prng: repeatable randomness from one seed (xoshiro256** seeded by splitmix64). Never for secrets.
+// Prng: a pseudo-random number generator whose output is determined by its seed (xoshiro256**,
+// seeded by splitmix64). Never use it for secrets.
 #pragma once
 
 #include <bit>
@@ -9,7 +10,7 @@
 
 namespace quorate {
 
-// One step of splitmix64: a good mixer of a counter or of a hash.
+// Scrambles the bits of a counter or a hash, using one step of splitmix64.
 [[nodiscard]] constexpr uint64_t mix64(uint64_t x) {
   x += 0x9e3779b97f4a7c15;
   x = (x ^ (x >> 30)) * 0xbf58476d1ce4e5b9;
@@ -38,12 +39,13 @@ class Prng {
     return result;
   }
 
-  // Uniform in [0, bound). REQUIRES: bound > 0. The bias is below 2^-32 for bounds under 2^32.
+  // Returns a uniformly distributed number in [0, bound). REQUIRES: bound > 0. The bias is below
+  // 2^-32 for bounds under 2^32.
   constexpr uint64_t below(uint64_t bound) {
     ASSERT(bound > 0);
     return static_cast<uint64_t>((static_cast<unsigned __int128>(next()) * bound) >> 64);
   }
-  // Uniform in [low, high].
+  // Returns a uniformly distributed number in [low, high].
   constexpr int64_t between(int64_t low, int64_t high) {
     ASSERT(low <= high);
     return low + static_cast<int64_t>(below(static_cast<uint64_t>(high - low) + 1));

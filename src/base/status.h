@@ -85,7 +85,7 @@ struct ReasonRow {
   std::string_view message;  // the message of Status(reason)
 };
 
-// One row per code or reason, in the order of the numbers.
+// These tables have one row for each Code or Reason, in the order of the enum values.
 [[nodiscard]] std::span<const CodeRow> code_table();
 [[nodiscard]] const CodeRow& row_of(Code code);
 [[nodiscard]] std::optional<Code> code_from_number(uint64_t number);
@@ -100,7 +100,8 @@ class [[nodiscard]] Status {
   Status() = default;
   Status(Code code, std::string message, Reason reason = Reason::kNone)
       : code_(code), reason_(reason), message_(std::move(message)) {}
-  // Not inline, because thousands of call sites would each construct a string.
+  // This constructor is not inline, because the code that builds the std::string would be repeated
+  // at thousands of call sites.
   Status(Code code, const char* message);
   explicit Status(Reason reason);
   [[nodiscard]] static Status success() { return {}; }
@@ -120,7 +121,7 @@ class [[nodiscard]] Status {
   std::string message_;
 };
 
-// Exactly one of a value and a failed Status.
+// Holds either a value or an error Status, never both.
 //
 // The value is in a union, and exists if and only if the status is ok. A std::optional would do the
 // same, but takes several times as long to compile, and the server has hundreds of result types.

@@ -71,8 +71,8 @@ size_t utf8_length(std::string_view bytes) {
       return 0;
     }
   }
-  // Reject overlong forms, surrogates and code points beyond U+10FFFF, which the second byte
-  // reveals.
+  // Reject overlong encodings, surrogates and code points beyond U+10FFFF. All of them can be
+  // recognized from the first two bytes.
   const bool bad = (lead == 0xe0 && at(1) < 0xa0) || (lead == 0xed && at(1) > 0x9f) ||
                    (lead == 0xf0 && at(1) < 0x90) || (lead == 0xf4 && at(1) > 0x8f);
   return bad ? 0 : length;
@@ -260,9 +260,10 @@ std::string upper_case(std::string_view text) {
 
 namespace {
 
-// Returns the closing quote of a string in valid JSON. REQUIRES: `at` is its opening quote.
+// Returns the position of a string's closing quote in valid JSON. REQUIRES: `at` is the position of
+// its opening quote.
 size_t end_of_json_string(std::string_view text, size_t at) {
-  // A quote is escaped if an odd number of backslashes stands before it.
+  // A quote is escaped if an odd number of backslashes precedes it.
   do {
     at = text.find('"', at + 1);
   } while ((at - text.find_last_not_of('\\', at - 1)) % 2 == 0);

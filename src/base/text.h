@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Text: encodes arbitrary bytes for places that only accept text, parses numbers, and suggests the
-// word that a user probably meant.
+// Text utilities: base64 and percent-encoding, parsing of numbers, and suggestions for misspelled
+// words.
 #pragma once
 
 #include <charconv>
@@ -13,8 +13,8 @@
 namespace quorate {
 
 [[nodiscard]] bool is_utf8(std::string_view bytes);
-// True if JSON should contain these bytes as text: UTF-8, and not much longer with its escapes.
-// Other bytes are encoded in base64.
+// True if the bytes should be written as a plain JSON string: they are valid UTF-8, and escaping
+// does not make them much longer. Otherwise the caller should use base64.
 [[nodiscard]] bool is_plain_text(std::string_view bytes);
 // Returns the length of the longest prefix that needs no escaping in a JSON string.
 [[nodiscard]] size_t unescaped_run(std::string_view bytes);
@@ -55,7 +55,8 @@ template <std::integral Number>
 // Compares without regard to case. `lower_word` must be in lower case.
 [[nodiscard]] bool is_word(std::string_view argument, std::string_view lower_word);
 
-// The known word with the smallest edit distance to `word`, if it is close enough; otherwise empty.
+// Returns the known word with the smallest edit distance to `word`, or an empty string if none is
+// close enough.
 [[nodiscard]] std::string_view closest(std::string_view word,
                                        const std::vector<std::string_view>& known);
 
