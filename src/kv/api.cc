@@ -237,7 +237,7 @@ struct Api::Join {
           is_final
               ? failure.saying(failure.message() + "; the batch was applied in only some groups")
               : recoded(failure, Code::kUnknownOutcome,
-                        "only a part of the batch was done: " +
+                        "only part of the batch was applied: " +
                             std::string(row_of(failure.code()).name) + ": ");
     }
     done(whole_or(failure, sum), origin);

@@ -29,9 +29,9 @@ struct PutMany {
       .http = "POST /v1/kv:put_many",
       .said = "ok, {count} stored",
       .details =
-          "It takes one round of consensus in each group that holds some of the keys. An item may "
-          "have a ttl or an expires_at_ms. Bytes that are not text go into key_base64 and "
-          "value_base64."};
+          "The request needs one round of consensus in each Raft group that holds some of the "
+          "keys. An item may have a ttl or an expires_at_ms. Use key_base64 and value_base64 for "
+          "binary data."};
   static constexpr bool kMayGrow = true;
   static constexpr Rule kIfAllAbsent = {
       .text = "Only if none of the keys exists. All keys must be in one group."};
@@ -78,7 +78,7 @@ struct TouchMany {
   using Answer = Touched;
   using Response = CountResponse;
   static constexpr Verb kVerb = {.name = "touch_many",
-                                 .text = "Change when many keys expire.",
+                                 .text = "Set or remove the TTL of many keys.",
                                  .rights = rights::kWrite,
                                  .http = "POST /v1/kv:touch_many",
                                  .said = "{count} touched",
@@ -98,14 +98,14 @@ struct TouchMany {
 struct DeleteRange {
   using Answer = Removed;
   using Response = RangeResponse;
-  static constexpr Verb kVerb = {
-      .name = "delete_range",
-      .text = "Delete keys by prefix or range, in small steps.",
-      .rights = rights::kWrite | rights::kDangerous,
-      .http = "POST /v1/kv:delete_range",
-      .said = "{count} deleted",
-      .details =
-          "One request deletes at most 'limit' keys of each group, and says if more are left."};
+  static constexpr Verb kVerb = {.name = "delete_range",
+                                 .text = "Delete keys by prefix or range, in small steps.",
+                                 .rights = rights::kWrite | rights::kDangerous,
+                                 .http = "POST /v1/kv:delete_range",
+                                 .said = "{count} deleted",
+                                 .details =
+                                     "One request deletes at most 'limit' keys in each Raft group. "
+                                     "The response says whether more keys remain."};
   static constexpr Rule kLimit = {.example = "1000"};
   KeyspaceId keyspace = {};
   Range range = {};
@@ -227,19 +227,19 @@ struct DropKeyspace {
 struct CreateIndex {
   using Answer = Settled;
   using Response = ChangedResponse;
-  static constexpr Verb kVerb = {
-      .name = "create_index",
-      .text = "Create an index on a field of JSON values.",
-      .rights = rights::kAdmin,
-      .http = "POST /v1/kv:create_index",
-      .said = "{changed?ok:ok, it already exists}",
-      .details =
-          "It is built in the background, and every write keeps it up to date. The field is a "
-          "name, or several names with dots between them. A unique index needs a keyspace of one "
-          "partition."};
+  static constexpr Verb kVerb = {.name = "create_index",
+                                 .text = "Create an index on a field of JSON values.",
+                                 .rights = rights::kAdmin,
+                                 .http = "POST /v1/kv:create_index",
+                                 .said = "{changed?ok:ok, it already exists}",
+                                 .details =
+                                     "The index is built in the background, and every write keeps "
+                                     "it up to date. Use dots for a nested field, as in user.age. "
+                                     "A unique index requires a keyspace with a single partition."};
   static constexpr bool kMayGrow = true;
   static constexpr Rule kField = {.example = R"("user.age")"};
-  static constexpr Rule kUnique = {.text = "Refuse a second key with the same value."};
+  static constexpr Rule kUnique = {
+      .text = "Reject a write if another key has the same value in this field."};
   KeyspaceId keyspace = {};
   std::string_view index = {};
   std::string_view path = {};

@@ -15,7 +15,7 @@ constexpr Rule kIfValue = {.text = "Only if the key has this value."};
 constexpr Rule kRangePrefix = {.text = "Only keys with this prefix.", .example = R"("user:")"};
 constexpr Rule kRangeStart = {.text = "The start of the range (inclusive)."};
 constexpr Rule kRangeEnd = {.text = "The end of the range (exclusive)."};
-constexpr Rule kAllKeys = {.text = "Every key."};
+constexpr Rule kAllKeys = {.text = "Delete every key."};
 
 }  // namespace
 
@@ -148,7 +148,7 @@ void Form::read_field(const Field&, Range& range) {
 void Form::complete(DeleteRange& command) {
   const bool all = source_.flag({"all", kAllKeys}).value_or(false);
   refuse_if((command.range == Range()) != all,
-            "give 'prefix', 'start' or 'end'; or 'all', to delete every key");
+            "give either a range ('prefix', 'start', 'end') or 'all' to delete every key");
   refuse_if(has_empty_end_, "'end' must not be empty; leave it out to delete up to the last key");
 }
 

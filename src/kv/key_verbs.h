@@ -80,7 +80,7 @@ struct Delete {
 struct Touch {
   using Answer = Touched;
   static constexpr Verb kVerb = {.name = "touch",
-                                 .text = "Change when a key expires.",
+                                 .text = "Set or remove the TTL of a key.",
                                  .rights = rights::kWrite,
                                  .http = "POST /v1/kv/{key...}/touch"};
   enum class When : uint8_t {
@@ -92,8 +92,9 @@ struct Touch {
   };
   static constexpr Rule kWhen = {
       .text =
-          "When to change the expiry: always (default); if_forever, if the key has none; "
-          "if_ending, if it has one; if_later or if_sooner, if the new one is later or sooner."};
+          "When to change the expiry: always (default), if_forever (only if the key has no TTL), "
+          "if_ending (only if it has a TTL), if_later (only to extend the TTL), or if_sooner (only "
+          "to shorten it)."};
   KeyspaceId keyspace = {};
   std::string_view key = {};
   Lifetime lifetime = {};  // the default removes the TTL, like PERSIST
@@ -117,7 +118,7 @@ struct Increment {
       .http = "POST /v1/kv/{key...}/increment",
       .said = "{value}",
       .details = "The number is kept as text. A missing key counts as 0."};
-  static constexpr Rule kDelta = {.text = "The number to add; it may be negative (1)."};
+  static constexpr Rule kDelta = {.text = "The number to add; it may be negative. Default: 1."};
   KeyspaceId keyspace = {};
   std::string_view key = {};
   int64_t delta = 1;
@@ -193,16 +194,16 @@ struct RateLimit {
                                  .resource = Resource::kName};
   static constexpr Rule kBurst = {.min = 1,
                                   .max = kTokensMax,
-                                  .text = "The capacity of the bucket, in tokens (1).",
+                                  .text = "The capacity of the bucket, in tokens. Default: 1.",
                                   .example = "10"};
-  static constexpr Rule kTokens = {
-      .min = 1,
-      .max = kTokensMax,
-      .text = "Tokens that are added to the bucket in each period (1).",
-      .example = "5"};
-  static constexpr Rule kPeriod = {.text = "The refill period, such as 1s or 1m (1s).",
+  static constexpr Rule kTokens = {.min = 1,
+                                   .max = kTokensMax,
+                                   .text = "The number of tokens added per period. Default: 1.",
+                                   .example = "5"};
+  static constexpr Rule kPeriod = {.text = "The refill period, such as 1s or 1m. Default: 1s.",
                                    .example = R"("1s")"};
-  static constexpr Rule kCost = {.text = "Tokens to take (1).", .example = "1"};
+  static constexpr Rule kCost = {.text = "The number of tokens to take. Default: 1.",
+                                 .example = "1"};
   KeyspaceId keyspace = {};
   std::string_view name = {};
   uint64_t burst = 1;

@@ -47,10 +47,11 @@ inline constexpr uint32_t kDatabaseIdMax =
 
 inline constexpr Rule kInKeyspace = {.max = kDatabaseIdMax, .resource = Resource::kScope};
 inline constexpr Rule kParentKeyspace = {.max = kBeforeDatabases};
-inline constexpr Rule kKeyName = {.min = 1,
-                                  .max = limits::kKeyBytesMax,
-                                  .text = "Any bytes, percent-encoded; slashes need no encoding.",
-                                  .resource = Resource::kName};
+inline constexpr Rule kKeyName = {
+    .min = 1,
+    .max = limits::kKeyBytesMax,
+    .text = "The key, percent-encoded. It may contain any bytes. Slashes need no encoding.",
+    .resource = Resource::kName};
 inline constexpr Rule kKeyNames = {.min = 1,
                                    .max = limits::kBatchItemsMax,
                                    .example = R"(["a","b"])",
@@ -63,7 +64,7 @@ inline constexpr Rule kRangeBound = {.max = limits::kKeyBytesMax + 1};
 inline constexpr Rule kIndexName = {.min = 1, .max = limits::kNameBytesMax, .example = R"("ages")"};
 // The rule for a `with_values` field. Clients do not set that field directly, but give its
 // opposite, "keys_only" (form.h).
-inline constexpr Rule kUnlessKeysOnly = {.text = "No values."};
+inline constexpr Rule kUnlessKeysOnly = {.text = "Return only the keys, without values."};
 inline constexpr Rule kReverse = {.text = "In descending order."};
 inline constexpr Rule kPageLimit = {
     .text = "At most this many keys.", .example = "100", .preset = 100};
@@ -182,7 +183,7 @@ struct Stats {
   using Answer = Usage;
   static constexpr Verb kVerb = {
       .name = "count",
-      .text = "Show how many keys and bytes there are.",
+      .text = "Show the number and total size of the keys.",
       .rights = rights::kRead,
       .http = "GET /v1/kv:stats",
       .said = "{keys} keys, {bytes} bytes of keys and values, {expiring} that expire"};
@@ -224,8 +225,8 @@ struct Find {
       .http = "POST /v1/kv:find",
       .details =
           "The keys are sorted by value, then by key. Give one value, a range of values, or "
-          "nothing for the whole index. A range only covers values of its type: numbers, text, or "
-          "true and false."};
+          "nothing for the whole index. A range only matches values of the same type as its "
+          "bounds: numbers, strings or booleans."};
   static constexpr Rule kPlace = {.max = limits::kKvIndexedBytesMax + limits::kKeyBytesMax + 1};
   // Clients do not give `begin` and `end` directly; they are computed from a ValueRange.
   static constexpr Rule kBound = {.max = kPlace.max, .internal = true};
@@ -294,8 +295,8 @@ struct Indexes {
       .rights = rights::kRead,
       .http = "GET /v1/kv:indexes",
       .details =
-          "A unique index has failed if two keys have the same value. The response names one of "
-          "them; drop such an index."};
+          "Building a unique index fails if two keys have the same value. The response then names "
+          "one of those keys, and you should drop the index."};
   KeyspaceId keyspace = {};
   void need(auto& needs) const { needs.range(rights::kRead, keyspace, "", ""); }
   static void fields(auto& self, auto& io) { io("keyspace", self.keyspace, kInKeyspace); }

@@ -28,9 +28,11 @@ constexpr Flag kConsistency = {"--consistency", "LEVEL",
 constexpr Flag kBound = {"--bound", "DURATION",
                          "maximum staleness of a bounded read, such as 100ms"};
 constexpr Flag kPrefix = {"--prefix", "PREFIX", "only keys with this prefix"};
-constexpr Flag kFence = {"--fence", "LOCK=TOKEN",
-                         "reject the write if a later holder of the lock has written here"};
-constexpr Flag kFenceDomain = {"--fence-domain", "N", "the domain of the lock in --fence (0)"};
+constexpr Flag kFence = {
+    "--fence", "LOCK=TOKEN",
+    "fencing token; reject the write if a later holder of the lock has already written"};
+constexpr Flag kFenceDomain = {"--fence-domain", "N",
+                               "the domain of the lock in --fence (default: 0)"};
 constexpr Flag kFile = {"--file", "FILE", "read the value from a file (or -f)"};
 
 constexpr Flag kGetFlags[] = {kConsistency,
@@ -157,7 +159,7 @@ const Command kKvCommands[] = {
          "  quorate kv cas seat taken --if-value free\n"
          "  quorate kv cas config '{...}' --if-version 7\n"
          "  quorate kv cas leader me --if-absent --ttl 10s",
-         "Compare and set: a put with exactly one condition."},
+         "Compare and set: store a value if a condition holds."},
         kv_cas),
     {"exists", "KEY...", "Check that keys exist; exit code 1 if one does not.",
      "Example:\n  quorate kv exists ready && start", kReadFlags, 1, kMany, kv_exists},
@@ -181,21 +183,21 @@ const Command kKvCommands[] = {
         {"append", "KEY [VALUE|-]", "Example:\n  date | quorate kv append log -"}),
     command_of<kv::SetRange>(
         {"set-range", "KEY OFFSET [VALUE|-]", "Example:\n  quorate kv set-range page 128 hello"}),
-    command_of<kv::PutMany>(
-        {.name = "put-many",
-         .usage = "[KEY=VALUE...|-]",
-         .help = "Examples:\n  quorate kv put-many a=1 b=2 c=3\n  quorate kv put-many --file "
-                 "items.jsonl\n"
-                 "A line of the file: {\"key\":\"a\",\"value\":\"1\",\"ttl\":\"1h\"}",
-         .flags = kPutManyFlags},
-        kv_put_many),
-    {"get-many", "KEY...", "Print many keys: key, tab, value. Missing keys are left out.",
+    command_of<kv::PutMany>({.name = "put-many",
+                             .usage = "[KEY=VALUE...|-]",
+                             .help = "Examples:\n  quorate kv put-many a=1 b=2 c=3\n"
+                                     "  quorate kv put-many --file items.jsonl\n"
+                                     "Each line of the file looks like this: "
+                                     "{\"key\":\"a\",\"value\":\"1\",\"ttl\":\"1h\"}",
+                             .flags = kPutManyFlags},
+                            kv_put_many),
+    {"get-many", "KEY...", "Print several keys and their values, skipping missing keys.",
      "Example:\n  quorate kv get-many a b c", kReadFlags, 1, kMany, kv_get_many},
     command_of<kv::TouchMany>(
         {"touch-many", "KEY...", "Example:\n  quorate kv touch-many s:1 s:2 --ttl 30m"}),
     command_of<kv::Scan>({"scan", "[PREFIX]",
-                          "This command fetches all pages, and prints key, tab, value. "
-                          "Examples:\n  quorate kv scan user: --limit 20\n"
+                          "This command fetches all pages, and prints each key and its value, "
+                          "separated by a tab. Examples:\n  quorate kv scan user: --limit 20\n"
                           "  quorate kv scan --prefix user: --keys-only --reverse\n"
                           "  quorate kv scan --start 2024-01 --end 2024-07"},
                          kv_scan),
@@ -218,20 +220,22 @@ const Command kKvCommands[] = {
          "Examples:\n  quorate kv delete-range --prefix tmp/\n"
          "  quorate kv delete-range --start 2023 --end 2024\n  quorate kv delete-range --all"},
         kv_delete_range),
-    {"txn", "[JSON|-]", "Compare keys, then run one list of operations or the other, atomically.",
+    {"txn", "[JSON|-]", "Run an atomic if/then/else transaction on keys.",
      "The exit code is 0 if 'then' ran, and 1 if 'else' ran. With several partitions,\n"
-     "all keys need the same {tag}. Example of a FILE:\n"
+     "all keys need the same {tag}. An example of the JSON input:\n"
      "  {\"compare\":[{\"key\":\"{u7}:seat\",\"exists\":false}],\n"
      "   \"then\":[{\"op\":\"put\",\"key\":\"{u7}:seat\",\"value\":\"12A\"},\n"
      "           {\"op\":\"increment\",\"key\":\"{u7}:count\"}],\n"
      "   \"else\":[{\"op\":\"get\",\"key\":\"{u7}:seat\"}]}\n"
-     "A comparison has exists, value, version, created or modified, and \"is\": =, !=, <, >.\n"
+     "A comparison tests one of: exists, value, version, created, modified. Except with\n"
+     "exists, the field \"is\" selects the operator: = (default), !=, < or >.\n"
      "Operations: get, put, delete, touch, increment, append, set_range.\n"
      "  quorate kv txn -f book.json",
      kTxnFlags, 0, 1, kv_txn},
     {"watch", "[PREFIX]", "Print changes as they happen: put, delete, expire.",
      "If a node fails, the watch resumes on another, and prints each change once. With --json,\n"
-     "each line also has the previous value and a cursor. Exit code 1: the cursor is too old.\n"
+     "each line also has the previous value and a cursor. The exit code is 1 if the cursor is too "
+     "old to resume from.\n"
      "Examples:\n  quorate kv watch user:\n"
      "  quorate kv watch --prefix '{u7}' --json --after 3:120",
      kWatchFlags, 0, 1, kv_watch},
@@ -242,18 +246,18 @@ const Command kKvCommands[] = {
          "  quorate kv rate-limit login:7 --burst 10 --tokens 5 --period 1m && login"},
         kv_rate_limit),
     {"export", "[FILE|-]", "Write keys and values as JSON lines, or as Redis commands.",
-     "A line: {\"key\":\"a\",\"value\":\"1\",\"version\":1,\"expires_at_ms\":...}; bytes that are\n"
-     "not text go into \"key_base64\" and \"value_base64\". Keys that change during the export\n"
-     "may have their old or their new value. For a consistent copy, use quorate backup.\n"
-     "Lists, sets, hashes and streams need --format resp. Without --keyspace, that exports\n"
-     "all 16 databases. Examples:\n"
+     "Each line looks like {\"key\":\"a\",\"value\":\"1\",\"version\":1,\"expires_at_ms\":...}.\n"
+     "Binary data goes into \"key_base64\" and \"value_base64\". Keys that change during the\n"
+     "export may have their old or their new value. For a consistent copy, use quorate backup.\n"
+     "Lists, sets, hashes and streams need --format resp. That format exports all 16\n"
+     "Redis databases, unless you choose one with --keyspace. Examples:\n"
      "  quorate kv export --prefix user: users.jsonl\n"
      "  quorate kv export --format resp | redis-cli --pipe",
      kExportFlags, 0, 1, kv_export},
     {"import", "[FILE|-|redis://HOST]",
      "Import the JSON lines of an export, a running Redis, or an RDB file.",
-     "A line can also be {\"key\":\"a\",\"gone\":true}, which deletes the key, or have a\n"
-     "\"ttl\":\"1h\". If a line is rejected, earlier lines may already be stored.\n"
+     "A JSON line may set a TTL with \"ttl\":\"1h\". The line {\"key\":\"a\",\"gone\":true}\n"
+     "deletes a key. If a line is rejected, earlier lines may already be stored.\n"
      "From redis://[[USER]:PASSWORD@]HOST[:PORT][/DB], or rediss:// for TLS, it copies all\n"
      "databases, types, TTLs and functions, and then compares both sides. Stop the writers\n"
      "first, or use --follow. The exit code is 1 if a key cannot be copied or differs. An RDB\n"

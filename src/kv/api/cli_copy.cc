@@ -193,7 +193,7 @@ class CollectionReader {
         const std::string& id = each.at(0).text;
         if (each.at(2).number < 0) {
           sink_.failures.emplace(
-              key_, "it has an entry that XNACK released, which Quorate does not support");
+              key_, "it has a pending entry released with XNACK, which Quorate does not support");
         }
         // NOMKSTREAM has no effect here, except that it makes the command look different. A copy is
         // verified by hashing these commands, and a placeholder must not get the same hash as a

@@ -177,7 +177,7 @@ Exit kv_ttl(Session& session) {
 Exit kv_del(Session& session) {
   const bool is_one = session.arguments().words.size() == 1;
   if (count_conditions(session) > (is_one ? 1 : 0)) {
-    return session.usage_error("give at most one condition, and only with one key");
+    return session.usage_error("give at most one --if- flag, and only when deleting a single key");
   }
   return run_declared(session, is_one ? kv::kInfoOf<kv::Delete> : kv::kInfoOf<kv::DeleteMany>);
 }
@@ -342,7 +342,8 @@ std::string index_line(const kv::IndexesResponse::Index& index) {
   return std::string(index.name) + " on " + std::string(index.path) +
          (index.unique ? ", unique: " : ": ") + word_for(index.stage) + ", " +
          std::to_string(index.entries) + " entries" +
-         (index.conflict.empty() ? "" : "; not unique at " + std::string(index.conflict)) + "\n";
+         (index.conflict.empty() ? "" : "; duplicate value in key " + std::string(index.conflict)) +
+         "\n";
 }
 
 }  // namespace
@@ -431,7 +432,8 @@ Exit kv_delete_range(Session& session) {
     return session.usage_error(fields.status().message());
   }
   if (fields->empty() || (fields->contains("all") && fields->size() > 1)) {
-    return session.usage_error("give --prefix, --start, --end; or --all to delete every key");
+    return session.usage_error(
+        "give either a range (--prefix, --start, --end) or --all to delete every key");
   }
   uint64_t count = 0;
   for (bool more = true; more;) {

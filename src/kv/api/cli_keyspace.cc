@@ -149,12 +149,14 @@ Exit list(Session& session) {
 
 constexpr Flag kKeysMax = {"--keys-max", "N", "maximum number of keys, or 'none'"};
 constexpr Flag kBytesMax = {"--bytes-max", "N", "maximum total size of keys and values, or 'none'"};
-constexpr Flag kCompressAbove = {"--compress-above", "BYTES",
-                                 "compress values of at least this size (1024), or 'none'"};
-constexpr Flag kCreateFlags[] = {{"--partitions", "N", "number of groups that share the keys (1)"},
-                                 kKeysMax,
-                                 kBytesMax,
-                                 kCompressAbove};
+constexpr Flag kCompressAbove = {
+    "--compress-above", "BYTES",
+    "compress values of at least this size, or 'none' (default: 1024)"};
+constexpr Flag kCreateFlags[] = {
+    {"--partitions", "N", "number of Raft groups to spread the keys over (default: 1)"},
+    kKeysMax,
+    kBytesMax,
+    kCompressAbove};
 constexpr Flag kChangeFlags[] = {kKeysMax, kBytesMax, kCompressAbove};
 
 const Command kKeyspaceCommands[] = {

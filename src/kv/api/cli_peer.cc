@@ -296,7 +296,7 @@ Status RdbServer::start(const std::string& path, RedisPeer& peer) {
   }
   return Status(
       Code::kPreconditionFailed,
-      path + " is an RDB file. To read it, PATH must have a Redis or Valkey server at least " +
+      path + " is an RDB file. Reading it requires a Redis or Valkey server in PATH, at least " +
           "as new as the one that wrote it." + problems);
 }
 

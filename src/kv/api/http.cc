@@ -252,14 +252,15 @@ constexpr KvRoute declared(KvRun run = &KvRows::declared<V, kCall>) {
 constexpr std::string_view kKvGroup = "Keys and values";
 constexpr std::string_view kSameForBytes = "The same parameter in base64, for binary data.";
 
-constexpr Parameter kKeyspace = {
-    "keyspace", In::kQuery, "string",
-    "Default: the default keyspace. Alternative: the header Quorate-Keyspace."};
+constexpr Parameter kKeyspace = {"keyspace", In::kQuery, "string",
+                                 "The keyspace to use. You can also set it with the "
+                                 "Quorate-Keyspace header. Default: 'default'."};
 constexpr Parameter kFence = {"fence", In::kQuery, "string",
-                              "LOCK=TOKEN: reject the write if a later holder of the lock has "
-                              "written here. Alternative: the header Quorate-Fence."};
+                              "A fencing token, as LOCK=TOKEN. The write is rejected if a later "
+                              "holder of the lock has already written to the same partition of the "
+                              "keyspace. You can also use the Quorate-Fence header."};
 constexpr Parameter kFenceDomain = {"fence_domain", In::kQuery, "integer",
-                                    "The domain of the lock in the fence (0)."};
+                                    "The domain of the lock named in 'fence'. Default: 0."};
 constexpr Parameter kConsistency = {"consistency", In::kQuery, "string",
                                     "linearizable (default), follower, bounded, eventual."};
 constexpr Parameter kBound = {"bound", In::kQuery, "string",
@@ -276,7 +277,7 @@ constexpr Parameter kGet[] = {
     {"meta", In::kQuery, "boolean", "Return only the metadata of the key, as JSON."},
     {"cursor", In::kQuery, "string", "For a collection: the value of 'next' in the previous page."},
     {"limit", In::kQuery, "integer",
-     "For a collection: approximate page size (100; at most 1000)."},
+     "For a collection: the approximate number of elements per page, at most 1000. Default: 100."},
     {"Accept", In::kHeader, "string",
      "application/json: return the value and its metadata as JSON."},
     kKeyspace,
@@ -287,7 +288,8 @@ constexpr Parameter kWatch[] = {
     {"after", In::kQuery, "string",
      "Resume after this cursor of an earlier watch. If all keys of the prefix are in one group, a "
      "revision works too. Default: start now."},
-    {"format", In::kQuery, "string", "lines (default) or events."},
+    {"format", In::kQuery, "string",
+     "'lines' for JSON lines (default), or 'events' for server-sent events."},
     kKeyspace,
     {"Accept", In::kHeader, "string", "text/event-stream is the same as format=events."},
     {"Last-Event-ID", In::kHeader, "string",
@@ -313,11 +315,10 @@ constexpr KvRoute kKvRoutes[] = {
     {{.method = Method::kGet,
       .pattern = "/v1/kv/{key...}",
       .group = kKvGroup,
-      .summary =
-          "Read the raw value of a key. With Accept: application/json, the response also has its "
-          "metadata. A list, set, zset, hash or stream is always returned as JSON: type, count, a "
-          "page "
-          "of elements, and the cursor 'next' if more may follow.",
+      .summary = "Read the raw value of a key. With Accept: application/json, the response also "
+                 "has its metadata. A list, set, zset, hash or stream is always returned as JSON, "
+                 "with its type, its element count and one page of elements. If more may follow, "
+                 "'next' is the cursor of the next page.",
       .parameters = kGet,
       .answer_example = kItem,
       .answers_raw = true,
@@ -362,11 +363,10 @@ constexpr KvRoute kKvRoutes[] = {
     {{.method = Method::kPost,
       .pattern = "/v1/kv:commands",
       .group = kKvGroup,
-      .summary = "Run the Redis commands that read and rebuild keys, for import, export and "
-                 "restore. The body "
-                 "has commands in RESP, and the response has one reply for each. Commands on the "
-                 "same key run "
-                 "in order. Resend any command whose reply is the error NOTRUN.",
+      .summary = "Run Redis commands for import, export and restore. Only the commands needed to "
+                 "copy keys are allowed. The body contains the commands in RESP, and the response "
+                 "has one reply for each. Commands on the same key run in order. Resend any "
+                 "command whose reply is the error NOTRUN.",
       .parameters = kCommands,
       .body = Body::kRaw,
       .body_example = "*2\r\n$4\r\nTYPE\r\n$1\r\na\r\n",
@@ -697,7 +697,7 @@ kv::Compare read_compare(verb::FieldSource& source) {
     source.note(wrong("'is' must be =, !=, < or >"));
   } else if (given + (exists ? 1 : 0) != 1 || (exists && is)) {
     source.note(
-        wrong("a compare must have exactly one of 'version', 'created', 'modified', 'value' and "
+        wrong("a comparison must have exactly one of 'version', 'created', 'modified', 'value' and "
               "'exists'; 'exists' must not be combined with 'is'"));
   } else {
     compare.relation = static_cast<Relation>(relation - kRelations.begin());
@@ -964,7 +964,8 @@ class Commanding : public std::enable_shared_from_this<Commanding> {
     std::vector<std::string_view> words;
     for (std::string_view body = request.body; !body.empty();) {
       if (replies_.size() == limits::kBatchItemsMax || !take_words(body, words)) {
-        return Status(Code::kInvalidArgument, "the body must be at most 10,000 commands in RESP");
+        return Status(Code::kInvalidArgument,
+                      "the body must be valid RESP, with at most 10,000 commands");
       }
       RETURN_IF_ERROR(add(words));
     }
@@ -985,7 +986,8 @@ class Commanding : public std::enable_shared_from_this<Commanding> {
 
   Status add(std::vector<std::string_view> words) {
     if (!is_for_copying(words)) {
-      return Status(Code::kInvalidArgument, "this route takes only the commands that copy keys");
+      return Status(Code::kInvalidArgument,
+                    "this route only accepts the Redis commands that import and export use");
     }
     const bool is_setting = is_word(words[0], "config");
     if (is_setting) {

@@ -237,7 +237,7 @@ constexpr Parameter kCreate[] = {{"Idempotency-Key", In::kHeader, "string",
                                   "once, and gets the same response."}};
 constexpr Parameter kList[] = {
     {"after", In::kQuery, "string", "List only names that sort after this name."},
-    {"limit", In::kQuery, "integer", "Maximum number of results (100)."},
+    {"limit", In::kQuery, "integer", "Maximum number of results. Default: 100."},
     {"consistency", In::kQuery, "string", "linearizable (default), follower, bounded, eventual."},
     {"bound", In::kQuery, "string", "Maximum staleness for consistency=bounded, such as 100ms."}};
 constexpr std::string_view kExample =
@@ -253,8 +253,9 @@ constexpr RouteRow<const Rows> kKeyspaceRoutes[] = {
     {{Method::kPost, "/v1/keyspaces", "Keys and values",
       "Create a keyspace. With one partition, all keys are in one group, so revisions are totally "
       "ordered and a transaction can use any keys. More partitions give more throughput. A quota "
-      "is divided among the groups of the keyspace. Values of at least compress_above bytes (1024; "
-      "null: never) are compressed if that saves an eighth of their size.",
+      "is divided among the groups of the keyspace. Values of at least compress_above bytes "
+      "(default: 1024) are compressed if that saves at least one eighth of their size. Set it to "
+      "null to turn compression off.",
       kCreate, Body::kJson, R"({"name":"orders","partitions":1,"keys_max":1000000})", kExample,
       Access::kAdmin, R"({"bytes_max":1073741824,"compress_above":null})"},
      create},
