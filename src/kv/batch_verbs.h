@@ -29,9 +29,9 @@ struct PutMany {
       .http = "POST /v1/kv:put_many",
       .said = "ok, {count} stored",
       .details =
-          "It takes one round of consensus in each group that holds some of the keys. An item may "
-          "have a ttl or an expires_at_ms. Bytes that are not text go into key_base64 and "
-          "value_base64."};
+          "The request needs one round of consensus in each Raft group that holds some of the "
+          "keys. An item may have a ttl or an expires_at_ms. Use key_base64 and value_base64 for "
+          "binary data."};
   static constexpr bool kMayGrow = true;
   static constexpr Rule kIfAllAbsent = {
       .text = "Only if none of the keys exists. All keys must be in one group."};
@@ -78,7 +78,7 @@ struct TouchMany {
   using Answer = Touched;
   using Response = CountResponse;
   static constexpr Verb kVerb = {.name = "touch_many",
-                                 .text = "Change when many keys expire.",
+                                 .text = "Set or remove the TTL of many keys.",
                                  .rights = rights::kWrite,
                                  .http = "POST /v1/kv:touch_many",
                                  .said = "{count} touched",
@@ -98,14 +98,14 @@ struct TouchMany {
 struct DeleteRange {
   using Answer = Removed;
   using Response = RangeResponse;
-  static constexpr Verb kVerb = {
-      .name = "delete_range",
-      .text = "Delete keys by prefix or range, in small steps.",
-      .rights = rights::kWrite | rights::kDangerous,
-      .http = "POST /v1/kv:delete_range",
-      .said = "{count} deleted",
-      .details =
-          "One request deletes at most 'limit' keys of each group, and says if more are left."};
+  static constexpr Verb kVerb = {.name = "delete_range",
+                                 .text = "Delete keys by prefix or range, in small steps.",
+                                 .rights = rights::kWrite | rights::kDangerous,
+                                 .http = "POST /v1/kv:delete_range",
+                                 .said = "{count} deleted",
+                                 .details =
+                                     "One request deletes at most 'limit' keys in each Raft group. "
+                                     "The response says whether more keys remain."};
   static constexpr Rule kLimit = {.example = "1000"};
   KeyspaceId keyspace = {};
   Range range = {};
@@ -196,7 +196,8 @@ struct SetKeyspace {
   bool operator==(const SetKeyspace&) const = default;
 };
 
-// Sets the size from which values are compressed, provided that compression saves an eighth.
+// Sets the minimum size of the values that are compressed. A value is only stored compressed if
+// that makes it at least one eighth smaller.
 struct SetCompression {
   using Answer = Settled;
   KeyspaceId keyspace = {};
@@ -221,24 +222,24 @@ struct DropKeyspace {
   bool operator==(const DropKeyspace&) const = default;
 };
 
-// Creates an index over the keys whose values are JSON with a scalar at `path`. Fails with
-// already_exists if a different index has that name.
+// Creates a secondary index on the JSON field `path`. It covers each key whose value is JSON and
+// has a scalar in that field. Fails with already_exists if a different index has the same name.
 struct CreateIndex {
   using Answer = Settled;
   using Response = ChangedResponse;
-  static constexpr Verb kVerb = {
-      .name = "create_index",
-      .text = "Create an index on a field of JSON values.",
-      .rights = rights::kAdmin,
-      .http = "POST /v1/kv:create_index",
-      .said = "{changed?ok:ok, it already exists}",
-      .details =
-          "It is built in the background, and every write keeps it up to date. The field is a "
-          "name, or several names with dots between them. A unique index needs a keyspace of one "
-          "partition."};
+  static constexpr Verb kVerb = {.name = "create_index",
+                                 .text = "Create an index on a field of JSON values.",
+                                 .rights = rights::kAdmin,
+                                 .http = "POST /v1/kv:create_index",
+                                 .said = "{changed?ok:ok, it already exists}",
+                                 .details =
+                                     "The index is built in the background, and every write keeps "
+                                     "it up to date. Use dots for a nested field, as in user.age. "
+                                     "A unique index requires a keyspace with a single partition."};
   static constexpr bool kMayGrow = true;
   static constexpr Rule kField = {.example = R"("user.age")"};
-  static constexpr Rule kUnique = {.text = "Refuse a second key with the same value."};
+  static constexpr Rule kUnique = {
+      .text = "Reject a write if another key has the same value in this field."};
   KeyspaceId keyspace = {};
   std::string_view index = {};
   std::string_view path = {};

@@ -22,10 +22,10 @@
 
 namespace quorate::kv {
 
-// Each keyspace has the 16 databases of Redis. Database 0 is the keyspace itself. The others are
-// stored like keyspaces, with consecutive ids above kBeforeDatabases, which is the largest id of a
-// keyspace. They live in the groups of their parent, and share its rights, settings, scripts and
-// channels. base/caller.cc repeats this numbering.
+// Each keyspace has 16 databases, as in Redis. Database 0 is the keyspace itself. Databases 1 to 15
+// are stored like separate keyspaces, with consecutive ids above kBeforeDatabases (the largest id
+// of a real keyspace). They live in the same Raft groups as their parent keyspace, and share its
+// rights, settings, scripts and channels. base/caller.cc has a copy of this numbering.
 inline constexpr uint32_t kExtraDatabases = redis::kDatabases - 1;
 inline constexpr uint32_t kBeforeDatabases = limits::kKeyspacesMax - kExtraDatabases;
 [[nodiscard]] constexpr KeyspaceId keyspace_of(KeyspaceId parent, redis::Db db) {
@@ -47,22 +47,24 @@ inline constexpr uint32_t kDatabaseIdMax =
 
 inline constexpr Rule kInKeyspace = {.max = kDatabaseIdMax, .resource = Resource::kScope};
 inline constexpr Rule kParentKeyspace = {.max = kBeforeDatabases};
-inline constexpr Rule kKeyName = {.min = 1,
-                                  .max = limits::kKeyBytesMax,
-                                  .text = "Any bytes, percent-encoded; slashes need no encoding.",
-                                  .resource = Resource::kName};
+inline constexpr Rule kKeyName = {
+    .min = 1,
+    .max = limits::kKeyBytesMax,
+    .text = "The key, percent-encoded. It may contain any bytes. Slashes need no encoding.",
+    .resource = Resource::kName};
 inline constexpr Rule kKeyNames = {.min = 1,
                                    .max = limits::kBatchItemsMax,
                                    .example = R"(["a","b"])",
                                    .resource = Resource::kName,
                                    .each = &kKeyName};
 inline constexpr Rule kKeyPrefix = {.max = limits::kKeyBytesMax};
-// One byte longer than a key, so that a range can begin right after a key: at the key plus "\0".
+// The bound of a range may be one byte longer than the longest key. A range can then begin right
+// after any key, at that key followed by "\0".
 inline constexpr Rule kRangeBound = {.max = limits::kKeyBytesMax + 1};
 inline constexpr Rule kIndexName = {.min = 1, .max = limits::kNameBytesMax, .example = R"("ages")"};
 // The rule for a `with_values` field. Clients do not set that field directly, but give its
 // opposite, "keys_only" (form.h).
-inline constexpr Rule kUnlessKeysOnly = {.text = "No values."};
+inline constexpr Rule kUnlessKeysOnly = {.text = "Return only the keys, without values."};
 inline constexpr Rule kReverse = {.text = "In descending order."};
 inline constexpr Rule kPageLimit = {
     .text = "At most this many keys.", .example = "100", .preset = 100};
@@ -78,7 +80,8 @@ struct Range {
   bool operator==(const Range&) const = default;
 };
 
-// Fails with Reason::kWrongType if the value of a collection is requested.
+// Reads one key. Fails with Reason::kWrongType if the value is requested but the key is a
+// collection, such as a list.
 struct Get {
   using Answer = Found;
   static constexpr Verb kVerb = {"get", "Get a key.", rights::kRead};
@@ -156,7 +159,7 @@ struct Scan {
 // empty result means that there is no upper bound.
 [[nodiscard]] std::string prefix_end(std::string_view prefix);
 
-// The changes with a revision greater than `after`, in order.
+// Reads the changes of keys whose revision is greater than `after`, oldest first.
 struct Changes {
   using Answer = ChangeList;
   static constexpr Verb kVerb = {"watch", "List the changes of keys.", rights::kRead};
@@ -180,7 +183,7 @@ struct Stats {
   using Answer = Usage;
   static constexpr Verb kVerb = {
       .name = "count",
-      .text = "Show how many keys and bytes there are.",
+      .text = "Show the number and total size of the keys.",
       .rights = rights::kRead,
       .http = "GET /v1/kv:stats",
       .said = "{keys} keys, {bytes} bytes of keys and values, {expiring} that expire"};
@@ -222,8 +225,8 @@ struct Find {
       .http = "POST /v1/kv:find",
       .details =
           "The keys are sorted by value, then by key. Give one value, a range of values, or "
-          "nothing for the whole index. A range only covers values of its type: numbers, text, or "
-          "true and false."};
+          "nothing for the whole index. A range only matches values of the same type as its "
+          "bounds: numbers, strings or booleans."};
   static constexpr Rule kPlace = {.max = limits::kKvIndexedBytesMax + limits::kKeyBytesMax + 1};
   // Clients do not give `begin` and `end` directly; they are computed from a ValueRange.
   static constexpr Rule kBound = {.max = kPlace.max, .internal = true};
@@ -292,8 +295,8 @@ struct Indexes {
       .rights = rights::kRead,
       .http = "GET /v1/kv:indexes",
       .details =
-          "A unique index has failed if two keys have the same value. The response names one of "
-          "them; drop such an index."};
+          "Building a unique index fails if two keys have the same value. The response then names "
+          "one of those keys, and you should drop the index."};
   KeyspaceId keyspace = {};
   void need(auto& needs) const { needs.range(rights::kRead, keyspace, "", ""); }
   static void fields(auto& self, auto& io) { io("keyspace", self.keyspace, kInKeyspace); }

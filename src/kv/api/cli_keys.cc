@@ -177,7 +177,7 @@ Exit kv_ttl(Session& session) {
 Exit kv_del(Session& session) {
   const bool is_one = session.arguments().words.size() == 1;
   if (count_conditions(session) > (is_one ? 1 : 0)) {
-    return session.usage_error("give at most one condition, and only with one key");
+    return session.usage_error("give at most one --if- flag, and only when deleting a single key");
   }
   return run_declared(session, is_one ? kv::kInfoOf<kv::Delete> : kv::kInfoOf<kv::DeleteMany>);
 }
@@ -193,7 +193,7 @@ Exit kv_persist(Session& session) {
 Exit kv_incr(Session& session) { return increment(session, false); }
 Exit kv_decr(Session& session) { return increment(session, true); }
 
-// The exit code says whether the tokens were granted, so that a script needs no output.
+// The exit code says whether the tokens were granted, so that a script need not parse the output.
 Exit kv_rate_limit(Session& session) {
   const Result<json::object> fields = fields_given(session, kv::kInfoOf<kv::RateLimit>);
   if (!fields.ok()) {
@@ -268,8 +268,8 @@ void set_ttl(const std::string& ttl, json::array& items) {
   }
 }
 
-// Formats a key and its value as a line. The bytes are exact, unless the output is a terminal.
-// There they are escaped, because a terminal would interpret control characters.
+// Formats a key and its value as one line. The bytes are written unchanged, unless the output is a
+// terminal. For a terminal they are escaped, because it would interpret control characters.
 std::string line_of(Session& session, const kv::ShownItem& item, bool keys_only) {
   const auto text = [&session](const std::string& bytes) {
     return session.io().out_is_terminal ? shown(bytes) : bytes;
@@ -342,13 +342,14 @@ std::string index_line(const kv::IndexesResponse::Index& index) {
   return std::string(index.name) + " on " + std::string(index.path) +
          (index.unique ? ", unique: " : ": ") + word_for(index.stage) + ", " +
          std::to_string(index.entries) + " entries" +
-         (index.conflict.empty() ? "" : "; not unique at " + std::string(index.conflict)) + "\n";
+         (index.conflict.empty() ? "" : "; duplicate value in key " + std::string(index.conflict)) +
+         "\n";
 }
 
 }  // namespace
 
-// Sends batches of a size that the server accepts. Each is one request, stored atomically per
-// group.
+// Splits the items into batches within the server's size limits, and sends one request per batch.
+// Each Raft group stores its part of a batch atomically.
 Exit kv_put_many(Session& session) {
   Result<json::array> items = items_to_put(session);
   if (!items.ok()) {
@@ -431,7 +432,8 @@ Exit kv_delete_range(Session& session) {
     return session.usage_error(fields.status().message());
   }
   if (fields->empty() || (fields->contains("all") && fields->size() > 1)) {
-    return session.usage_error("give --prefix, --start, --end; or --all to delete every key");
+    return session.usage_error(
+        "give either a range (--prefix, --start, --end) or --all to delete every key");
   }
   uint64_t count = 0;
   for (bool more = true; more;) {
@@ -563,8 +565,8 @@ Exit kv_txn(Session& session) {
   return shown == Exit::kDone && !held ? Exit::kRefused : shown;
 }
 
-// If a node fails, continues at another one from the last cursor. Gives up when no node has
-// accepted the watch within --timeout.
+// If the node fails, the watch resumes on another node from the last cursor. The command gives up
+// if no node accepts the watch within --timeout.
 Exit kv_watch(Session& session) {
   const Arguments& arguments = session.arguments();
   const Result<uint64_t> count = parse_whole(arguments.value("--count").value_or("0"), "--count");
