@@ -44,15 +44,16 @@ class Barriers {
   }
   // Returns true if the next checkpoint has been due for a whole interval.
   [[nodiscard]] bool is_overdue() const { return Clock::now() >= next_ + pause_; }
-  // Returns the name of the next checkpoint. StateLog::add() later fills in the fields of the name
-  // that say which other files the checkpoint depends on.
+  // Returns the name of the next checkpoint. A complete name also lists the earlier files that the
+  // checkpoint depends on; StateLog::add() fills in that part later.
   [[nodiscard]] CheckpointName next() const {
     return {.attempt = store_->attempt(), .number = number_ + 1};
   }
   // Serializes a checkpoint and finalizes its name. Runs on the writer thread.
   using Fill = std::function<Status(Checkpoint&)>;
-  // Starts a thread that calls `fill` and then stores the checkpoint. `since` is when the job
-  // stopped processing rows to capture its state; the metrics and the next interval start there.
+  // Starts a thread that calls `fill` and then stores the checkpoint. `since` is the time at which
+  // the job paused to capture its state. The checkpoint's duration and the interval until the next
+  // checkpoint are both measured from that time.
   void begin(Checkpoint checkpoint, Fill fill, Clock::time_point since);
   // Returns true once for each checkpoint that has completed. With `wait`, it blocks until the
   // checkpoint in flight, if any, is complete.

@@ -8,9 +8,9 @@
 //   number of queries, for each: target, the kind of its sink, the query's shape, Sink::seal()
 //   StateLog::add(), whose states are Graph::save() of each query
 //
-// The "shape" of a table or query is a text that describes its definition, as far as that affects
-// the saved state. A modified script can resume from the checkpoint if the tables and queries that
-// both scripts have in common still have the same shapes.
+// The "shape" of a table or query is a text that describes the parts of its definition on which the
+// saved state depends. An edited script can resume from the checkpoint only if the shapes of the
+// remaining tables and queries are unchanged.
 #pragma once
 
 #include <cstdint>

@@ -26,8 +26,8 @@ namespace {
 constexpr std::string_view kOneMachine = "checkpoint";
 constexpr std::string_view kPart = "-part";
 
-// Returns true if `file` is needed to restore the checkpoint `by`. That is the case for its own
-// file, and for the "-part" files from its full state (by.first) up to it.
+// Returns true if `file` is needed to restore the checkpoint `by`. An incremental checkpoint needs
+// its own file and all "-part" files since the last full checkpoint, whose number is by.first.
 bool is_needed(const CheckpointName& file, const CheckpointName& by) {
   const bool is_between = by.first <= file.number && file.number < by.number;
   // After a compaction, two files have the number by.first: the compacted file with the full state

@@ -6,7 +6,7 @@
 //   sources ... |n| ... operators ... |n| ... sinks     positions, state, and the rows since n-1
 //
 // The sinks write those rows once the checkpoint is complete. After a restart they write them
-// again, which is idempotent. So each row appears exactly once, whenever the process dies.
+// again, which is idempotent. So each row appears exactly once, no matter when the process dies.
 #pragma once
 
 #include <cstdint>
@@ -31,8 +31,8 @@ namespace quorate::stream {
 //   12-6-4-part   likewise, and later checkpoints need this file
 //   12-6-part     the same state, after all files from 4 to 6 were compacted
 //
-// On a single machine, a job has only one attempt at a time, and the word `checkpoint` replaces the
-// attempt number.
+// An attempt is one execution of the job by a worker. A job that runs locally has no attempt
+// number, and its file names begin with the word `checkpoint` instead.
 struct CheckpointName {
   uint64_t attempt = 0;
   uint64_t number = 0;
@@ -93,9 +93,9 @@ class Checkpoints {
   [[nodiscard]] virtual size_t held_bytes_max() const { return 64 << 20; }
   // Returns the newest complete checkpoint, or nullopt if the job starts from scratch.
   [[nodiscard]] virtual Result<std::optional<Checkpoint>> newest() = 0;
-  // Compaction, which merges several checkpoint files into one, uses read() and write(). Both may
-  // run concurrently with complete(). The defaults fail, for a store without files; the job then
-  // saves its full state from time to time instead.
+  // Compaction uses read() and write() to merge several checkpoint files into one. Both may run
+  // concurrently with complete(). A store without files keeps the default implementations, which
+  // fail. Instead of compacting, the job then saves its full state from time to time.
   [[nodiscard]] virtual Result<std::string> read(const std::string&) const {
     return Status(Code::kNotFound, "this checkpoint store does not support files");
   }

@@ -21,9 +21,10 @@ namespace quorate::stream {
 
 class Feed {
  public:
-  // Adds an operator that receives the table's rows. `windows` are the windows of its query; the
-  // feed advances the watermark within a batch wherever one of them ends, and uses them to find
-  // late rows. `place` is the position of the query in its script, for error messages.
+  // Adds an operator that receives the table's rows. `windows` are the time windows of the
+  // operator's query. The feed needs them to detect late rows, and to advance the watermark in the
+  // middle of a batch when a window ends there. `place` is the query's position in the script, for
+  // error messages.
   void add(Operator& target, const std::vector<kernel::Window>& windows, const std::string& place);
   // Adds an operator that receives the rows whose window has already closed.
   void add_late(Operator& target, const std::string& place) {
@@ -40,8 +41,8 @@ class Feed {
 
   // Reads one batch and lets it pass through all operators.
   [[nodiscard]] Status read();
-  // turn() says when this feed was last read, as a counter of the job. Among otherwise equal feeds,
-  // the job reads the one with the lowest value, which gives round-robin order.
+  // turn() is the sequence number of the job's last read from this feed. If several feeds are
+  // equally urgent, the job reads the one with the lowest number, so that they take turns.
   [[nodiscard]] uint64_t turn() const { return turn_; }
   void set_turn(uint64_t turn) { turn_ = turn; }
 
@@ -50,16 +51,17 @@ class Feed {
   // Restores the watermark and the read positions from the bytes of save().
   // REQUIRES: open() has been called, and read() has not.
   [[nodiscard]] Status restore(std::string_view bytes);
-  // Tells the source that a checkpoint is complete, so that the input before its position is no
-  // longer needed; a queue acknowledges its messages. `bytes` is what save() returned for it.
+  // Tells the source that a checkpoint is complete, so that the input read before it will never be
+  // replayed. A queue source then acknowledges its messages. `bytes` is what save() returned for
+  // that checkpoint.
   [[nodiscard]] Status release(std::string_view bytes);
 
   // Advances the watermark of the operators.
   [[nodiscard]] Status advance(Time time);
 
   [[nodiscard]] Time time() const { return time_; }
-  // Returns the watermark that the rows read so far have reached. After follow(), the watermark
-  // that the operators have been given, time(), may lag behind it.
+  // Returns the watermark of the rows read so far. If follow() was called, it can be ahead of
+  // time(), which is the watermark that the operators have received.
   [[nodiscard]] Time reached() const { return reached_; }
   [[nodiscard]] bool has_ended() const { return reached_ == kernel::kEndOfTime; }
   [[nodiscard]] bool has_source() const { return source_ != nullptr; }
@@ -122,7 +124,8 @@ class Feed {
   Time grain_ = 0;      // every window ends at a multiple of this; 0: no windows
   size_t columns_ = 0;  // number of table columns; the watermark column follows them
   size_t time_column_ = 0;
-  // The columns that are set to the arrival time. If goes_by_clock_, they include the watermark.
+  // The indexes of the columns that receive the arrival time. If the arrival time is also the event
+  // time (goes_by_clock_), the watermark column is among them.
   std::vector<size_t> arrival_columns_;
   bool goes_by_clock_ = false;  // the event time is the arrival time
   Time time_ = kernel::kBeginOfTime;

@@ -32,8 +32,8 @@ constexpr const char* kUndoOrStartOver =
 
 using Kind = kernel::Statement::Kind;
 
-// A large window is closed in steps. After each step, the job reads input for this many times the
-// duration of the step, so that closing a window delays other rows only a little.
+// A large window is closed in steps, so that it does not stall the input. Between two steps, the
+// job reads input for the duration of the last step multiplied by this factor.
 constexpr int kRestPerCatchUp = 4;
 
 constexpr const char* kAtTheEnd = "when the input ends";
@@ -64,10 +64,10 @@ const kernel::Node* find_upstream(const kernel::Plan& plan, const kernel::Node& 
   return found;
 }
 
-// Returns the time windows of a plan, from which Feed learns when a window may close. A sliding
-// window is aggregated in panes (slices as long as its slide). Nodes after that aggregation record
-// it as a tumbling window, although one still ends after every slide. For those nodes, the original
-// sliding window is looked up and returned instead.
+// Returns the time windows of a plan, from which Feed learns when a window may close. Nodes that
+// follow a sliding window aggregation describe their window as tumbling (slide == size), although a
+// window still ends after every slide. For these nodes, the sliding window of the upstream
+// aggregation is returned instead.
 std::vector<kernel::Window> timed_windows(const kernel::Plan& plan) {
   std::vector<kernel::Window> windows;
   for (const kernel::Node& node : plan.nodes) {
@@ -205,9 +205,9 @@ Status Job::check(const kernel::Statement& statement) const {
   return check_place(statement.table);
 }
 
-// Fails if two tables conflict over a resource. Standard input can only be read once. A file that
-// is being written is truncated for its readers, and two writers would overwrite each other's rows.
-// Two readers of a queue would each get a part of its messages.
+// Fails if two tables use the same resource in conflicting ways. Standard input can be read only
+// once. A sink truncates its file, so no other table may read or write that file. Two readers of
+// one queue would each get only some of the messages.
 Status Job::claim(const kernel::Statement& query) {
   if (query.kind != Kind::kQuery) {
     return Status::success();
@@ -432,10 +432,10 @@ Status Job::read_all() {
   }
 }
 
-// Chooses the feed to read next. Among feeds with rows available, it is the one with the lowest
-// watermark, because that feed keeps windows from closing. A feed without event time counts as tied
-// with that one, so they alternate. If no feed has rows, all are polled in round-robin order,
-// because a source advances its watermark only when it is read.
+// Chooses the feed to read next. Among the feeds that have rows available, the one with the lowest
+// watermark is preferred, because it keeps windows from closing. Feeds without an event time take
+// turns with that feed. If no feed has rows, all are polled in turn, because a source advances its
+// watermark only when it is read.
 Feed* Job::next_feed() {
   Time slowest = kernel::kEndOfTime;
   for (const auto& [name, feed] : feeds_) {
@@ -687,7 +687,8 @@ std::string shape_of(const kernel::Table& table) {
   return text + "by " + table.event_time;
 }
 
-// Returns true if the node has state that only the same query can restore (see add_shape()).
+// Returns true if the node keeps state, which ties a checkpoint to the exact query (see
+// add_shape()).
 bool keeps_state(const kernel::Node& node) {
   switch (node.kind) {
     case kernel::Node::Kind::kSource:
@@ -746,7 +747,8 @@ Result<Barriers::Fill> Job::save() {
   writer.u8(CheckpointImage::kVersion);
   writer.bytes(kernel::engine_version());
   writer.varint(feeds_.size() + 1);
-  writer.bytes("");  // a nameless dummy source holds the marks and the time
+  // The table marks and the wall clock time are stored as a dummy source with an empty name.
+  writer.bytes("");
   writer.bytes(has_marks() ? save_marks() : "");
   writer.varint(sizeof(uint64_t));
   writer.u64(static_cast<uint64_t>(clock_time()));
@@ -855,8 +857,8 @@ Status Job::restore_queries(const Checkpoint& checkpoint, const CheckpointImage&
                         kUndoOrStartOver);
     }
     if (*found != nullptr) {
-      // The saved description (`shape`) is empty for a stateless query. Such a query may have been
-      // edited, so the saved watermarks may not match its operators and are not restored.
+      // Do not restore the operators of a stateless query (one with an empty `shape`). Such a query
+      // may be edited between runs, so the saved watermarks may belong to different operators.
       RETURN_IF_ERROR(query.shape.empty() ? Status::success() : (*found)->graph->restore(of_query));
       RETURN_IF_ERROR((*found)->sink->resume(query.rows));
       // The previous process may have died before it wrote these rows.
@@ -877,8 +879,8 @@ Status Job::restore_queries(const Checkpoint& checkpoint, const CheckpointImage&
     log_ = StateLog();
     return Status::success();
   }
-  // The operators treat the restored state as new changes. Take a snapshot that saves nothing, so
-  // that the next incremental checkpoint does not repeat what the existing files contain.
+  // The operators count the restored state as changes, so the next incremental checkpoint would
+  // write all of it again. An empty snapshot resets their change tracking.
   for (const Running& query : running_) {
     RETURN_IF_ERROR(query.graph->save(Scope::kNothing));
   }
@@ -904,8 +906,8 @@ Status Job::check_new_queries(const std::vector<const Running*>& restored) const
   return Status::success();
 }
 
-// Returns the running query that continues the saved one with this target and shape. Returns null
-// if no query writes to the target any more, and fails if the shape has changed.
+// Finds the query of the current script that corresponds to a query in the checkpoint. Returns null
+// if no query writes to `target` any more. Fails if the query's description (`shape`) has changed.
 Result<const Job::Running*> Job::find_query(std::string_view target, std::string_view shape,
                                             const std::vector<const Running*>& restored) const {
   bool has_target = false;
@@ -928,8 +930,8 @@ Result<const Job::Running*> Job::find_query(std::string_view target, std::string
 }
 
 Status Job::export_state(const Checkpoint& checkpoint, const std::string& directory) {
-  // With several reader threads, start() leaves opening the sources to them. Pretend to have two,
-  // because an export must not open any source.
+  // An export must not open any source. Pretend that the job has two reader threads, because
+  // start() then leaves it to those threads to open the sources.
   parts_ = 2;
   RETURN_IF_ERROR(start(true));
   RETURN_IF_ERROR(restore(checkpoint));
@@ -1174,9 +1176,9 @@ class Job::Copy final : public Part {
   }
 
  private:
-  // Gives a reader's operators the main job's watermark, so that they recognize late rows. The end
-  // of input (kEndOfTime) is not passed on: a query such as count(*) would then emit a row in every
-  // reader, although only the main job may emit it.
+  // Passes the main job's watermark to the operators of a reader thread, so that they recognize
+  // late rows. The end of input (kEndOfTime) is withheld, or else a query such as count(*) would
+  // emit its result in every reader instead of only in the main job.
   // REQUIRES: the operators hold no state, so that the new watermark closes no window.
   static Status tell(Feed& feed, Time time) {
     return time == kernel::kEndOfTime ? Status::success() : feed.advance(time);
@@ -1254,9 +1256,9 @@ Status Job::merge(const std::vector<PartialResult>& partials) {
   return Status::success();
 }
 
-// Advances the job's operators to the watermarks that were just announced to the readers, and
-// stores newer ones in `order` for the next collection. The job must stay one announcement behind:
-// until a reader knows a watermark, it still accepts rows for the windows before it.
+// Advances the main job's operators to the watermarks that the reader threads have just received,
+// and puts newer watermarks into `order` for the readers to receive next. The main job must not use
+// those yet: it would close windows for which the readers still accept rows.
 Status Job::tell_time(const std::vector<PartialResult>& partials, Order& order) {
   for (auto& [name, feed] : feeds_) {
     const Time reached = time_of(partials, name);
@@ -1283,8 +1285,8 @@ namespace {
 // are only written at a checkpoint, and each checkpoint is preceded by a round.
 constexpr auto kUpdatePause = std::chrono::milliseconds(100);
 constexpr auto kUpdatePauseWithCheckpoints = std::chrono::seconds(1);
-// After a round, the job waits at least this many times its duration before the next regular round.
-// A slow round thus covers more rows, instead of running more often.
+// The minimum pause between two regular micro-batches, as a multiple of the last one's duration.
+// Slow micro-batches thus run less often, and each covers more rows.
 constexpr int kRestPerUpdate = 2;
 constexpr auto kMemoryPause = std::chrono::milliseconds(50);
 

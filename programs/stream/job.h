@@ -134,18 +134,18 @@ class Job {
   [[nodiscard]] size_t held_bytes() const;  // bytes of output that all sinks buffer
   [[nodiscard]] Status finish();
   [[nodiscard]] Status flush_deferred();
-  // A large window closes in small steps, so that it does not stall the input. This function runs
-  // such steps: at most one per query while `source` has rows to read, and otherwise until it has
-  // some. With a null source, it runs all remaining steps.
+  // Continues closing large windows, which is done in small steps so that the input does not stall.
+  // If `source` has rows waiting, each query runs at most one step. Otherwise steps run until rows
+  // arrive. If `source` is null, all remaining steps run.
   [[nodiscard]] Status catch_up(const Source* source);
   [[nodiscard]] Status flush();
   [[nodiscard]] Status preview(Running& query);
 
-  // prepare() adapts the plan of a query to the table that it writes. It and update() mainly serve
-  // queries that retract or replace rows which they emitted earlier (see operators/rounds.h).
+  // Adapts the plan of a query to its target table. This matters mostly for queries that retract or
+  // replace their earlier rows (see operators/rounds.h).
   [[nodiscard]] Status prepare(kernel::Statement& statement);
-  // Processes the input that operators have buffered as one micro-batch, if that is due. `is_seen`
-  // says that the output would become visible right away, which justifies doing so earlier.
+  // If a micro-batch is due, makes the operators process the rows that they have buffered. Set
+  // `is_seen` if the results would become visible right away; the micro-batch then runs sooner.
   [[nodiscard]] Status update(bool is_seen);
   // True if all queries have reached their LIMIT.
   [[nodiscard]] bool is_done() const;
@@ -163,8 +163,8 @@ class Job {
   [[nodiscard]] Status barrier(bool is_last);
   [[nodiscard]] Result<Barriers::Fill> save();
   [[nodiscard]] Status restore(const Checkpoint& checkpoint);
-  // Acts on a completed checkpoint: the sinks write its rows, and the sources release the input
-  // before its positions.
+  // Called when a checkpoint is complete. The sinks write the rows that it contains, and the
+  // sources release the input that it covers.
   [[nodiscard]] Status publish();
   // Compacts the checkpoint files into one on another thread, once the incremental changes in them
   // are as large as the full state.
@@ -177,7 +177,8 @@ class Job {
   [[nodiscard]] Status restore_queries(const Checkpoint& checkpoint, const CheckpointImage& image);
   [[nodiscard]] bool add_shape(const kernel::Plan& plan, std::string& text) const;
   [[nodiscard]] std::string shape_of_query(const Running& query) const;
-  // These functions keep the job from starting with a state that is older than its sinks.
+  // These functions use table marks (worker/table_marks.h) to keep the job from starting with a
+  // state that is older than the contents of its sinks.
   [[nodiscard]] bool has_marks() const {
     return cluster_ != nullptr && output_ != Output::kNowhere;
   }
@@ -192,8 +193,8 @@ class Job {
 
   // The next three functions compute the load metrics that are attached to checkpoints.
   [[nodiscard]] Load load();
-  // Returns the rows and the time that this thread has spent since the last call, for each step of
-  // the job (see steps.h).
+  // Returns, for each step of the job (see steps.h), how many rows this thread has processed since
+  // the last call and how long that took.
   [[nodiscard]] std::vector<Work> take_work();
   [[nodiscard]] std::vector<PartitionLoad> slowest_partitions() const;
 
@@ -214,7 +215,8 @@ class Job {
   std::shared_ptr<const std::string> head_;
   std::optional<Barriers> barriers_;     // declared after the members that its thread uses
   std::future<Result<Joined>> joining_;  // compaction in progress; uses the store of barriers_
-  // While input is available, catch_up() does not run its next step before this time.
+  // The earliest time for the next step of closing a large window (see catch_up()), unless the
+  // input is idle. The pause between steps leaves the job time to read new rows.
   std::chrono::steady_clock::time_point next_catch_up_;
   std::chrono::steady_clock::time_point updated_ = std::chrono::steady_clock::now();
   std::chrono::steady_clock::duration update_took_ = {};

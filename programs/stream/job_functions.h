@@ -22,8 +22,8 @@ class JobFunctions final : public kernel::Outside {
   JobFunctions(std::string python, Cluster* cluster)
       : python_(std::move(python)), cluster_(cluster) {}
 
-  // Makes this object, which belongs to a reader thread, count failed calls in the counters of the
-  // main job's object `whole`. Call it before any function runs.
+  // Makes a reader thread's instance share the failure counters of `whole`, the main job's
+  // instance. Call it before any function runs.
   void report_to(const JobFunctions& whole) { failures_ = whole.failures_; }
   // Starts the child processes, so that errors in their source code are reported before any row is
   // read.
@@ -36,7 +36,7 @@ class JobFunctions final : public kernel::Outside {
   // Returns, by function, how many calls in this process failed and returned NULL because of
   // on_error = 'skip'.
   [[nodiscard]] std::map<std::string, uint64_t> failures() const;
-  // Maps function names to the display names that their option `step` sets for load reports.
+  // Maps each function's name to its display name in load reports, as set by the option `step`.
   [[nodiscard]] const std::map<std::string, std::string>& steps() const { return steps_; }
 
  private:

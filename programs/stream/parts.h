@@ -10,9 +10,10 @@
 // smaller than the rows. A checkpoint is independent of the parts, so the next process may use a
 // different number of them.
 //
-// All parts agree on which rows are late, because the job only closes windows up to a watermark
-// that it announced to them in the previous round. Everything that a part read before the
-// announcement has been merged by then. The part treats later rows for these windows as late.
+// All parts agree on which rows are late. The main job first announces a watermark to them while it
+// collects their state, and only then closes windows up to that watermark. So every row that a part
+// read before the announcement is included in these windows, and the part treats any later row for
+// them as late.
 #pragma once
 
 #include <condition_variable>

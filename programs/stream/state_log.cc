@@ -9,9 +9,9 @@
 namespace quorate::stream {
 namespace {
 
-// Up to this size, each checkpoint includes a copy of the state that earlier checkpoints saved. A
-// larger checkpoint becomes a file that later checkpoints refer to. A small state thus needs no
-// files, and a cluster can store it in the Raft log.
+// A checkpoint up to this size is not referenced by later checkpoints; they copy its contents
+// instead. A larger one is kept as a file that they refer to. A small state thus needs no files,
+// and a cluster can store it in the Raft log.
 constexpr size_t kRepeatedBytesMax = 256 << 10;
 // With this many files, a full checkpoint is forced, because a restart must read all of them. The
 // limit is reached only if compaction keeps failing.
@@ -23,8 +23,8 @@ constexpr size_t kRewrittenBytesMax = 8 << 20;
 }  // namespace
 
 kernel::Scope StateLog::next() const {
-  // While there are no files, each checkpoint contains the full state anyway. Saving the changes on
-  // top of an old full state would only make it larger.
+  // Without earlier files to refer to, an incremental checkpoint would have to contain the old full
+  // state plus the changes. A new full checkpoint is smaller than that.
   const bool is_repeated = files_.empty();
   const bool is_cheap = is_long() && whole_bytes_ <= kRewrittenBytesMax;
   return is_repeated || is_cheap || files_.size() >= kFilesMax ? kernel::Scope::kAll

@@ -52,12 +52,14 @@ void Steps::add(const kernel::Plan& plan, const std::string& target, const Names
     }
     const auto source = sources_.find(node.table);
     const std::string name = given_name(node, names);
-    // The Python client's job builder generates a WHERE that drops the rows which a function has
-    // filtered out. The user did not write that WHERE, so it is not shown as a separate step.
+    // If a job is built with the Python client, a function that filters rows is followed by a
+    // generated WHERE clause. The user did not write that clause, so it is not shown as a separate
+    // step.
     const bool is_of_builder = inputs.size() == 1 && steps_[inputs.front()].is_named &&
                                node.text.find("_made IS NOT NULL") != std::string::npos;
     const bool is_first = !name.empty() || (begins_step(node) && !is_of_builder) || inputs.empty();
-    // The rows of a materialized view are counted once, when they reach the view.
+    // The rows of a materialized view are counted when they are written to it, so do not count them
+    // again for a query that reads the view.
     const bool is_view = source != sources_.end() && views_.contains(node.table);
     query.is_first.push_back(is_first && !is_view);
     if (!is_first) {

@@ -55,8 +55,8 @@ class Steps {
   };
   struct Query {
     std::vector<size_t> steps;  // for each plan node, the index of its step
-    // For each plan node, true if it is the first of its step. Only its rows count as the step's
-    // input.
+    // For each plan node, true if it is the first node of its step. A step's input rate counts only
+    // the rows that this node receives.
     std::vector<bool> is_first;
     size_t result = 0;
   };

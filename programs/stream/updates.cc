@@ -137,8 +137,8 @@ Status prepare_updates(kernel::Engine& engine, const kernel::Table& target, kern
 
 Status prepare_final_rows(kernel::Engine& engine, const kernel::Table& target, kernel::Plan& plan,
                           const FindView& view) {
-  // Nothing is replaced in a table without a key. The option `key` of a Kafka topic does not count,
-  // because it only chooses the partition.
+  // A table without a key never replaces rows, so there is nothing to check. The option `key` of a
+  // Kafka topic does not count as a key here, because it only chooses the partition.
   if (target.key.empty() && !has_named_rows(target)) {
     return Status::success();
   }

@@ -61,8 +61,8 @@ Changes::Changes(const kernel::Table& table, bool dates_deletions)
       key_.push_back(column.name);
     }
   }
-  // If a key column is computed, its expression defines the key, for example from _key. The message
-  // key is then not copied into the key columns.
+  // The key of a Kafka message is normally copied into the PRIMARY KEY columns. Turn that off if
+  // one of them is a computed column, because its expression defines its value.
   if (key_.size() < table.key.size()) {
     key_.clear();
   }

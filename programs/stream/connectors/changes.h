@@ -8,8 +8,8 @@
 //   debezium   {"op":"d","before":{"id":1}}                      {"id":1,"_deleted":true}
 //              {"op":"u","before":{"id":1},"after":{"id":2}}     a deletion of 1, then {"id":2}
 //
-// The key of a Kafka message overrides the key fields in its value. A tombstone has only the
-// message key, and must identify the same row.
+// If a Kafka message has a key, it overrides the key fields in the message's value. That way, a
+// later tombstone, which has only the message key, refers to the same row.
 #pragma once
 
 #include <string>
@@ -49,7 +49,8 @@ class Changes {
   const bool has_keys_;               // true for Kafka, whose messages have keys
   std::vector<std::string> key_;      // the PRIMARY KEY columns; empty if one of them is computed
   std::vector<std::string> columns_;  // all columns that are not computed
-  // The name of the event time column if deletions get their commit time there, and otherwise "".
+  // The event time column into which the commit time of a deletion is written. Empty if deletions
+  // keep the timestamp of the deleted row.
   const std::string dated_column_;
   const std::string time_form_;  // the option `timestamps`
   bool is_text_key_ = false;     // the first key column is a VARCHAR

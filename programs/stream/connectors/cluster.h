@@ -24,20 +24,23 @@ class Cluster {
   // Implements the SQL function get_key(). Reader threads may call this concurrently.
   [[nodiscard]] virtual Result<kernel::Outside::Values> look_up(
       const std::string& keyspace, const std::vector<std::string>& keys) = 0;
-  // Returns the identity of this execution of the job, with which sinks fence earlier executions
-  // off their files (see FileGuard). Returns nullopt if the cluster does not manage this job.
+  // Identifies the current attempt, that is, this execution of the job by a worker. File sinks use
+  // it to fence off earlier attempts (see FileGuard). Returns nullopt if the cluster does not
+  // manage this job.
   [[nodiscard]] virtual std::optional<Attempt> attempt() { return std::nullopt; }
 
-  // The cluster records which checkpoint has last changed each table (worker/table_marks.h).
-  // check_marks() fails if the job's state is older than that. Its second argument is the result of
-  // save_marks() in the restored checkpoint, or empty.
+  // For each table, the cluster stores a "mark" that identifies the last checkpoint to change the
+  // table (worker/table_marks.h). check_marks() fails if the job is starting from an older state.
+  // Its second argument is what save_marks() returned for the restored checkpoint, or empty.
   [[nodiscard]] virtual Status check_marks(const std::vector<kernel::Statement>&,
                                            std::string_view) {
     return Status::success();
   }
-  // The argument names the tables that the job has read or written since the last checkpoint.
+  // Chooses new marks for the given tables, which the job has read or written since the last
+  // checkpoint. Returns all marks, to be stored in the next checkpoint.
   [[nodiscard]] virtual std::string save_marks(const std::vector<std::string>&) { return {}; }
-  // Must be called when that checkpoint is complete, before its rows are written.
+  // Writes the new marks to the cluster. Call it once their checkpoint is complete, and before the
+  // sinks write the rows of that checkpoint.
   [[nodiscard]] virtual Status publish_marks() { return Status::success(); }
 };
 

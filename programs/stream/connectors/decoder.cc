@@ -130,9 +130,10 @@ bool is_json_null(std::string_view line) {
   return line.substr(std::min(line.find_first_not_of(" \t\r\n"), line.size())).starts_with("null");
 }
 
-// origins[i] is the input line that produced JSON object i. Returns the first index from `at` on
-// that starts a new input line. An update that changes a key yields two objects, a deletion and an
-// insertion, which must be accepted or skipped together.
+// Returns the first index, starting from `at`, whose JSON object comes from a different input line
+// than the previous object. origins[i] is the line of object i. One line yields two objects if it
+// is an update that changes a key. That deletion and insertion must be accepted or skipped
+// together.
 size_t next_line_at(std::span<const size_t> origins, size_t at) {
   while (at < origins.size() && origins[at] == origins[at - 1]) {
     ++at;
@@ -306,9 +307,10 @@ Status Decoder::push_changes(const Input& input) {
 }
 
 Status Decoder::push_texts(Lines texts, Origins origins, const Input& input) {
-  // Try parsers from the fastest to the most tolerant: JsonRows, DuckDB's JSON functions, those
-  // functions after missing fields were added, and finally one line at a time to find the bad line.
-  // A try that fails has emitted no rows, so the next one can start over.
+  // Try the parsers from the fastest to the most tolerant: first JsonRows, then DuckDB's JSON
+  // functions, then the same functions after adding missing fields. As a last resort, parse one
+  // line at a time to find the bad one. A parser that fails emits no rows, so the next can start
+  // over.
   Status status;
   const auto is_done = [&](const kernel::Chain& chain, kernel::Batch batch) {
     bool is_read = false;

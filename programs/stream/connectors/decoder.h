@@ -126,14 +126,15 @@ class Decoder {
   kernel::Shape shape_;                // the structure of a line; for CSV, one part for each field
   JsonFields json_;
   std::vector<bool> found_;  // for each of shape_.names: seen in some line
-  // True if each line passes through json_ before DuckDB parses it. That is needed once a line has
-  // lacked a field, and from the start if a cast could round the values of a column (exact.h).
+  // If true, json_ preprocesses each line before DuckDB parses it. This is turned on by the first
+  // line that lacks a field. It is on from the start if values must be checked for rounding
+  // (exact.h).
   bool has_gaps_ = false;
   std::vector<std::string> completed_;  // the lines with missing fields added
   std::optional<Changes> changes_;
   std::optional<MessageRows> message_rows_;
   kernel::Chain rows_;           // adds computed columns and the watermark
-  std::vector<size_t> numbers_;  // 0, 1, 2, ...: the Origins when each text is one input line
+  std::vector<size_t> numbers_;  // 0, 1, 2, ...: used as Origins if texts map 1:1 to lines
   uint64_t skipped_ = 0;
   std::vector<SkippedLine> unread_;
 };

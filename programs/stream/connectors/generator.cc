@@ -20,9 +20,9 @@
 
 namespace quorate::stream {
 
-// The events of Nexmark, as SQL over a counter. Of every 50 events, one is a person, three are
-// auctions and 46 are bids. Proportions, hot keys and the price distribution follow the benchmark,
-// but the texts are shorter. Hashes of the counter replace its random numbers.
+// Generates the events of the Nexmark benchmark with a SQL query over a counter. Every 50 events
+// consist of one person, three auctions and 46 bids. Proportions, hot keys and prices follow the
+// benchmark, but strings are shorter, and hashes of the counter are used as random numbers.
 struct Nexmark {
   std::string query;  // SQL over the table `edge`, whose column n is the counter
   int64_t first = 0;  // position of the first event of this kind in each cycle of 50
@@ -32,7 +32,8 @@ struct Nexmark {
   [[nodiscard]] int64_t rows_in(int64_t events) const;
 };
 
-// `kind` is person, auction or bid. The rate counts events of all kinds, in event time.
+// `kind` is "person", "auction" or "bid". `events_per_second` determines the spacing of the
+// timestamps, and counts the events of all three kinds together.
 [[nodiscard]] Nexmark nexmark_events(std::string_view kind, int64_t events_per_second);
 
 namespace {
@@ -172,7 +173,8 @@ class Generator final : public Source {
       return status;
     }));
     making_.processor_time += processor_time() - begin - others;
-    // Record the latency of the batch's first row, which was due earliest, for all of its rows.
+    // All rows of the batch are recorded with the latency of its first row, which has waited
+    // longest.
     if (rate_ > 0) {
       const std::chrono::nanoseconds took = Clock::now() - due_at;
       making_.latencies.record_many(static_cast<uint64_t>(took.count()),
@@ -240,7 +242,8 @@ class Generator final : public Source {
     const int64_t block = round * int64_t{kStripes} + static_cast<int64_t>(stripe);
     return block * block_ + done_[stripe] % block_;
   }
-  // Returns this reader's stripe with the smallest next number, or kStripes if it has no stripe.
+  // Among the stripes (partitions of the counter) that this reader owns, returns the one that is
+  // furthest behind. Returns kStripes if the reader owns none.
   [[nodiscard]] size_t next_stripe() const {
     size_t next = kStripes;
     for (size_t stripe = 0; stripe < kStripes; ++stripe) {

@@ -287,9 +287,9 @@ bool JsonFields::read_exact(const Shape& shape) {
   return true;
 }
 
-// Reads an object in up to two passes. The first matches its fields to the names of `shape`. That
-// must be done for all fields first, because one that matches exactly wins over an earlier one that
-// differs in case. The second pass renames fields and descends into nested values, if needed.
+// Reads an object in up to two passes. The first pass matches its fields to the names in `shape`.
+// The second, if needed, renames fields and descends into nested values. One pass is not enough,
+// because a later field with the exact name wins over an earlier one that differs in case.
 bool JsonFields::read_object(const Shape& shape) {
   struct Field {
     const char* name = nullptr;
@@ -519,8 +519,8 @@ bool JsonRows::find_column(JsonScanner& scanner, size_t place, FoundName& column
   if (guesses_.size() <= place) {
     guesses_.resize(place + 1);
   }
-  // Remember this field name as the guess for the same position in the next line. Guesses are
-  // compared with raw input, so a name with escapes never matches and is simply parsed again.
+  // Expect the next line to have the same field at this position. The guess is compared with the
+  // raw input, so it misses if the name contains escapes. The name is then parsed normally.
   guesses_[place] = {std::string(name) + '"', column};
   return true;
 }

@@ -61,8 +61,8 @@ namespace quorate::stream {
 // for its end.
 [[nodiscard]] bool is_complete(const kernel::Table& table);
 
-// Returns true if the option may be changed before a job resumes from a checkpoint, because the
-// saved position in the table stays valid. `watermark` must still refer to the same column.
+// Returns true if the option may be edited before a job resumes from a checkpoint, because it does
+// not affect the saved read position. An edited `watermark` option must still use the same column.
 [[nodiscard]] inline bool may_change(std::string_view option) {
   return option == "brokers" || option == "settings" || option == "ahead" || option == "on_error" ||
          option == "idle" || option == "keep" || option == "watermark" ||

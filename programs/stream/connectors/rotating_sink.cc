@@ -24,8 +24,8 @@ namespace {
 
 namespace fs = std::filesystem;
 
-// A new file is also started at this size, before its period is over. A file is converted to its
-// final format in memory while the job waits, so it must not become too large.
+// A file is rotated early when it reaches this size. The limit is needed because the file is
+// converted to its final format in memory, and the job is blocked meanwhile.
 constexpr uint64_t kRotatedBytesMax = 64 << 20;
 // Without checkpoints, rows are buffered up to this size before they are written.
 constexpr size_t kStagedBytes = 1 << 20;
@@ -202,10 +202,10 @@ class RotatingSink final : public Sink {
     open_ = portion->file_after();
     const auto done = last_done(open_);
     RETURN_IF_ERROR(done);
-    // Start a new file under a new writer ID if the checkpoint's file cannot be continued. That
-    // file may be published already, because the input had ended or the checkpoint is an old
-    // savepoint. Or the script may have changed the layout; put_out() then publishes the file as it
-    // is.
+    // There are two cases in which the checkpoint's file cannot be continued, and a new one is
+    // started under a new writer ID. The file may already be published, because the input had ended
+    // or the checkpoint is an old savepoint. Or the script now has a different format or different
+    // columns; put_out() then publishes the old file as it is.
     if (*done >= open_.number || portion->layout != layout_) {
       open_ = OpenFile();
     }

@@ -21,8 +21,8 @@
 namespace quorate::stream {
 namespace {
 
-// The maximum wait for the lock on an owner file. A process holds that lock only during a write,
-// but may be suspended with it for arbitrarily long. The waiting attempt then fails and is retried.
+// The timeout for locking an owner file (see FileGuard). The lock is held only during a write, but
+// its holder may be suspended indefinitely. After the timeout, the job fails and is restarted.
 constexpr auto kLockedMax = std::chrono::seconds(10);
 constexpr auto kLockPause = std::chrono::milliseconds(5);
 
@@ -81,8 +81,8 @@ Result<std::unique_ptr<FileGuard>> FileGuard::claim(const std::string& path,
   const std::string owner = path + ".owner";
   const auto file = lock(owner, O_CREAT);
   RETURN_IF_ERROR(file);
-  // Check under the lock that this attempt still has the job. Otherwise a stale attempt could take
-  // the file back from its successor.
+  // While holding the lock, check that the job is still assigned to this process. Otherwise a stale
+  // process could take the file back from the one that has replaced it.
   RETURN_IF_ERROR(attempt.check());
   if (!(*file)->write(attempt.name)) {
     return owner_error(owner);
@@ -190,10 +190,11 @@ std::string may_be_infinite(const kernel::Column& column) {
   return has_numbers ? "regexp_matches(" + name + "::VARCHAR, '(?i)inf|nan')" : "";
 }
 
-// Returns SQL that converts the value to valid JSON. DuckDB writes NaN and Infinity as bare words,
-// which JSON does not allow, so they must be quoted if `condition` holds. A regular expression puts
-// chr(1) around each such word, and chr(1) is then replaced by a quote. The expression also matches
-// whole strings, to skip words inside them; the two adjacent chr(1) that this leaves are removed.
+// Returns SQL that converts the value to valid JSON. DuckDB writes NaN and Infinity without quotes,
+// which JSON does not allow. If `condition` is true, the quotes are added in three steps. First, a
+// regular expression puts the marker chr(1) on both sides of these words. It skips string literals
+// by matching them whole, which leaves two adjacent markers after each. Second, these pairs are
+// removed. Third, the remaining markers become quotes.
 std::string valid_json(const std::string& value, const std::string& condition) {
   const std::string text = "to_json(" + value + ")::VARCHAR";
   const std::string marked = "regexp_replace(" + text +

@@ -54,19 +54,21 @@ using Write = std::function<Status(std::string_view)>;
 
 struct Output {
   Write write;
-  // Writes the text at this position, and truncates the output after it. This is idempotent. If it
-  // is not set, the output cannot seek, so a restart may duplicate the last rows.
+  // Writes the text at the given position and truncates the output after it, so repeating a call is
+  // harmless. An output that cannot seek leaves `put` unset, and may get its last rows twice after
+  // a restart.
   std::function<Status(uint64_t, std::string_view)> put = {};
   // Optional. Prepares the output for a later `put` with the same arguments. It is called before
   // the checkpoint that contains the text is stored.
   std::function<Status(uint64_t, std::string_view)> reserve = {};
-  // An output that deduplicates rows by their position, such as a queue, sets this to a start
-  // position that is unique to this process. Otherwise writing starts at 0, or where the rows of
-  // the restored checkpoint ended.
+  // The position of the first write. An output that deduplicates rows by position, such as a queue,
+  // sets a value that is unique to this process. If unset, writing starts at 0, or after the rows
+  // of the restored checkpoint.
   std::optional<uint64_t> begin = {};
   // Returns how far writing this text advances the output position. The default is its byte count.
   std::function<uint64_t(std::string_view)> count = {};
-  // For at least this long after a checkpoint, the output ignores repeated writes of its rows.
+  // How long the output can deduplicate: if a checkpoint's rows are written again within this time,
+  // they are ignored.
   kernel::Time retention = kernel::kEndOfTime;
 };
 
@@ -80,7 +82,7 @@ class Sink : public Operator {
   [[nodiscard]] virtual Status finish() { return flush(); }
 
   // ---- With checkpoints, the sink buffers its rows. They become part of the next checkpoint, and
-  // are written once it is complete. So each row appears exactly once, whenever the process dies.
+  // are written once it is complete. So each row appears exactly once, even after a crash.
 
   // Makes the sink buffer its rows for seal(), so that flush() writes nothing. Call it before the
   // first row.
@@ -93,8 +95,8 @@ class Sink : public Operator {
   // Writes rows that seal() returned to the output, once their checkpoint is complete. It must be
   // idempotent, because it is called again for the same rows after a restart.
   [[nodiscard]] virtual Status put_out(std::string_view) { return Status::success(); }
-  // Returns false if put_out() is no longer idempotent for the rows of a checkpoint of this age,
-  // because the output has discarded its record of them.
+  // Takes the rows of a checkpoint and the checkpoint's age. Returns false if the output no longer
+  // remembers whether it has received these rows, so that put_out() might duplicate them.
   [[nodiscard]] virtual Result<bool> can_deduplicate(std::string_view, kernel::Time) {
     return true;
   }
@@ -137,7 +139,7 @@ class NullSink final : public Sink {
 // omitted.
 [[nodiscard]] std::string field_text(const kernel::Column& column);
 
-// The SQL expressions that place a row in a sorted set.
+// The SQL expressions that compute a row's entry in a Redis sorted set.
 struct SortedSet {
   std::string key;
   std::string member;
@@ -145,8 +147,8 @@ struct SortedSet {
 };
 [[nodiscard]] SortedSet sorted_set_of(const kernel::Table& table);
 
-// Returns a SQL expression for the key of a row, or "" if the table has no key. In a sorted set,
-// that is the pair of key and member.
+// Returns a SQL expression for the key that identifies a row, or "" if the table has no key. For a
+// sorted set, the expression combines the Redis key and the member.
 [[nodiscard]] std::string key_expression(const kernel::Table& table);
 // Returns a SQL expression for the value to store under a row's key: the option `value`, or else
 // the row as JSON. It yields NULL for a deleted row.

@@ -275,8 +275,8 @@ class LineSource final : public Source {
                         "the file, or start the job without its state");
     }
     RETURN_IF_ERROR(checksum);
-    // If the earlier process has read any line, call open() now: it must read the CSV header before
-    // the seek below skips it.
+    // The seek below skips the lines that were read before the restart, including a CSV header. So
+    // call open() first, which reads that header.
     if (next_line > next_line_) {
       RETURN_IF_ERROR(open());
       next_line_ = next_line;

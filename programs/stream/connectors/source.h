@@ -53,9 +53,9 @@ class Source {
   [[nodiscard]] virtual bool is_ready() const { return true; }
   // Returns true if the source may wait for input indefinitely.
   [[nodiscard]] virtual bool may_block() const { return false; }
-  // Returns an upper bound for the table's watermark, which is that of the slowest partition. The
-  // watermark of a row is capped at it, and the table's watermark advances to it even without new
-  // rows. An unpartitioned source returns kEndOfTime, which means no bound.
+  // Returns the watermark of the source's slowest partition. The table's watermark never exceeds
+  // this value, and advances to it even without new rows. An unpartitioned source returns
+  // kEndOfTime, which means that there is no such limit.
   [[nodiscard]] virtual kernel::Time limit() const { return kernel::kEndOfTime; }
   // Returns true if the whole source has had no rows for a while. Its watermark is then ignored, so
   // that it does not keep the windows of other reader threads from closing.
@@ -78,8 +78,9 @@ class Source {
   // Returns the position of the next read(), for resume() in another process. Fails if the source
   // cannot be replayed.
   [[nodiscard]] virtual Result<std::string> position() const = 0;
-  // Restores a position. Call it before the first read(). If the previous process had several
-  // reader threads, each new reader is called with all of their positions and picks out its share.
+  // Restores a position. Call it before the first read(). If the checkpoint was taken with several
+  // reader threads, this is called with the position of each, and the source uses only the
+  // partitions that it now reads.
   [[nodiscard]] virtual Status resume(std::string_view position) = 0;
   // Called when the checkpoint with this position is complete, so that earlier rows will not be
   // read again.

@@ -91,9 +91,9 @@ bool has_word(const std::string& text, const std::string& word) {
   return at != std::string::npos;
 }
 
-// Wraps the expressions of computed columns so that they yield NULL for a deleted row. A deletion
-// may carry only its key fields, so evaluating them could fail. Columns that the key may depend on
-// are left unchanged, and so is an event time that comes from the message.
+// Wraps the expressions of computed columns so that they yield NULL for a deletion. A deletion may
+// carry only its key fields, so the expressions could fail on it. The exceptions are the columns
+// that the key may depend on, and an event time that is computed from the message's _timestamp.
 kernel::Table sparing_deletions(kernel::Table table) {
   std::string needed;  // the expressions that the key may depend on
   for (size_t i = table.computed.size(); table.is_changing && i-- > 0;) {

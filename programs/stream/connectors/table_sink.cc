@@ -16,8 +16,8 @@ namespace {
 using Clock = std::chrono::steady_clock;
 
 constexpr auto kPause = std::chrono::milliseconds(200);
-// After computing a preview, wait this many times its duration before the next. Previews thus take
-// at most a fifth of the time.
+// The pause between two previews, as a multiple of the time that the last one took to compute.
+// Previews thus use at most a fifth of the job's time.
 constexpr int kRestPerPreview = 4;
 constexpr size_t kPreviewRowsMax = 20;
 constexpr size_t kCellMax = 40;

@@ -33,10 +33,11 @@ using Offsets = std::unique_ptr<rd_kafka_topic_partition_list_t,
 // The timeout of calls that wait for a broker.
 inline constexpr int kTimeoutMillis = 30'000;
 
-// Settings are pairs of a librdkafka property name and its value. The table's option `settings`
-// overrides QUORATE_KAFKA_SETTINGS. The guarantees of the job depend on the argument `settings`, so
-// connect() fails if either of these contradicts it. `on_delivery` is for a producer whose owner
-// calls rd_kafka_poll().
+// connect() creates a client. Its librdkafka properties come from the environment variable
+// QUORATE_KAFKA_SETTINGS, from the table option `settings` (which takes precedence), and from the
+// argument `settings`. The job's guarantees depend on the properties in the argument, so connect()
+// fails if the user has set one of them to a different value. A producer calls `on_delivery` from
+// rd_kafka_poll() with each delivery report.
 using Settings = std::vector<std::pair<std::string, std::string>>;
 using OnDelivery = void (*)(rd_kafka_t*, const rd_kafka_message_t*, void*);
 [[nodiscard]] Result<Client> connect(const kernel::Table& table, rd_kafka_type_t type,

@@ -28,9 +28,10 @@ namespace quorate::stream::kafka {
 //   begin | records of the part | offset of group `id` = end of the part | commit
 //
 // librdkafka cannot resume a transaction after a crash. That is not needed, because the records are
-// in the checkpoint. For the same reason, a transaction timeout cannot lose records. Each record is
-// a length-prefixed key and value. Both start with a marker byte, so that the empty string can
-// stand for NULL.
+// in the checkpoint. For the same reason, a transaction timeout cannot lose records.
+//
+// A record is encoded as a length-prefixed key and value. NULL is encoded as the empty string. Any
+// other key or value starts with a marker byte.
 struct Part {
   std::string_view records;
   uint64_t end = 0;  // total number of records up to the end of this part
@@ -76,8 +77,9 @@ namespace {
 // The pause between retries while a broker is unavailable.
 constexpr auto kPauseBetweenTries = std::chrono::milliseconds(100);
 
-// Returns `offset` as an offset of the topic's partition 0. The sink's count of written records is
-// stored there for its consumer group; it is not a real position in that partition.
+// Returns a partition list with a single entry: partition 0 of the topic, at `offset`. The sink
+// uses this consumer group offset to store how many records it has written. It is not a real
+// position in the partition.
 Offsets offsets_of(const kernel::Table& table, uint64_t offset) {
   Offsets offsets(rd_kafka_topic_partition_list_new(1));
   rd_kafka_topic_partition_list_add(offsets.get(), topic_of(table).c_str(), 0)->offset =
@@ -267,8 +269,8 @@ class KafkaSink final : public Sink {
   void hold() override { is_held_ = true; }
   size_t held_bytes() const override { return records_.size(); }
 
-  // Waits for the running transaction first. The new checkpoint replaces the previous one, whose
-  // rows could then no longer be written again after a crash.
+  // Waits for the previous checkpoint's transaction to commit first. Once the new checkpoint has
+  // replaced that checkpoint, its rows could not be recovered after a crash.
   Result<std::string> seal() override {
     RETURN_IF_ERROR(await_send());
     std::string sealed;
@@ -314,8 +316,8 @@ class KafkaSink final : public Sink {
     }
     if (id != transactions_.id()) {
       // These rows come from the checkpoint of a previous process, which may have written them or
-      // may still be trying to. A producer with that process's ID fences it off, and can then read
-      // its committed count to see whether the rows must be written.
+      // may still be trying to. Reusing that process's transactional ID fences it off. The record
+      // count that it has committed then shows whether the rows still have to be written.
       return Transactions(table_, std::string(id)).put({reader.rest(), end});
     }
     send(std::string(reader.rest()), end);

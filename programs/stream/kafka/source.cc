@@ -275,8 +275,9 @@ class KafkaSource final : public Source {
                ? static_cast<uint64_t>(end - partition.next)
                : 0;
   }
-  // Returns true if the partition is idle, so that it no longer holds back the watermark. It must
-  // have had no new message for the time idle_, during which the brokers must have been reachable.
+  // Returns true if the partition is idle, and so should no longer hold back the watermark. A
+  // partition is idle if no message has arrived for the duration idle_ although the brokers were
+  // reachable.
   [[nodiscard]] bool is_silent(const Progress& partition) const {
     return partition.is_at_end && answered_at_ - std::max(partition.since, failed_at_) > idle_;
   }
@@ -380,8 +381,8 @@ class KafkaSource final : public Source {
         failed_at_ = now;
       }
     }
-    // With a single partition, idleness does not matter, because there is no other partition to
-    // delay.
+    // No probes are needed for a single partition, because it cannot hold back the watermark of any
+    // other partition.
     const bool is_alone = share_.count == 1 && partitions_.size() == 1;
     if (partitions_.empty() || is_alone || answer_.valid() || now < asked_at_ + kAskInterval) {
       return;
@@ -422,8 +423,8 @@ class KafkaSource final : public Source {
     }
     partition.since = Clock::now();
     partition.is_at_end = false;
-    // The first message yields no row and is skipped. It is past the stop offset, or has no value
-    // (a tombstone) in a table that has no deletions.
+    // Skip the first message, which yields no row. Either it is past the stop offset, or it is a
+    // tombstone and the table is not a changelog.
     if (lines_.empty()) {
       partition.next = std::max(partition.next, first.offset + 1);
       return 1;

@@ -2,8 +2,8 @@
 // Batch: up to 2,048 rows in columnar form, the unit that operators pass to each other. This file
 // also has the builders with which sources fill batches.
 //
-// A batch is valid until the call that passes it on returns: its producer then reuses the memory.
-// An operator that keeps rows copies them into Rows or Groups.
+// A batch is valid only during the call that receives it, because its producer reuses the memory
+// afterwards. An operator that needs the rows later must copy them into Rows or Groups.
 #pragma once
 
 #include <cstdint>
@@ -38,8 +38,8 @@ class Batch {
   [[nodiscard]] size_t columns() const;
   // Returns a column of timestamps. NULL and SQL's infinity become kBeginOfTime.
   [[nodiscard]] std::vector<Time> times(size_t column) const;
-  // Calls `visit` once for each distinct time of the column, with the rows that have it. Rows whose
-  // time is NULL come with kBeginOfTime.
+  // Groups the rows by the timestamp in `column`, and calls `visit` once for each group. NULL is
+  // passed as kBeginOfTime.
   void split(size_t column, const std::function<void(Time, Batch&)>& visit) const;
   // Visits each value of a string column. NULL is visited as an empty string.
   void each_text(size_t column, const std::function<void(std::string_view)>& visit) const;
@@ -128,7 +128,7 @@ void slice(Batch& batch, size_t begin, size_t end, const std::function<void(Batc
 
 // Calls `visit` with the columns of both batches, which must have the same number of rows.
 void beside(const Batch& left, const Batch& right, const std::function<void(Batch&)>& visit);
-// Calls `visit` with the batch, with the given columns set to `time` in all rows.
+// Calls `visit` with a version of the batch in which all values of `columns` are `time`.
 void stamp(const Batch& batch, const std::vector<size_t>& columns, Time time,
            const std::function<void(Batch&)>& visit);
 

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// The parts of DuckDB that the kernel uses. Only sources of this folder include it: it takes
-// seconds to compile, and an upgrade of DuckDB may change any of it.
+// The DuckDB headers that the kernel uses. Do not include this file outside this folder: it takes
+// seconds to compile, and these interfaces may change with any upgrade of DuckDB.
 #pragma once
 
 #include <duckdb.hpp>

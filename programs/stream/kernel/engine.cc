@@ -35,8 +35,8 @@ namespace quorate::stream::kernel {
 // types: its key, computed columns and event time. They throw DuckDB's exceptions.
 
 // Moves the options, the key and the expressions of computed columns from `info` into `table`, so
-// that the statement creates only plain columns. A source evaluates computed columns once. DuckDB
-// would evaluate them in each query, where they could not serve as the event time.
+// that DuckDB creates only plain columns. Computed columns are evaluated by the source instead. If
+// DuckDB evaluated them inside each query, they could not serve as the table's event time.
 void take_declaration(duckdb::ClientContext& context, duckdb::CreateTableInfo& info, Table& table);
 
 // Adds the hidden column kDeleted to a changing table, and parses the options that name a column or
@@ -375,8 +375,9 @@ bool stays_inside(const duckdb::SQLStatement& statement) {
   }
 }
 
-// An ASOF join must have exactly one inequality, the time comparison. This function wraps every
-// other condition except equalities in coalesce(c, c), so that DuckDB does not see an inequality.
+// DuckDB allows only one inequality in an ASOF join, and the time comparison needs it. To hide any
+// other inequalities from DuckDB, this function rewrites each condition c that is not an equality
+// as the equivalent coalesce(c, c).
 void hide_inequalities(duckdb::unique_ptr<duckdb::ParsedExpression>& condition) {
   using enum duckdb::ExpressionType;
   const duckdb::ExpressionType type = condition->GetExpressionType();
@@ -523,8 +524,9 @@ struct Engine::Body {
   Outside* outside = nullptr;
   bool only_checks = false;
   bool is_for_flink = false;
-  // Set in validation mode once a statement depended on the machine that will run the job. Later
-  // statements are then checked for syntax only (see only_check()).
+  // True once validation has reached a statement that can only be checked on the machine that will
+  // run the job, for example because it reads a file. Later statements are checked for syntax only
+  // (see only_check()).
   bool is_blind = false;
 };
 
@@ -609,7 +611,7 @@ const duckdb::CatalogEntry& Engine::Body::look_up(Table& table) {
 // Creates the table T_late or T_skipped, which receives the late rows or skipped lines of a stream
 // T. `definition` is the text that follows the name in CREATE TABLE.
 void Engine::Body::add_companion(const std::string& name, const std::string& definition) {
-  // The table exists already if its stream is being replaced.
+  // After CREATE OR REPLACE of the stream T, this table already exists and is replaced too.
   const auto known = tables.find(name);
   const bool replaces = known != tables.end() && known->second.is_companion;
   run(connection, std::string(replaces ? "CREATE OR REPLACE" : "CREATE") + " TABLE " +
@@ -720,8 +722,8 @@ duckdb::ColumnList Engine::Body::columns_of(duckdb::unique_ptr<duckdb::SQLStatem
   return columns;
 }
 
-// INSERT casts each value to the type of its column, which turns 1.6 into the integer 2. This wraps
-// the query in one that fails on such a value instead.
+// INSERT casts each value to the type of its column, which silently rounds 1.6 to the integer 2.
+// This function wraps the INSERT's query in a SELECT that raises an error for such a value.
 void Engine::Body::forbid_rounding(duckdb::InsertQueryNode& insert, const Table& target) {
   if (insert.select_statement == nullptr || insert.GetValuesList()) {
     return;
@@ -834,8 +836,8 @@ const Table* Engine::Body::stream_in(const duckdb::LogicalOperator& plan) const 
   return stream;
 }
 
-// Rejects streams in statements that execute while the script is read. Such a statement would see
-// the stream as empty, and its writes to the stream would be lost.
+// Rejects the use of a stream in a statement that DuckDB executes immediately, before the job
+// starts. Such a statement would see the stream as empty, and its writes to it would be lost.
 void Engine::Body::check_ordinary(const duckdb::LogicalOperator& plan) const {
   if (const Table* const stream = is_ordinary ? stream_in(plan) : nullptr; stream != nullptr) {
     throw duckdb::BinderException(
@@ -889,8 +891,8 @@ void Engine::Body::check_new_dialect() const {
 }
 
 void Engine::Body::execute(duckdb::unique_ptr<duckdb::SQLStatement> statement) {
-  // A statement that returns rows is an error below, because nobody would see them. CALL is exempt,
-  // since it is run for its side effects.
+  // The check below rejects a statement that returns rows, because nobody would see them. CALL is
+  // exempt, since it is run for its side effects.
   const bool is_call = statement->type == duckdb::StatementType::CALL_STATEMENT;
   is_ordinary = true;
   const auto result = connection.Query(std::move(statement));

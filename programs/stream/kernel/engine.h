@@ -46,9 +46,9 @@ struct Table {
   // script is translated for Apache Flink.
   std::optional<Time> delay;
 
-  // True for a materialized view without options, which has no connector and gets its rows from its
-  // query. If that query can retract rows, is_changing is true too, and a row with the kDeleted
-  // flag retracts an earlier equal row.
+  // True for a materialized view without a connector, whose rows go directly from its query to the
+  // queries that read it. If the view's query can retract rows, is_changing is true too, and a row
+  // with the kDeleted flag cancels an earlier identical row.
   bool is_view = false;
 
   // True if the table is a changelog: each row replaces or deletes the row with the same key.
@@ -75,8 +75,9 @@ struct Table {
   return table + "_skipped";
 }
 
-// Returns a pseudo table name that the planner marks as used if a temporal (ASOF) join reads
-// `table`. The decoder checks that mark to learn whether deletions need their own timestamps.
+// Returns a pseudo table name that serves as a flag between the planner and the decoder. The
+// planner marks this name as used if a temporal join reads `table`. The decoder then gives each
+// deletion its own timestamp, which such a join needs.
 [[nodiscard]] inline std::string versions_table(const std::string& table) {
   return table + " versions";
 }

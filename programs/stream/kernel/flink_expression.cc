@@ -10,10 +10,11 @@
 namespace quorate::stream::kernel {
 namespace {
 
-// A function that Flink computes in the same way.
+// A DuckDB function, and a Flink expression that computes the same result.
 struct FlinkFunction {
   std::string_view name;
-  // The overloads, separated by spaces. Each has a letter for each argument; see letter_of().
+  // The supported signatures, separated by spaces, with one letter per argument type (see
+  // letter_of()). For example, "ii" stands for two integers.
   std::string_view overloads;
   std::string_view form;  // $1 and $2 stand for the arguments
 };
@@ -24,8 +25,9 @@ constexpr std::string_view kFlinkMillis =
     "(CAST(TIMESTAMPDIFF(DAY, DATE '1970-01-01', CAST(DATE_FORMAT($1, 'uuuu-MM-dd') AS DATE)) "
     "AS BIGINT) * 86400000 + CAST(DATE_FORMAT($1, 'A') AS BIGINT))";
 
-// Integers wrap around in Flink. So they are computed as decimals and converted through their text,
-// because only that cast fails if the value does not fit. TRIM keeps Flink from merging the casts.
+// Integer overflow is an error in DuckDB, but wraps around in Flink. So integer arithmetic is done
+// in DECIMAL, and the result is cast to a string and then to an integer: only the cast from a
+// string fails on overflow. TRIM keeps Flink's optimizer from merging the two casts.
 constexpr FlinkFunction kFlinkFunctions[] = {
     {"+", "ii", "TRIM(CAST(CAST($1 AS DECIMAL(19, 0)) + $2 AS STRING))"},
     {"-", "ii", "TRIM(CAST(CAST($1 AS DECIMAL(19, 0)) - $2 AS STRING))"},
@@ -108,16 +110,17 @@ int whole_digits(const duckdb::LogicalType& type) {
   return std::min<int>(width, 38) - scale;
 }
 
-// DuckDB widens the result of decimal arithmetic so that it fits, but stops at 64 and at 128 bits.
+// Returns true if decimal arithmetic with this result type can overflow. DuckDB normally chooses a
+// type that is wide enough, but caps the width at 18 digits (64 bits) or 38 digits (128 bits).
 bool may_overflow(const duckdb::LogicalType& result) {
   const int width = result.IsIntegral() ? 38 : duckdb::DecimalType::GetWidth(result);
   return width == 18 || width == 38;
 }
 
-// Returns Flink SQL that casts `value` to `type`, and fails the job on overflow, where Flink's own
-// CAST would return NULL. `estimate` is SQL for the same number as a DOUBLE, which is compared with
-// the smallest value that overflows. For DECIMAL(3, 1) that is 99.95, because it rounds to 100.0.
-// The limit is lowered slightly, because a DOUBLE is not exact.
+// Returns Flink SQL that casts `value` to `type` and fails the job on overflow. Flink's own CAST
+// would return NULL. To detect an overflow, `estimate` (SQL for the same number as a DOUBLE) is
+// compared with the smallest value that does not fit. For DECIMAL(3, 1) that is 99.95, which rounds
+// to 100.0. This limit is lowered slightly, because a DOUBLE is not exact.
 std::string checked_decimal(const std::string& value, const std::string& estimate,
                             const duckdb::LogicalType& type) {
   const int scale = type.IsIntegral() ? 0 : duckdb::DecimalType::GetScale(type);
@@ -164,7 +167,8 @@ std::string flink_operand(const duckdb::Expression& operand, const FlinkNames& n
 
 std::string flink_comparison(duckdb::ExpressionType type, const duckdb::Expression& left,
                              const duckdb::Expression& right, const FlinkNames& names) {
-  // Flink's operators would order text by UTF-16, and not by its bytes.
+  // Strings are ordered by their hex encoding, because Flink compares UTF-16 code units, whereas
+  // DuckDB compares UTF-8 bytes.
   const std::string sign = duckdb::ExpressionTypeToOperator(type);
   if (letter_of(left.GetReturnType()) == 's' && (sign[0] == '<' || sign[0] == '>')) {
     return "(HEX(" + flink_value(left, names) + ") " + sign + " HEX(" + flink_value(right, names) +
@@ -175,7 +179,8 @@ std::string flink_comparison(duckdb::ExpressionType type, const duckdb::Expressi
          flink_operand(right, names) + ")";
 }
 
-// Returns the length to which a call of date_trunc() or of a window rounds down, or 0.
+// If the call rounds a timestamp down to a multiple of a fixed interval, as date_trunc() and the
+// start of a window do, returns that interval. Otherwise returns 0.
 Time floor_length(const std::string& name, const duckdb::BoundFunctionExpression& call) {
   static const std::map<std::string, Time> kSeconds = {
       {"'second'", 1}, {"'minute'", 60}, {"'hour'", 3'600}, {"'day'", 86'400}};
@@ -268,7 +273,7 @@ std::string flink_operator(const duckdb::Expression& expression, const FlinkName
     }
     return "(" + text + ")";
   };
-  // A long IN list would become a join in Flink.
+  // IN is written as a chain of ORs, because Flink would turn a long IN list into a join.
   const auto is_in = [&] {
     return "(" + values[0] + " = " + joined(1, " OR " + values[0] + " = ").substr(1);
   };

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 // Translates a typed expression of DuckDB to the SQL of Apache Flink.
 //
-// DuckDB's binder has chosen the overload of each function and made all casts explicit. A call is
-// accepted only if its name and its types are listed as having the same value in Flink. Every
-// computed value is cast to DuckDB's type, so Flink's own rules for types never apply.
+// DuckDB's binder has already chosen the overload of each function and made all casts explicit. A
+// call is translated only if that overload is on a list of those known to give the same result in
+// Flink. Every computed value is cast to DuckDB's type, so Flink's type inference never matters.
 #pragma once
 
 #include <functional>
@@ -14,7 +14,8 @@
 
 namespace quorate::stream::kernel {
 
-// Throws the error for a feature that cannot be translated. The functions below do so too.
+// Throws the error that says that `feature` cannot be translated. The other functions in this file
+// may throw the same error.
 [[noreturn]] void refuse_for_flink(const std::string& feature);
 
 // Returns the name that a column of the plan has in Flink.
@@ -22,11 +23,11 @@ using FlinkNames = std::function<std::string(const duckdb::ColumnBinding&)>;
 [[nodiscard]] std::string flink_value(const duckdb::Expression& expression,
                                       const FlinkNames& names);
 [[nodiscard]] std::string flink_constant(const duckdb::Value& value);
-// Prepares a DOUBLE for comparisons and keys. Flink has no order for NaN, which therefore fails the
-// job, and would put 0 and -0 into different groups.
+// Returns SQL that normalizes a DOUBLE for use in comparisons and keys. It turns -0 into 0, because
+// Flink would put them into different groups. It fails the job on NaN, which Flink cannot order.
 [[nodiscard]] std::string flink_comparable(const std::string& number);
-// Returns `value`, but fails the job unless the magnitude of the DOUBLE `estimate` is below
-// `limit`.
+// Returns SQL that yields `value` if abs(`estimate`) < `limit`, and otherwise fails the job with an
+// overflow error. `estimate` is an expression of type DOUBLE.
 [[nodiscard]] std::string flink_below(double limit, const std::string& estimate,
                                       const std::string& value, const std::string& type);
 [[nodiscard]] std::string flink_type_of(const duckdb::LogicalType& type);

@@ -17,16 +17,19 @@ namespace {
 
 using FlinkExpressions = duckdb::vector<duckdb::unique_ptr<duckdb::Expression>>;
 
-// A window over a time that is not a rowtime becomes a UNION ALL with an input for each slide.
+// The maximum ratio of size to slide for a sliding window whose time column is not a rowtime
+// (Flink's event time attribute). Such a window becomes a UNION ALL with one branch per slide.
 constexpr Time kFlinkSlidesMax = 60;
-// The rows of a fixed table become constants, and Flink plans many of them very slowly.
+// The maximum number of rows in an ordinary (non-stream) table. Its rows are inlined into the SQL
+// as constants, and Flink's planner is very slow if there are many.
 constexpr size_t kFlinkFixedRowsMax = 32;
-// A join with a fixed table becomes a UNION ALL with an input for each match that a row can have.
+// The maximum number of rows with the same join key in such a table. The join becomes a UNION ALL
+// with one branch per possible match.
 constexpr size_t kFlinkMatchesMax = 16;
-// A top-n with this limit numbers all rows.
+// The limit for a top-n query that should number its rows without dropping any.
 constexpr int64_t kFlinkAllRows = INT32_MAX;
-// A sum reserves this many digits as headroom, and fails the job on a summand that is too large to
-// leave them free. Flink's own sum would silently start again after an overflow.
+// Flink's SUM silently restarts after an overflow. To prevent overflows, each summed value must
+// leave this many digits of the sum's type unused. A larger value fails the job.
 constexpr int kFlinkRowDigits = 12;
 
 size_t index_in(const FlinkFields& fields, const duckdb::ColumnBinding& column) {
@@ -43,7 +46,8 @@ std::string value_in(const FlinkFields& fields, const duckdb::Expression& expres
   });
 }
 
-// Returns the index of the field with the value of the expression, which is added if necessary.
+// Returns the index of the field of `rows` that holds the expression's value. Adds such a field if
+// there is none.
 size_t compute_in(FlinkRelation& rows, const duckdb::Expression& expression) {
   if (expression.GetExpressionClass() == duckdb::ExpressionClass::BOUND_COLUMN_REF) {
     return index_in(rows.fields, expression.Cast<duckdb::BoundColumnRefExpression>().Binding());
@@ -107,7 +111,8 @@ std::vector<FlinkRelation::Order> orders_in(
   return result;
 }
 
-// Returns true if two different input rows of the clause can be equal in all keys and orders.
+// Returns true if two different input rows of the clause can tie, that is, agree on all `keys` and
+// all ORDER BY expressions.
 bool may_tie(duckdb::LogicalOperator& clause, const FlinkExpressions& keys,
              const duckdb::vector<duckdb::BoundOrderByNode>& orders) {
   auto columns = clause.children[0]->GetColumnBindings();
@@ -145,7 +150,7 @@ struct FlinkAggregate {
   const duckdb::Expression* filter = nullptr;
   duckdb::LogicalType result;
   bool is_distinct = false;
-  bool is_sliding = false;  // rows leave its frame
+  bool is_sliding = false;  // true if old rows drop out of the OVER frame
 };
 
 // FILTER is emulated by passing NULL for the rejected rows, because these aggregates ignore NULL.
@@ -200,8 +205,9 @@ FlinkRelation::Call concatenation_in(FlinkRelation& rows,
           ", " + flink_string(separator->ToString())};
 }
 
-// Returns the frame of a window function, moved forward by `shift` rows. Returns "" unless it then
-// ends with the current row.
+// Returns the SQL for the frame of a window function, after moving both of its ends forward by
+// `shift` rows. Returns "" if the frame is unsupported: it must end at the current row after the
+// move.
 std::string frame_of(const duckdb::BoundWindowExpression& call, int64_t shift) {
   using enum duckdb::WindowBoundary;
   const bool is_of_rows = call.WindowEnd() == CURRENT_ROW_ROWS || shift > 0;
@@ -265,7 +271,8 @@ void add_rank(FlinkRelation& rows, const FlinkFields& partitions,
   join_groups(rows, keys, std::move(values));
 }
 
-// Encodes a value as text that is never NULL, for functions that ignore NULL or lack its type.
+// Returns SQL that "boxes" a value as a non-NULL string: '' for NULL, and otherwise '=' followed by
+// the value. It can then pass through Flink functions that skip NULL or do not support its type.
 std::string boxed(const FlinkField& value) {
   return "COALESCE('=' || CAST(" + value.name + " AS STRING), '')";
 }
@@ -274,7 +281,8 @@ std::string unboxed(const std::string& text, const std::string& type) {
   return "CAST(SUBSTRING(NULLIF(" + text + ", ''), 2) AS " + type + ")";
 }
 
-// FlinkOver: appends fields to a relation, of which the last has the value of a window function.
+// FlinkOver: translates a call of a window function (OVER). It appends one or more fields to the
+// relation, and the last of them holds the function's result.
 class FlinkOver {
  public:
   FlinkOver(FlinkRelation& rows, const duckdb::BoundWindowExpression& call)
@@ -322,8 +330,9 @@ class FlinkOver {
     return rows_.fields.back().name;
   }
 
-  // Returns the boxed value of an earlier row, or NULL if there is no such row. Flink's LAG would
-  // give all rows with the same time the same value.
+  // Returns SQL for `value` in the row `distance` rows earlier, encoded by boxed(), or NULL if
+  // there is no such row. Flink's LAG is not used, because it returns the same value for all rows
+  // with equal timestamps.
   std::string earlier(const FlinkField& value, int64_t distance) {
     const std::string rows = std::to_string(distance);
     const std::string list =
@@ -368,15 +377,17 @@ class FlinkOver {
                     value.type);
   }
 
-  // Works like earlier() for any order, by joining the numbered rows with themselves. Both sides
-  // must agree on the value for each number, so the value breaks ties.
+  // Like earlier(), but for any sort order. It numbers the rows, and self-joins them on row numbers
+  // that are `distance` apart. The value is added as the last sort key, so that both sides of the
+  // join number tied rows consistently.
   std::string join_neighbour(const FlinkField& value, int64_t distance) {
     rows_.flush();
     const FlinkField box = rows_.add(boxed(value), "STRING");
     orders_.push_back({box});
     rows_.top(partitions_, orders_, kFlinkAllRows);
     FlinkFields keys;
-    for (const FlinkField& key : partitions_) {  // top() has changed their roles
+    // Look up the partition fields again, because top() has changed their `role`.
+    for (const FlinkField& key : partitions_) {
       keys.push_back(*std::ranges::find(rows_.fields, key.name, &FlinkField::name));
     }
     FlinkRelation others = rows_;
@@ -394,7 +405,8 @@ class FlinkOver {
         call_in(rows_, {call_.AggregateFunction()->GetName().GetIdentifierName(),
                         call_.GetChildren(), call_.Filter().get(), call_.GetReturnType(), false,
                         call_.WindowStart() != UNBOUNDED_PRECEDING});
-    // A frame that ends before the current row becomes one over the values of earlier rows.
+    // A frame that ends at "n PRECEDING" is emulated: it is moved forward by n rows to end at the
+    // current row, and aggregates the values from n rows earlier.
     const int64_t shift =
         call_.WindowEnd() == EXPR_PRECEDING_ROWS ? count_in(*call_.EndExpr()).value_or(0) : 0;
     const std::string frame = frame_of(call_, shift);
@@ -423,13 +435,14 @@ class FlinkOver {
   std::vector<FlinkRelation::Order> orders_;
 };
 
-// FlinkTable: the rows of a clause that reads no stream. The names of its fields are constants.
+// FlinkTable: the precomputed result of a subplan that reads no stream. The `name` of each field
+// holds a SQL literal instead of a column name.
 struct FlinkTable {
   FlinkFields nulls;
   std::vector<FlinkFields> rows;
 
-  // Appends to `target` the columns of the table row that the SQL expression `number` selects,
-  // counting from 1. The number after the last row selects NULLs.
+  // Looks up a row of this table and appends its columns to `target`. `number` is a SQL expression
+  // for the row number, counted from 1. The number rows.size() + 1 yields NULLs.
   void add_row(FlinkRelation& target, const std::string& number) const {
     for (size_t i = 0; i < nulls.size(); ++i) {
       std::string values = "ARRAY[";
@@ -455,7 +468,8 @@ class FlinkPlanner {
   }
 
  private:
-  // The fields of the result are the columns of the clause, in order.
+  // Translates a node of DuckDB's plan. The result has one field per output column, in the same
+  // order.
   FlinkRelation translate(duckdb::LogicalOperator& clause);
   FlinkRelation input_of(duckdb::LogicalOperator& clause, size_t number = 0);
   FlinkRelation choose(duckdb::LogicalOperator& clause);
@@ -472,7 +486,8 @@ class FlinkPlanner {
   FlinkRelation join(duckdb::LogicalOperator& clause);
   FlinkRelation as_of_join(duckdb::LogicalComparisonJoin& clause);
   [[nodiscard]] bool is_fixed(const duckdb::LogicalOperator& clause) const;
-  // Names the sources of a clause. Each use of a view or a CTE has its own copy of the clause.
+  // Returns the names of the streams that the clause reads, such as "a and b". Unlike the clause's
+  // address, this text is the same for all copies that DuckDB makes of a view or a CTE.
   [[nodiscard]] std::string sources_of(const duckdb::LogicalOperator& clause) const;
   // Returns the nearest ancestor of the current clause that is not a projection, or null.
   [[nodiscard]] const duckdb::LogicalOperator* consumer() const;
@@ -593,7 +608,8 @@ FlinkRelation FlinkPlanner::scan(duckdb::LogicalGet& clause) {
   return rows;
 }
 
-// A call of tumble() or session() is a projection of the bounds of its window.
+// Translates a projection. This also covers tumble() and session(), which appear in DuckDB's plan
+// as projections that compute window_start and window_end.
 FlinkRelation FlinkPlanner::project(duckdb::LogicalOperator& clause) {
   using Role = FlinkField::Role;
   FlinkRelation rows = input_of(clause);
@@ -634,7 +650,8 @@ FlinkRelation FlinkPlanner::project(duckdb::LogicalOperator& clause) {
   return rows;
 }
 
-// Accepts the UNNEST of hop(), and that of a list whose elements are written out.
+// Translates an UNNEST. Only two forms are supported: the one that hop() expands to, and unnest([a,
+// b, ...]) with an explicit list.
 FlinkRelation FlinkPlanner::unnest(duckdb::LogicalOperator& clause) {
   FlinkRelation rows = input_of(clause);
   const duckdb::Expression& list =
@@ -673,7 +690,7 @@ FlinkRelation FlinkPlanner::unnest(duckdb::LogicalOperator& clause) {
   return FlinkRelation::unite(std::move(copies));
 }
 
-// Several grouping sets become the UNION ALL of one aggregation for each.
+// Translates a GROUP BY. GROUPING SETS become a UNION ALL with one aggregation per set.
 FlinkRelation FlinkPlanner::aggregate(duckdb::LogicalAggregate& clause) {
   FlinkRelation rows = input_of(clause);
   if (!clause.grouping_functions.empty()) {
@@ -775,7 +792,7 @@ std::pair<uint64_t, uint64_t> range_of(const duckdb::LogicalLimit& limit) {
   return {limit.limit_val.GetConstantValue(), has_offset ? limit.offset_val.GetConstantValue() : 0};
 }
 
-// An ORDER BY also carries out the LIMIT above it.
+// Translates an ORDER BY together with the LIMIT that follows it, if there is one.
 FlinkRelation FlinkPlanner::order(duckdb::LogicalOrder& clause) {
   using enum duckdb::LogicalOperatorType;
   FlinkRelation rows = input_of(clause);
@@ -804,7 +821,7 @@ FlinkRelation FlinkPlanner::order(duckdb::LogicalOrder& clause) {
   return rows;
 }
 
-// Returns true for an aggregation such as count(*), which uses no value of its rows.
+// Returns true for an aggregation that reads no column of its input, such as count(*).
 bool ignores_values(const duckdb::LogicalOperator& clause) {
   bool ignores = clause.type == duckdb::LogicalOperatorType::LOGICAL_AGGREGATE_AND_GROUP_BY;
   duckdb::LogicalOperatorVisitor::EnumerateExpressions(
@@ -871,8 +888,8 @@ bool asks_existence(duckdb::JoinType type) {
   return type == MARK || type == SEMI || type == ANTI;
 }
 
-// Returns the values that a correlated subquery takes from the outer query. Duplicates may remain
-// only if the query merely tests whether the subquery has a row.
+// Returns the values of the outer query that a correlated subquery refers to. Deduplicating them
+// can be skipped only if the query just tests whether the subquery has a row, as EXISTS does.
 FlinkRelation FlinkPlanner::outer_values() {
   using enum duckdb::LogicalOperatorType;
   FlinkRelation rows = outer_.back();
@@ -888,8 +905,8 @@ FlinkRelation FlinkPlanner::outer_values() {
   return rows;
 }
 
-// Returns the lower and upper bounds that the join conditions put on the difference between a left
-// and a right rowtime, or nullopt if a bound is missing.
+// Derives lower and upper bounds for the difference between the event times of the two inputs from
+// the join conditions. Returns nullopt unless both bounds exist.
 std::optional<FlinkRelation::Interval> interval_in(const duckdb::LogicalComparisonJoin& join,
                                                    const FlinkFields& left,
                                                    const FlinkFields& right) {
@@ -954,8 +971,9 @@ FlinkRelation::Join conditions_of(duckdb::LogicalOperator& clause, FlinkRelation
   return join;
 }
 
-// Joins the left rows with the distinct keys of the right rows. A MARK join appends whether a row
-// has a match, and a SEMI or an ANTI join filters by that.
+// Translates a join that only tests whether a match exists, by joining the left rows with the
+// distinct right keys. DuckDB's MARK join appends the outcome as a BOOLEAN column. SEMI and ANTI
+// joins filter by it.
 void join_existing(duckdb::JoinType type, FlinkRelation& left, FlinkRelation right,
                    FlinkRelation::Join join) {
   if (join.condition || join.keys.empty()) {
@@ -981,8 +999,8 @@ void join_existing(duckdb::JoinType type, FlinkRelation& left, FlinkRelation rig
   (void)left.add(has_match, "BOOLEAN");
 }
 
-// Appends the value of `x IN (subquery)`. Without a match, a NULL on either side makes it NULL,
-// unless the subquery is empty.
+// Appends a field with the value of `x IN (subquery)`. As SQL requires, the value is NULL instead
+// of false if x is NULL or the subquery contains a NULL. For an empty subquery, it is always false.
 void join_membership(FlinkRelation& left, FlinkRelation right, const FlinkRelation::Join& join) {
   const FlinkRelation::Equality key = join.keys.front();
   right.flush();
@@ -1035,7 +1053,8 @@ bool is_unique_by(duckdb::LogicalOperator& clause,
   }
 }
 
-// Returns true if a left row cannot match two right rows. A scalar subquery would fail on those.
+// Returns true if each left row is guaranteed to match at most one right row. This matters for
+// scalar subqueries, for which a second match is an error.
 bool has_one_match(duckdb::LogicalOperator& join) {
   std::vector<const duckdb::Expression*> keys;
   for (const auto& condition : join.Cast<duckdb::LogicalComparisonJoin>().conditions) {
@@ -1062,7 +1081,7 @@ FlinkTable FlinkPlanner::evaluate(duckdb::LogicalOperator& clause, FlinkExpressi
   }
   std::ranges::move(keys, std::back_inserter(columns));
   const size_t count = columns.size();
-  // The index must be larger than any that DuckDB has assigned.
+  // The new projection needs a table index that is larger than any that DuckDB has assigned.
   auto plan = duckdb::make_uniq<duckdb::LogicalProjection>(duckdb::TableIndex(3'000'000),
                                                            std::move(columns));
   plan->children.push_back(clause.Copy(*connection_.context));
@@ -1103,7 +1122,8 @@ FlinkRelation FlinkPlanner::values(duckdb::LogicalOperator& clause) {
   return rows;
 }
 
-// Returns the whole condition of a join, and collects one side's operands of its equalities.
+// Returns all conditions of a join as one expression. Also collects the equi-join keys of the given
+// side.
 duckdb::unique_ptr<duckdb::Expression> condition_of(const duckdb::LogicalOperator& join,
                                                     size_t side, FlinkExpressions& keys) {
   if (join.type == duckdb::LogicalOperatorType::LOGICAL_ANY_JOIN) {
@@ -1123,8 +1143,9 @@ duckdb::unique_ptr<duckdb::Expression> condition_of(const duckdb::LogicalOperato
                      : duckdb::JoinCondition::CreateExpression(std::move(all));
 }
 
-// Joins the stream on this side with a fixed table, without any state. The table is split into
-// parts with unique keys, so that a CASE finds the only match in each part.
+// Translates a join between a stream (the input `side`) and an ordinary table into stateless CASE
+// expressions, with one WHEN per table row. A CASE finds only one match, so table rows with the
+// same key go into different CASE expressions (`parts`).
 FlinkRelation FlinkPlanner::look_up(duckdb::LogicalOperator& clause, size_t side) {
   FlinkRelation rows = input_of(clause, side);
   rows.forget_session();
@@ -1179,9 +1200,9 @@ FlinkRelation FlinkPlanner::look_up(duckdb::LogicalOperator& clause, size_t side
   return copies.size() == 1 ? copies.front() : FlinkRelation::unite(std::move(copies));
 }
 
-// Sorts the union of both inputs, and gives each left row the values of the preceding right row.
-// The union has the left columns, the keys, the right columns as text (see boxed()), and a field
-// that says which input the row came from.
+// Emulates an ASOF join: it sorts the union of both inputs by time, and gives each left row the
+// values of the preceding right row. The union has the left columns, the keys, the right columns as
+// text (see boxed()), and a field that says which input the row came from.
 FlinkRelation FlinkPlanner::as_of_join(duckdb::LogicalComparisonJoin& clause) {
   using enum duckdb::ExpressionType;
   FlinkRelation left = input_of(clause, 0);
@@ -1228,7 +1249,9 @@ FlinkRelation FlinkPlanner::as_of_join(duckdb::LogicalComparisonJoin& clause) {
   std::vector<FlinkRelation::Order> orders = {{all[time]}, {all.back(), is_strict}};
   for (auto box = boxes; box + 1 != all.end(); ++box) {
     calls.push_back({"LAST_VALUE(", *box, "STRING"});
-    orders.push_back({*box});  // all copies of this join must choose the same of two tied rows
+    // Break ties by value, so that the same row is chosen if Flink computes this join more than
+    // once.
+    orders.push_back({*box});
   }
   rows.sort(keys, orders);
   rows.over(calls, keys, all[time], "ROWS UNBOUNDED PRECEDING");

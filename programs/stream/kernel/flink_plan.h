@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Translates a logical plan of DuckDB to a query in the SQL of Apache Flink. Each kind of clause
-// has a list of the cases that it accepts. Anything else is refused by name.
+// Translates a logical plan of DuckDB to a query in Apache Flink SQL. Only explicitly listed cases
+// are translated. Anything else fails with an error that names the unsupported feature.
 #pragma once
 
 #include <map>

@@ -11,14 +11,16 @@ namespace {
 
 using FlinkRole = FlinkField::Role;
 
-// The retention of a table without the option `keep`, if the other side of its join has one.
+// A retention of 100 years, which stands for "forever". If only one table of a join sets the option
+// `keep`, the other table gets this value.
 constexpr Time kFlinkForever = Time{36'500} * 86'400 * 1'000'000;
 
 void add_item(std::string& list, const std::string& item) {
   list += (list.empty() || item.empty() ? "" : ", ") + item;
 }
 
-// Lists each name once. With `is_by_window`, it leaves out the bounds of the window.
+// Returns the distinct field names, separated by commas. If `is_by_window` is true, the window's
+// start and end are omitted.
 std::string flink_list(const FlinkFields& fields, bool is_by_window = false) {
   std::string list;
   for (auto field = fields.begin(); field != fields.end(); ++field) {
@@ -34,7 +36,8 @@ std::string partition_by(const std::string& list) {
   return list.empty() ? "" : "PARTITION BY " + list;
 }
 
-// Flink would round an average to the type of its argument.
+// Returns the SQL for an aggregate call. AVG is written as SUM / COUNT, because Flink's AVG rounds
+// the result to the type of its argument.
 std::string flink_result(const FlinkRelation::Call& call, const std::string& window = "") {
   const std::string text = call.function + call.argument.name + call.rest + ")" + window;
   return text.starts_with("AVG")
@@ -110,14 +113,15 @@ void FlinkRelation::forget_rowtimes() {
   }
 }
 
-// Flink would push the filter below a session window, which would change the sessions.
-// The bounds of the sessions therefore become ordinary fields first.
+// Flink's optimizer would apply the filter before a session window, and so change the sessions.
+// forget_session() prevents that by turning the session's start and end into ordinary fields.
 void FlinkRelation::filter(const std::string& condition) {
   forget_session();
   select_ = "SELECT *" + from() + " WHERE " + condition;
 }
 
-// Flink's window_time is a millisecond before the end of the window.
+// The new field's `offset` is relative to Flink's window_time column, which is one millisecond
+// before the end of the window.
 FlinkField FlinkRelation::add_bound(FlinkRole role) {
   const bool is_end = role == FlinkRole::kEnd;
   const std::string shift = window_->shift == 0 ? "" : " + " + flink_interval(window_->shift);
@@ -130,8 +134,9 @@ FlinkField FlinkRelation::add_bound(FlinkRole role) {
   return field;
 }
 
-// Flink assigns windows by rowtime, and `time` is that rowtime plus time.offset. Flink's windows
-// must therefore begin earlier by this offset.
+// Flink assigns rows to windows by their rowtime (its event time attribute), but the query asks for
+// windows over `time`, which is the rowtime plus time.offset. To compensate, Flink's windows are
+// shifted back by that offset.
 void FlinkRelation::add_window(const FlinkField& time, Time size, Time slide,
                                const FlinkField* key) {
   forget_window();
@@ -146,7 +151,8 @@ void FlinkRelation::add_window(const FlinkField& time, Time size, Time slide,
   window_ = {size, slide, time.offset, "window_start", "window_end", "window_time"};
   for (FlinkField& field : fields) {
     field.role = key && field.name == key->name ? FlinkRole::kSessionKey : FlinkRole::kPlain;
-    field.rowtime = slide == 0 ? "" : field.rowtime;  // a session holds its rows back
+    // A session window (slide == 0) delays its rows, so their event times are no longer usable.
+    field.rowtime = slide == 0 ? "" : field.rowtime;
   }
   rename();
   (void)add_bound(FlinkRole::kBegin);
@@ -165,7 +171,8 @@ bool FlinkRelation::is_by_window(const FlinkFields& keys) const {
           (count(FlinkRole::kSessionKey) > 0 && count(FlinkRole::kPlain) == 0));
 }
 
-// An aggregate without keys has a row even without input. In Flink it needs an input row for that.
+// In SQL, an aggregate without GROUP BY returns a row even for empty input, but Flink emits nothing
+// until a row arrives. So this adds one input row of NULLs, which the aggregates ignore.
 void FlinkRelation::add_neutral_row(const std::vector<Call>& calls) {
   std::string names;
   std::string nulls;
@@ -189,7 +196,8 @@ void FlinkRelation::group(const FlinkFields& keys, const std::vector<Call>& call
   std::string list = groups;
   fields = keys;
   for (const Call& call : calls) {
-    // Windows merge partial aggregates, which Flink cannot do for a DISTINCT sum or average.
+    // Flink computes windows by merging partial aggregates, which it cannot do for SUM(DISTINCT) or
+    // AVG(DISTINCT).
     if (is_final && (call.function == "SUM(DISTINCT " || call.function == "AVG(DISTINCT ")) {
       refuse_for_flink("a sum or an average with DISTINCT in a window");
     }
@@ -221,8 +229,8 @@ void FlinkRelation::distinct(bool may_wait) {
   if (is_updating_ || is_by_window(fields)) {
     group(FlinkFields(fields), {});
   } else if (may_wait && time != fields.end()) {
-    // Deduplicate in windows of one millisecond: Flink frees their state when they close, and their
-    // window_time equals the rowtime of their rows.
+    // Deduplicate by grouping in windows of one millisecond. Flink frees a window's state when it
+    // closes, and with such short windows each result keeps the event time of its input rows.
     const auto index = static_cast<size_t>(time - fields.begin());
     const FlinkField before = *time;
     add_window({.name = "", .rowtime = before.rowtime}, kFlinkTimeUnit, kFlinkTimeUnit);
@@ -269,8 +277,9 @@ void FlinkRelation::top(const FlinkFields& partitions, const std::vector<Order>&
   if (is_final) {
     return;
   }
-  // Flink would merge later conditions on the row number into the top-n, which it then treats as a
-  // top-1 or rejects. It cannot move them below an aggregation, whose count is always 1 here.
+  // Flink's optimizer would merge later filters on the row number into the top-n, and then treat it
+  // as a top-1 or reject it. To prevent that, group by all fields and multiply the row number by
+  // the group's count, which is always 1. A filter on that product cannot be pushed down.
   forget_window();
   group(FlinkFields(fields), {{"COUNT(", {"1"}, "BIGINT"}});
   const std::string number = fields.end()[-2].name + " * " + fields.back().name;
@@ -278,7 +287,8 @@ void FlinkRelation::top(const FlinkFields& partitions, const std::vector<Order>&
   filter(add(number, "BIGINT").name + " <= " + std::to_string(count));
 }
 
-// Only MATCH_RECOGNIZE accepts more sort keys after the rowtime. Its pattern here matches each row.
+// Sorting uses MATCH_RECOGNIZE, with a pattern that matches every row. It is the only Flink clause
+// that can sort a partition by further keys after the event time.
 void FlinkRelation::sort(const FlinkFields& partitions, const std::vector<Order>& orders) {
   const std::string& rowtime = orders.front().field.rowtime;
   forget_window();
@@ -298,7 +308,8 @@ void FlinkRelation::sort(const FlinkFields& partitions, const std::vector<Order>
     add_item(order, add(one.field.name + test, "BOOLEAN").name);
     add_item(order, one.field.name + (one.is_descending ? " DESC" : ""));
   }
-  // Flink cannot validate a join in a subquery of MATCH_RECOGNIZE, so the input is named by WITH.
+  // Pass the input as a CTE, because Flink's validator fails if MATCH_RECOGNIZE reads a subquery
+  // that contains a join.
   const std::string input = flink_name("$unsorted" + std::to_string(++scope_->names));
   select_ = "SELECT * FROM (WITH " + input + " AS (SELECT " + rowtime + ", " + flink_list(fields) +
             from() + ") SELECT * FROM " + input + " MATCH_RECOGNIZE (" +
@@ -320,7 +331,9 @@ void FlinkRelation::over(const std::vector<Call>& calls, const FlinkFields& part
                              time.rowtime + " " + frame + ")";
   flush();
   forget_window();
-  for (FlinkField& field : fields) {  // rows wait for this rowtime, and so are late for any other
+  // OVER delays each row until the watermark passes `time`. Other event time columns may be behind
+  // the watermark by then, so they are no longer usable.
+  for (FlinkField& field : fields) {
     field.rowtime = field.rowtime == time.rowtime ? field.rowtime : "";
   }
   for (const Call& call : calls) {
@@ -394,8 +407,8 @@ void FlinkRelation::join(FlinkRelation right, Join join) {
     scope_->query.has_lasting_state |= !join.interval;
   }
   join_rows(right, join, by_window);
-  // An outer interval join may emit its unmatched rows a millisecond behind the watermark, so their
-  // times can no longer serve as rowtimes.
+  // An outer interval join may emit unmatched rows one millisecond behind the watermark. Later
+  // operators would see them as late, so the time columns can no longer serve as event times.
   if (!keeps_rowtimes) {
     forget_rowtimes();
   }
@@ -437,7 +450,7 @@ void FlinkRelation::join_rows(FlinkRelation& right, const Join& join, bool is_by
           flink_interval(floor_millis(interval->upper) + kFlinkTimeUnit);
   }
   const std::optional<Window> window = join.type == "RIGHT" ? right.window_ : window_;
-  if (join.type != "INNER") {  // the bounds of a padded row are NULL
+  if (join.type != "INNER") {  // an unmatched row has NULL for the other side's window bounds
     (join.type == "RIGHT" ? *this : right).forget_window();
   }
   window_ = window;

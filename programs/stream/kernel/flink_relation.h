@@ -1,12 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
-// FlinkRelation: a query in the SQL of Apache Flink, which grows by one relational operator at a
-// time.
+// FlinkRelation: builds a query in Apache Flink SQL by applying one relational operator at a time.
 //
-// Flink chooses its streaming operators by the columns that a query uses. A GROUP BY of the raw
-// bounds of a window has final rows, for example, and so has a join on two rowtime attributes.
-// These special columns are hidden here: the values of a query are always ordinary columns, and a
-// field only notes which hidden column it corresponds to. So this class alone decides which
-// operator Flink uses, and knows whether its rows are final.
+// Flink chooses its streaming operators by whether a query uses certain special columns: the start
+// and end of a window, and "rowtimes" (event time columns with a watermark). For example, a GROUP
+// BY on window bounds or a join on two rowtimes emits final rows, which are never retracted.
+//
+// This class hides the special columns. Callers see only ordinary columns ("fields"), and each
+// field records which hidden column it corresponds to. So this class alone decides which operator
+// Flink uses, and knows whether the rows are final.
 #pragma once
 
 #include <optional>
@@ -24,20 +25,21 @@ struct FlinkField {
 
   std::string name;
   std::string type = {};
-  duckdb::ColumnBinding binding = {};  // the column of DuckDB's plan, if it is one
-  Role role = Role::kPlain;            // what it is for the window of its relation
-  // If this is not empty, it names a rowtime attribute. The field's value is that time plus
-  // `offset`, apart from a fraction of a millisecond.
+  duckdb::ColumnBinding binding = {};  // the corresponding column in DuckDB's plan, if any
+  Role role = Role::kPlain;            // whether it is a window bound or a session key
+  // The name of the hidden event time column from which this field is derived, or empty. The
+  // field's value equals that column plus `offset`, except that the column is truncated to
+  // milliseconds.
   std::string rowtime = {};
   Time offset = 0;
-  Time keep = 0;               // the option `keep` of the table whose event time this is
-  bool is_comparable = false;  // it is the result of flink_comparable()
+  Time keep = 0;               // for an event time column: its table's option `keep`
+  bool is_comparable = false;  // already normalized by flink_comparable()
 
   [[nodiscard]] bool is_bound() const { return role == Role::kBegin || role == Role::kEnd; }
 };
 using FlinkFields = std::vector<FlinkField>;
 
-// FlinkScope: what the relations of one query share.
+// FlinkScope: the state that all FlinkRelations of one query share.
 struct FlinkScope {
   size_t names = 0;  // the number of column names that are in use
   FlinkQuery query;
@@ -56,8 +58,8 @@ class FlinkRelation {
     bool is_descending = false;
     bool has_nulls_first = false;
   };
-  // The bounds of an interval join on the right rowtime minus the left rowtime. `left` and `right`
-  // are the indexes of these time fields in the two inputs.
+  // The bounds of an interval join: lower <= right event time - left event time <= upper. `left`
+  // and `right` are the indexes of the two time fields in their inputs.
   struct Interval {
     size_t left = 0;
     size_t right = 0;
@@ -73,7 +75,9 @@ class FlinkRelation {
     std::string type = "INNER";  // or LEFT, RIGHT, FULL
     std::vector<Equality> keys = {};
     std::optional<Interval> interval = {};
-    bool ignores_keep = false;  // the query has no such join, so `keep` does not apply
+    // True for a helper join that the user did not write. The table option `keep` does not apply to
+    // it.
+    bool ignores_keep = false;
     // Returns the SQL for the join conditions besides the keys, given the fields of both sides.
     std::function<std::string(const FlinkFields&)> condition = {};
   };
@@ -81,42 +85,47 @@ class FlinkRelation {
   FlinkRelation(FlinkScope& scope, std::string select, bool is_updating)
       : scope_(&scope), select_(std::move(select)), is_updating_(is_updating) {}
 
-  // Adds a computed field. Its expression must not use a field from the directly preceding calls of
-  // add(), unless flush() was called in between.
+  // Adds a computed field. Consecutive calls add to the same SELECT list, so call flush() first if
+  // the expression refers to a field that was just added.
   FlinkField add(const std::string& expression, std::string type);
   // Lets the next call of add() use the fields that have been added so far.
   void flush();
-  // Selects only the fields and their hidden columns, under new names.
+  // Gives new names to the fields and their hidden columns, and drops all other columns.
   void rename();
   void filter(const std::string& condition);
-  // Appends the start and the end of each window that contains the row. With a slide of 0, these
-  // are sessions of `key`, and `size` is their gap. REQUIRES: `time` has a rowtime.
+  // Assigns rows to windows, and appends the window's start and end as fields. A `slide` of 0 means
+  // session windows per `key`, with `size` as the session gap.
+  // REQUIRES: time.rowtime is set.
   void add_window(const FlinkField& time, Time size, Time slide, const FlinkField* key = nullptr);
   // Appends another field for the start or the end of the window.
   FlinkField add_bound(FlinkField::Role role);
-  // Makes the bounds of a session ordinary fields. Flink can only aggregate sessions as a whole.
+  // Turns the start and end of a session window into ordinary fields. Call it before any operation
+  // other than aggregating whole sessions, which is all that Flink supports on them.
   void forget_session();
   // Applies a GROUP BY. Afterwards, the fields are the keys followed by the results of the calls.
   void group(const FlinkFields& keys, const std::vector<Call>& calls);
   // Removes duplicates. With `may_wait`, a row may be held back until the watermark has passed it.
   void distinct(bool may_wait = false);
-  // Keeps the row of each key that arrives first. REQUIRES: !is_updating().
+  // Keeps only the first row to arrive for each key. REQUIRES: !is_updating().
   void keep_any(const FlinkFields& keys);
   // Keeps the first rows of each partition, and appends their row number.
   void top(const FlinkFields& partitions, const std::vector<Order>& orders, int64_t count);
-  // Sorts each partition, so that over() sees rows with the same rowtime in this order.
-  // REQUIRES: the first order is ascending, and has a rowtime.
+  // Sorts each partition by `orders`, which determines how over() orders rows with equal event
+  // times.
+  // REQUIRES: the first sort key is ascending, and its field has a rowtime.
   void sort(const FlinkFields& partitions, const std::vector<Order>& orders);
-  // Fails the job if a time has a fraction of a millisecond, which its rowtime would lack.
+  // Adds a runtime check that fails the job unless `time` is a whole number of milliseconds, which
+  // is the precision of event time in Flink.
   void require_millis(const FlinkField& time);
   // Appends the results of window functions that are ordered by the rowtime of `time`.
   void over(const std::vector<Call>& calls, const FlinkFields& partitions, const FlinkField& time,
             const std::string& frame);
   void limit(uint64_t count, uint64_t offset);
-  // Notes that the rows depend on the order of their arrival at this step. Flink may compute each
-  // copy of a relation separately, so join() and unite() refuse two inputs with the same step.
+  // Records that the result of `step` depends on the order in which rows arrive, as for a LIMIT
+  // without ORDER BY. If a query uses that result twice, Flink may compute it twice and get
+  // different rows. So join() and unite() fail if two of their inputs contain the same such step.
   void note_arbitrary(const std::string& step) { arbitrary_.insert(step); }
-  // Appends the fields of `right`.
+  // Joins this relation with `right`, whose fields are appended.
   void join(FlinkRelation right, Join join);
   // Returns the UNION ALL of relations with the same number of fields.
   [[nodiscard]] static FlinkRelation unite(std::vector<FlinkRelation> inputs);
@@ -124,7 +133,8 @@ class FlinkRelation {
   // Returns the query, whose columns are the fields.
   [[nodiscard]] std::string result();
   [[nodiscard]] bool is_updating() const { return is_updating_; }
-  // Returns true if each group of these keys is complete when its window closes.
+  // Returns true if a GROUP BY on these keys is a windowed aggregation, whose groups are final once
+  // their window closes.
   [[nodiscard]] bool is_by_window(const FlinkFields& keys) const;
 
   // The caller may drop, repeat and reorder the fields, and set their bindings.

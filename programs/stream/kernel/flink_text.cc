@@ -22,7 +22,7 @@ std::string flink_name(std::string_view name) { return enclosed_in('`', name); }
 
 std::string flink_string(std::string_view text) { return enclosed_in('\'', text); }
 
-// An INTERVAL literal in Flink is limited to 999 days.
+// An INTERVAL literal in Flink is limited to 999 days, so a longer interval is written as a sum.
 std::string flink_interval(Time length) {
   const long long millis = std::abs(length) / kFlinkTimeUnit;
   const long long days = millis / 86'400'000;
@@ -37,7 +37,8 @@ std::string flink_interval(Time length) {
                             " + " + text + ")";
 }
 
-// Flink has no function that raises an error, but a failed cast quotes its input.
+// Flink has no function that raises an error. Instead, the message is cast to INT: that fails, and
+// Flink's exception quotes the message.
 std::string flink_error(const std::string& message, const std::string& shown,
                         const std::string& type) {
   return "CAST(TRIM(CAST(CAST(" + flink_string(message + ": ") + " || CAST(" + shown +

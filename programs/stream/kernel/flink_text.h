@@ -9,8 +9,8 @@
 
 namespace quorate::stream::kernel {
 
-// A query reads a source as a table of Flink with the same name and columns, and some more. For
-// each column, a column with this suffix has the parsed value.
+// A translated query reads each source through a Flink table of the same name. The parsed value of
+// a column is available under the column's name plus this suffix.
 inline constexpr const char* kFlinkValueSuffix = "$value";
 // This column of a source has the event time in milliseconds. It is Flink's rowtime attribute.
 inline constexpr const char* kFlinkRowtime = "$rowtime";
@@ -22,7 +22,7 @@ struct FlinkQuery {
   // True if the query has state that state_ttl must not expire, such as a sum without GROUP BY.
   bool has_lasting_state = false;
   bool has_session = false;
-  Time window_delay = 0;  // how long its windows hold back a row, in total
+  Time window_delay = 0;  // the total time by which the query's windows can delay a row
 };
 
 [[nodiscard]] std::string flink_name(std::string_view name);
@@ -32,12 +32,13 @@ struct FlinkQuery {
 // Returns the Flink type with the same range of values as a DuckDB type, or "" if there is none.
 [[nodiscard]] std::string flink_type(const std::string& type);
 
-// Returns an expression of this type that fails the job with the message and the value `shown`.
-// REQUIRES: `shown` is not NULL when the expression is evaluated.
+// Returns a SQL expression of the given type. Evaluating it fails the job with `message`, followed
+// by the value of the expression `shown`. REQUIRES: `shown` does not evaluate to NULL.
 [[nodiscard]] std::string flink_error(const std::string& message, const std::string& shown,
                                       const std::string& type);
 
-// Converts milliseconds since 1970 to a time. The job fails outside of the years 1 to 9999.
+// Returns SQL that converts milliseconds since 1970 to a timestamp, and fails the job if the year
+// is not between 1 and 9999.
 [[nodiscard]] std::string flink_time_of(const std::string& millis);
 
 // Returns the message for a feature that cannot be translated.

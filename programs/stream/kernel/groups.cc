@@ -1,11 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
-// Each DISTINCT aggregate has its own table, keyed by group and value. So a value is stored once,
-// however many panes and threads have seen it. finish() feeds these values to the function.
+// Each DISTINCT aggregate has its own hash table, keyed by group and value. So a value counts only
+// once, even if it occurs in several slices of a sliding window or in several threads. finish()
+// passes the distinct values to the aggregate function.
 //
 // New rows go into small "fresh" tables, which hold exactly the changes since the last checkpoint.
-// A barrier swaps them for empty ones. The thread that writes the snapshot merges the old fresh
-// tables into the large "saved" tables, so the operator does not wait. If a window closes before
-// that, the operator does the merge itself.
+// A checkpoint swaps them for empty ones. The thread that writes the checkpoint then merges the
+// swapped-out tables into the large "saved" tables, so that the operator does not have to wait. If
+// a window closes before that merge, the operator performs it itself.
 #include <algorithm>
 #include <mutex>
 #include <utility>
@@ -110,7 +111,8 @@ Status visit_states(StateTable& table, const Visit& visit) {
   return Status::success();
 }
 
-// Applies the FILTER clause of an aggregate to `rows`. Its result is a column of `arguments`.
+// Applies the FILTER clause of an aggregate to `rows`. The filter's condition has already been
+// evaluated into a column of `arguments`.
 void select_rows(const duckdb::BoundAggregateExpression& function, DataChunk& arguments,
                  DataChunk& rows) {
   if (!function.GetFilter()) {

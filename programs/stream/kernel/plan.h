@@ -32,15 +32,16 @@ struct Window {
   // Subtracting this from the column gives the start of the window or pane. It is `size` if the
   // column is window_end, and otherwise 0.
   Time offset = 0;
-  // If true, time is ignored: all rows that arrive between two advances of the watermark form one
-  // window. This is used after a session operator, which emits each session completely at once.
+  // If true, `column` is ignored, and all rows that arrive between two advances of the watermark
+  // form one window. This is used after a session operator, which emits all rows of a session
+  // together.
   bool is_whole = false;
 
   [[nodiscard]] bool is_timed() const { return size > 0; }
 };
 
-// Memory: which earlier rows of a key a window function (OVER) must keep, in event time order, to
-// compute its result for future rows.
+// Memory: says which past rows of each partition a window function (OVER) must retain to compute
+// its result for future rows. Rows are ordered by event time.
 struct Memory {
   bool has_all = false;
   size_t first = 0;  // this many of the oldest rows
@@ -81,8 +82,8 @@ struct Node {
   // Usually one entry. kQuery and kJoin have one per input. For a join, `column` is the event time
   // and `size` is how long rows are retained (0: forever).
   std::vector<Window> windows;
-  // If set, the query needs only those result rows of this aggregation in which this column has its
-  // maximum within the window. The other rows may be dropped.
+  // If set, this is the index of a result column of the aggregation. The query needs only the rows
+  // with the highest value of that column in each window, so the others may be dropped.
   std::optional<size_t> greatest;
   // True for a join of two streams that has neither an equality nor a time bound.
   bool compares_all_pairs = false;
@@ -91,9 +92,10 @@ struct Node {
   bool is_interval = false;  // an interval join, which drops late rows
   bool counts_late = true;   // false if another node already counts the same late rows
   Time delay = 0;            // how far the output watermark lags behind that of the inputs
-  // True if the sink replaces rows by key, so that their order matters. A session node then emits
-  // sessions in the order of their ends, and a lookup runs `in_order` instead of `query`. A kUnique
-  // node after a UNION ALL buffers rows until all inputs have closed their window.
+  // True if the order of rows matters, because the sink keeps only the last row for each key. The
+  // effect depends on the kind: kSession emits sessions ordered by end time, kLookup runs
+  // `in_order` instead of `query`, and kUnique after a UNION ALL buffers rows until all inputs have
+  // closed their window.
   bool is_ordered = false;
   // For a lookup: a variant of `query` that keeps the order of its input. It expects the row number
   // as an extra last column and sorts by it.

@@ -57,10 +57,10 @@ bool is_known_clause(LogicalOperatorType type) {
   return std::find(std::begin(kKnown), std::end(kKnown), type) != std::end(kKnown);
 }
 
-// Returns true for the filter by which tumble() and hop() drop rows without a timestamp. That
-// filter gets a streaming operator of its own, so that the dropped rows can be counted. The
-// exception is a filter inside a correlated subquery or a CTE. It may depend on its ancestors
-// (`above`), and so must stay in one DuckDB query with them.
+// Returns true if the clause is the filter with which tumble() and hop() drop rows without a
+// timestamp. That filter gets its own operator, so that the dropped rows can be counted. Returns
+// false inside a correlated subquery or a CTE: there the filter may depend on the enclosing clauses
+// (`above`), and must run in the same DuckDB query as they do.
 bool counts_timeless_rows(const LogicalOperator& clause,
                           const std::vector<LogicalOperator*>& above) {
   using enum LogicalOperatorType;
@@ -88,8 +88,8 @@ std::vector<size_t> unread_key_columns(duckdb::LogicalGet& scan, const Table& ta
 
 }  // namespace
 
-// Some functions, such as list_sort(), look up the catalogue whenever their call is copied. That
-// needs a transaction.
+// Planning needs a transaction, because some functions, such as list_sort(), read the catalogue
+// whenever an expression that calls them is copied.
 std::vector<Node> Planner::run(duckdb::unique_ptr<LogicalOperator> plan) {
   const bool begins = !connection_.HasActiveTransaction();
   if (begins) {
@@ -141,8 +141,8 @@ void Planner::plan_all(LogicalOperator& plan) {
     }
   }
   if (flow.node + 1 != nodes_.size()) {
-    // The result comes from a node that was reused and is not the last one. Append a node that
-    // copies it, because the sink is connected to the last node.
+    // The sink is connected to the last node, but the result comes from an earlier node that was
+    // reused. So append a node that passes the result through.
     map(flow.node, {}, columns_of(flow), "result");
   }
 }
@@ -228,8 +228,9 @@ std::optional<Planner::Flow> Planner::choose(LogicalOperator& clause) {
   if (!needs_operator && apart(clause)) {
     return std::nullopt;
   }
-  // If the input is bounded, the clause may also share one DuckDB query with its inputs. An
-  // aggregate must do so, because a function such as list() depends on an ORDER BY below it.
+  // With bounded input, the clause and its inputs can also run as a single DuckDB query, so no node
+  // is created yet. For an aggregate this is required, because a function such as list() must see
+  // the row order that an ORDER BY in its input produces.
   const bool is_aggregate = clause.type == LogicalOperatorType::LOGICAL_AGGREGATE_AND_GROUP_BY;
   if (!needs_operator && !is_live(clause) &&
       std::any_of(open.begin(), open.end(),
@@ -264,9 +265,9 @@ std::optional<Planner::Flow> Planner::make(LogicalOperator& clause) {
   using enum LogicalOperatorType;
   const std::vector<LogicalOperator*> inputs = inputs_of(clause);
   const auto first = inputs.empty() ? flows_.end() : flows_.find(inputs[0]);
-  // To retract a row, a stateless operator must compute exactly the same output again. A volatile
-  // expression such as now() does not, so the clause is left to an operator that stores its
-  // results.
+  // A stateless operator handles a retraction by computing the same output row again. That is
+  // impossible with a volatile expression such as now(), so such a clause needs an operator that
+  // stores its results.
   if (const auto flows = flows_below(clause);
       is_volatile(clause) &&
       std::any_of(flows.begin(), flows.end(), [](const Flow* one) { return one->is_updating(); })) {
@@ -447,8 +448,8 @@ Planner::Flow Planner::project(duckdb::LogicalProjection& clause, Flow& input) {
     if (session && expression.Equals(session->key)) {
       times_.set(flow.columns[i], {TimeColumn::Kind::kKey, 0, 0});
     } else if (const auto time = times_.of(expression)) {
-      // A session operator holds rows until their session ends. By then the watermark may have
-      // passed their other time columns, which can therefore no longer define windows.
+      // A session operator buffers rows until their session ends. By then, the timestamps in these
+      // rows may be behind the watermark, so later windows cannot be based on them.
       times_.set(flow.columns[i], session ? TimeColumn{TimeColumn::Kind::kLater, 0, 0} : *time);
     }
   }
@@ -472,7 +473,8 @@ std::optional<Planner::Flow> Planner::panes(duckdb::LogicalUnnest& clause, Flow&
   if (!time || !time->names_window()) {
     return std::nullopt;
   }
-  // Rows can be tagged with the panes of only one sliding window, so expand any earlier one first.
+  // A row can postpone being copied into its windows for only one hop() at a time. If the input
+  // comes from an earlier hop(), make those copies now.
   expand(input);
   Flow flow{0, clause.GetColumnBindings(), clause.types};
   time->window = flow.columns.back().ToString();
@@ -731,10 +733,13 @@ std::optional<Planner::Flow> Planner::aggregate(duckdb::LogicalAggregate& clause
   return arrange_result(clause, add(std::move(node), signature), aggregation->keys.size());
 }
 
-// Decides which window completes the groups if GROUP BY names several: the shortest one. The
-// columns of the others become ordinary keys. Rows stay aggregated by pane (a slice of a sliding
-// window) only if the shortest window is the sliding one and no aggregate function reads its
-// bounds. Otherwise they are first copied into each of their windows.
+// If GROUP BY names several windows, the shortest one decides when a group is complete, and the
+// bounds of the others become ordinary keys.
+//
+// This function also decides how to handle a sliding window. Preferably, each row is aggregated
+// once, into a pane (a slice that several windows share). That works only if the sliding window is
+// the shortest and no aggregate function reads its bounds. Otherwise each row is first copied into
+// all of its windows.
 void Planner::choose_window(const duckdb::LogicalAggregate& clause, Flow& input) {
   expand_unless_named(clause.groups, {}, input);
   std::optional<TimeColumn> shortest;
@@ -753,8 +758,9 @@ void Planner::choose_window(const duckdb::LogicalAggregate& clause, Flow& input)
   times_.keep_only(shortest->window, input.columns);
 }
 
-// Returns the tumbling or sliding window whose bound this GROUP BY expression is, if any. The bound
-// of a session counts as an ordinary key, because all rows of a session arrive together.
+// If this GROUP BY expression is the start or end of a tumbling or sliding window, returns that
+// window. The start or end of a session counts as an ordinary key, because all rows of a session
+// arrive together.
 std::optional<TimeColumn> Planner::window_of(const duckdb::Expression& group) const {
   const auto time = times_.of(group);
   return time && time->names_window() && !time->names_session() ? time : std::nullopt;
@@ -839,9 +845,9 @@ Planner::Flow Planner::arrange_result(duckdb::LogicalAggregate& clause, size_t n
 //   FROM counts JOIN (SELECT max(n) AS most, window_end FROM counts GROUP BY window_end) AS top
 //     ON counts.window_end = top.window_end AND counts.n >= top.most
 //
-// the join drops all rows except those with the largest count in each window, and max() does not
-// need the others either. So the aggregation can skip them. A window may have millions of such
-// rows.
+// only the rows with the largest count in each window matter: the join drops the others, and they
+// do not affect max(). So the aggregation `counts` need not emit the others, of which a window may
+// have millions.
 void Planner::find_greatest(const duckdb::LogicalOperator& clause) {
   using Type = duckdb::ExpressionType;
   if (flows_.contains(&clause)) {
@@ -985,8 +991,9 @@ duckdb::LogicalOperator* order_of(duckdb::LogicalOperator& clause) {
   return clause.type == LOGICAL_ORDER_BY ? &clause : nullptr;
 }
 
-// Returns true for the row_number() that DuckDB adds when a subquery is correlated on a nested
-// value. These numbers only have to be unique within one run of the query.
+// Returns true if the clause is the row_number() that DuckDB adds to identify outer rows when a
+// subquery is correlated on a nested value, such as a list. These numbers only have to be unique
+// within one run of the query.
 bool numbers_rows_for(duckdb::LogicalOperator& clause, const duckdb::LogicalComparisonJoin& join) {
   if (clause.type != duckdb::LogicalOperatorType::LOGICAL_WINDOW ||
       clause.expressions.size() != 1 ||
@@ -1228,9 +1235,9 @@ std::shared_ptr<Query> Planner::query_of(Draft draft, Expressions columns) const
   return std::make_shared<Query>(std::move(body));
 }
 
-// Turns a correlated subquery into an ordinary join. DuckDB has already rewritten the subquery to
-// read the distinct values that it takes from the outer (left) rows. feed_subquery() replaces that
-// input by a stream of those values.
+// Turns a correlated subquery into an ordinary join. In DuckDB's plan, the subquery already has an
+// extra input with the distinct values of the outer columns that it refers to. feed_subquery()
+// replaces that input by a stream of those values.
 void Planner::decorrelate(duckdb::LogicalComparisonJoin& join) {
   duckdb::LogicalOperator& left = *join.children[0];
   if (!is_null_safe(join) || join.delim_flipped) {

@@ -53,8 +53,8 @@ void refuse_row_ids(const duckdb::LogicalOperator& clause,
 [[nodiscard]] std::optional<int64_t> count_in(const duckdb::Expression& expression);
 // Returns true if the function's result depends on the order of tied rows, as for row_number().
 [[nodiscard]] bool counts_rows(const duckdb::BoundWindowExpression& call);
-// If the clause computes only a rank, returns the highest rank that an enclosing WHERE accepts.
-// `path` has the ancestors of the clause.
+// For a clause that computes only a rank, returns the limit that an enclosing filter puts on it,
+// such as 3 for WHERE rank <= 3. `path` lists the ancestors of the clause.
 [[nodiscard]] std::optional<int64_t> rank_limit(duckdb::LogicalOperator& clause,
                                                 const std::vector<duckdb::LogicalOperator*>& path);
 
@@ -94,7 +94,7 @@ class Planner {
   using MakeQuery = std::function<std::shared_ptr<Query>(
       const duckdb::vector<duckdb::LogicalType>& columns, const std::string& sql)>;
   // `tables` are the streams. `used` receives the columns that the plan reads. `live` names the
-  // unbounded streams, for whose end no query may wait.
+  // unbounded streams; a query must not wait for these to end.
   Planner(duckdb::Connection& connection, const std::map<std::string, Table>& tables,
           std::map<std::string, std::vector<bool>>& used, std::set<std::string> live,
           MakeQuery make_query)
@@ -133,16 +133,16 @@ class Planner {
     duckdb::vector<duckdb::ColumnBinding> columns;
     duckdb::vector<duckdb::LogicalType> types;
   };
-  // Draft: a copy of a part of DuckDB's plan, which will become a Query. Each subtree that a
-  // streaming node computes (a Flow) is replaced by a placeholder scan. The expressions still refer
-  // to the columns of those flows, until query_of() rebinds them to the scans.
+  // Draft: a copy of a subtree of DuckDB's plan, while it is being turned into a Query. Inputs that
+  // come from streaming nodes are replaced by placeholder scans. The expressions keep referring to
+  // the original input columns until query_of() rebinds them to these scans.
   struct Draft {
     duckdb::unique_ptr<duckdb::LogicalOperator> plan;
     std::vector<Flow> inputs;
     std::vector<duckdb::TableIndex> scans;
   };
-  // Apart: the result of apart() for a subplan that can run for each window separately. It has the
-  // window of each input, and says which columns of the subplan hold window bounds or event times.
+  // Apart: describes a subplan that can run for each window separately, as found by apart(). It
+  // holds the window of each input, and says which columns are window bounds or event times.
   struct Apart {
     std::vector<Window> windows;
     WindowColumns times;
@@ -151,7 +151,7 @@ class Planner {
   // ---- Choosing operators
 
   void plan_all(duckdb::LogicalOperator& plan);
-  // Throws if a query cannot have this clause.
+  // Throws if the clause is not supported in a streaming query.
   void check(const duckdb::LogicalOperator& clause) const;
   // Plans the clause and its inputs, bottom up. If the clause gets a streaming node, its output is
   // recorded in flows_. It gets none if it reads no stream, or if it is left to be run by DuckDB as
@@ -175,9 +175,10 @@ class Planner {
   // exists once and its window columns identify only its pane (a slice as long as the slide). Does
   // nothing if the flow has no such columns.
   void expand(Flow& flow);
-  // Calls expand() on the input of a clause, unless copying rows into their sliding windows can be
-  // postponed. That is possible if the clause passes a window column on and computes nothing from
-  // it. `computed` are the clause's expressions; `handed_on` are the columns that it only copies.
+  // Copies the input rows of a clause into their sliding windows (see expand()), unless that can
+  // wait until after the clause. It can wait if the clause passes a window column through without
+  // computing anything from it. `computed` are the expressions that the clause evaluates, and
+  // `handed_on` are the columns that it passes through.
   void expand_unless_named(const Expressions& computed,
                            const duckdb::vector<duckdb::ColumnBinding>& handed_on, Flow& input);
   // Marks the timestamps of the flow as no longer usable as event time, because its rows are
@@ -239,9 +240,8 @@ class Planner {
   [[nodiscard]] Expressions keys_of_set(const duckdb::LogicalOperator& set,
                                         duckdb::LogicalOperator& input) const;
   [[nodiscard]] Time ttl_of(size_t node) const;
-  // Turns off state_ttl for a node without a key. All its rows count as one key, which never
-  // becomes idle. Throws if the user set a TTL and `grows` says that the state would grow without
-  // bound.
+  // Turns off state_ttl for a node without a key, because only idle keys can expire. Throws if the
+  // user has set a TTL and `grows` is true, which means that the state would grow without bound.
   static void never_expire(Node& node, bool grows);
   [[nodiscard]] std::optional<duckdb::ColumnBinding> time_order(
       const duckdb::vector<duckdb::BoundOrderByNode>& orders) const;
@@ -292,8 +292,8 @@ class Planner {
   // ---- Aggregates
 
   std::optional<Flow> aggregate(duckdb::LogicalAggregate& clause, Flow& input);
-  // Looks for an aggregation of which the query uses only the rows with the highest count in each
-  // window, and sets Node::greatest there so that the other rows are dropped early.
+  // Detects queries that use only the rows with the highest count in each window of an aggregation.
+  // Sets Node::greatest on that aggregation, so that it drops the other rows early.
   void find_greatest(const duckdb::LogicalOperator& clause);
   void note_greatest(const duckdb::LogicalComparisonJoin& join, const duckdb::Expression& value,
                      const duckdb::Expression& greatest);

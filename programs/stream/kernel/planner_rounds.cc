@@ -2,10 +2,10 @@
 // The part of Planner that handles joins, sessions, and the operators that process rows in
 // micro-batches called rounds (operators/rounds.h).
 //
-// Most operators that work in rounds store their rows by the hash of a key, and run the clause
-// itself over the rows of the changed keys. That is correct if rows with different keys do not
-// affect each other. So the planner only has to find such a key for each clause. The key may be
-// empty.
+// Most of these operators store their rows by the hash of a key. In each round, they let DuckDB
+// rerun the original SQL clause over the rows of the keys that have changed. That is correct if
+// rows with different keys do not affect each other, so the planner only has to find such a key for
+// each clause. With an empty key, the clause is rerun over all rows.
 #include <duckdb/function/function_binder.hpp>
 #include <duckdb/planner/expression_binder.hpp>
 
@@ -79,10 +79,12 @@ std::string partition_of(const std::set<size_t>& keys) {
 }
 
 // Returns SQL that turns a table's changes into row versions, each with the time from which it is
-// valid. That time never decreases within a key, so the last version is always the current row. In
-// an upsert stream, a deletion often carries the timestamp of the row that it deletes. That would
-// erase the row retroactively, so the query fails. The rows of `from` have `count` columns followed
-// by a row number. `more` is appended to the SELECT list.
+// valid. That time never decreases within a key, so the last version is always the current row. The
+// rows of `from` have `count` columns followed by a row number. `more` is appended to the SELECT
+// list.
+//
+// In an upsert stream, a deletion often repeats the timestamp of the row that it deletes, as if the
+// row had never been valid. The query raises an error for such a deletion.
 std::string versions_sql(const Table& table, size_t count, const std::set<size_t>& keys,
                          const std::string& from = "(SELECT * FROM edge)",
                          const std::string& more = "") {
@@ -223,8 +225,9 @@ Node Planner::join_node(Draft draft, Expressions columns, const std::string& tex
   return node;
 }
 
-// Plans an ASOF JOIN of two streams. The join emits a left row before its output watermark passes
-// that row, so the left time column can still be used as the event time afterwards.
+// Plans an ASOF JOIN of two streams. The join holds back its output watermark until it has emitted
+// the left rows before it. So later operators can still use the left time column as their event
+// time.
 std::optional<Planner::Flow> Planner::as_of_join(duckdb::LogicalComparisonJoin& join) {
   const auto condition = std::find_if(join.conditions.begin(), join.conditions.end(),
                                       [this](const auto& one) { return matches_only_past(one); });
@@ -276,8 +279,9 @@ void Planner::cut_versioned(duckdb::LogicalComparisonJoin& join) {
   flows_[right.get()] = source(right->Cast<duckdb::LogicalGet>(), true);
 }
 
-// Joins each left row with the version of its key that was valid at its time. The version is found
-// by the key and the time alone. It is a match unless it is a deletion or fails another condition.
+// Joins each left row with the version of the right row that was valid at the left row's time. The
+// version is chosen by key and time alone. If that version is a deletion or fails another join
+// condition, the left row has no match.
 Node Planner::join_versions(duckdb::LogicalComparisonJoin& join, const Table& table) {
   const std::string text = text_of_join(join) + " with the versions of " + table.name;
   const bool is_usable =
@@ -361,8 +365,9 @@ void Planner::join_periods(duckdb::LogicalComparisonJoin& join, const Table& tab
   join.type = duckdb::LogicalOperatorType::LOGICAL_COMPARISON_JOIN;
 }
 
-// Returns the versions of a table without its deletions. The last two columns before the retraction
-// flag are the start and the end of each version's period.
+// Returns the row versions of a changelog table, each with the period in which it was valid.
+// Deletions yield no row. The start and end of the period are the last two columns before the
+// retraction flag.
 Planner::Flow Planner::periods(duckdb::LogicalGet& scan, const Table& table) {
   Flow flow = flows_.at(&scan);
   const size_t count = flow.types.size();
@@ -537,8 +542,8 @@ std::string Planner::text_of_join(const duckdb::LogicalOperator& join) {
   return text;
 }
 
-// Returns true if all right rows that satisfy the condition have arrived once the watermark has
-// passed the left row.
+// Returns true if the condition lets a left row match only right rows that are not later than
+// itself. All its matches have then arrived once the watermark passes the left row.
 bool Planner::matches_only_past(const duckdb::JoinCondition& condition) const {
   using Type = duckdb::ExpressionType;
   if (!condition.IsComparison() ||
@@ -564,9 +569,10 @@ Window Planner::event_time_at(const duckdb::ColumnBinding& column, Flow input) c
           .column = input.add(column, duckdb::LogicalType::TIMESTAMP)};
 }
 
-// An ASOF join discards right rows after the option `keep`, but the newest row of each key stays
-// valid however old it is. This sets up the query that finds those rows. If the join has conditions
-// besides keys and event time, any row may be the match, so no row is discarded.
+// An ASOF join discards right rows that are older than the option `keep`, except for the newest row
+// of each key, which future left rows can still match. This function builds the query that finds
+// those rows. If the join has conditions besides keys and event time, an older row may be the
+// match, so no row is discarded.
 void Planner::keep_newest(const duckdb::LogicalComparisonJoin& join, const Flow& right,
                           Node& node) const {
   Expressions columns = columns_of(right);
@@ -589,7 +595,8 @@ void Planner::keep_newest(const duckdb::LogicalComparisonJoin& join, const Flow&
     }
     types.push_back(column->GetReturnType());
   }
-  // With the subquery, DuckDB's plan keeps the input columns in their original order.
+  // The seemingly redundant (SELECT * FROM edge) makes DuckDB keep the input columns in their
+  // original order.
   node.newest = make_query_(
       types, "SELECT " + names + " FROM (SELECT * FROM edge) QUALIFY row_number() OVER (" + keys +
                  " ORDER BY c" + std::to_string(node.windows[1].column) + " DESC NULLS LAST) = 1" +
@@ -689,9 +696,9 @@ ExpressionList common_groups(const duckdb::LogicalAggregate& clause) {
   return keys;
 }
 
-// Returns the result columns of the aggregates if all are counts or exact sums, which can be
-// updated incrementally. Such an update keeps the group's stored key, so key types in which equal
-// values can look different, such as 0.0 and -0.0, are excluded.
+// If all aggregates are counts or exact sums, which can be updated incrementally, returns their
+// result columns. An incremental update reuses the stored group key. It is therefore not used for
+// key types whose equal values can differ in form, such as 0.0 and -0.0.
 std::vector<size_t> adjustable_sums(const duckdb::LogicalAggregate& clause) {
   const auto is_plain = [](const auto& key) {
     const duckdb::PhysicalType type = key->GetReturnType().InternalType();
@@ -841,9 +848,9 @@ std::string text_of_limit(const duckdb::BoundLimitNode& limit) {
   }
 }
 
-// Describes the clause. A checkpoint can only be restored into a node with the same description, so
-// it includes everything that affects the result. `input` is the first clause below that is not
-// part of the node.
+// Returns the description of the node that runs `clause` and the clauses below it, down to but
+// excluding `input`. A checkpoint can only be restored into a node with the same description, so
+// the text includes everything that affects the result.
 std::string title_of(const duckdb::LogicalOperator& clause, const duckdb::LogicalOperator& input) {
   std::string text = duckdb::StringUtil::Lower(clause.GetName());
   if (clause.type == ClauseType::LOGICAL_ORDER_BY) {
@@ -956,8 +963,8 @@ duckdb::unique_ptr<duckdb::Expression> Planner::hash_of(Expressions values) cons
 }
 
 // Returns the state_ttl for state that is built from this node's rows: the longest TTL of its
-// source tables, or 0 (never expire) if one has none. A window delivers rows only when it closes,
-// so even a busy key looks idle for that long. The TTL is extended by the window to allow for it.
+// source tables, or 0 (never expire) if any of them has no TTL. Windows on the way extend the TTL.
+// They emit rows only when they close, so in between even a busy key would look idle.
 Time Planner::ttl_of(size_t node) const {
   const Node& one = nodes_[node];
   Time longest = one.kind == Node::Kind::kSource ? tables_.at(one.table).state_ttl : 0;

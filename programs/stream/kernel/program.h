@@ -23,8 +23,8 @@ class Map {
   ~Map();
 
   [[nodiscard]] Status push(Batch& batch, const Visit& visit);
-  // Returns the input column of which this output column is a copy. Returns nullopt if the column
-  // is computed or the map filters rows.
+  // If the output column `column` is a plain copy of an input column, returns the index of that
+  // input column. Returns nullopt if it is computed, or if the map filters rows.
   [[nodiscard]] std::optional<size_t> handed_on(size_t column) const;
   [[nodiscard]] bool is_volatile() const;
 
@@ -70,16 +70,18 @@ class Query {
 
 // Calls `visit` with the batch and two more columns, the begin and the end of its window.
 [[nodiscard]] Status with_window(Batch& batch, Time begin, Time end, const Visit& visit);
-// Calls `visit` with the rows that have the largest value in a BIGINT column, unless that value is
-// below `greatest`. Updates `greatest` to the maximum so far.
+// `greatest` is the running maximum of a BIGINT column. Updates it with this batch, and calls
+// `visit` with the rows of the batch that equal the maximum.
 [[nodiscard]] Status greatest_rows(Batch& batch, size_t column, int64_t& greatest,
                                    const Visit& visit);
 // Calls `visit` with the batch minus its last two columns, which are the window's start and end.
 [[nodiscard]] Status without_window(Batch& batch, const Visit& visit);
-// Calls `visit` with the batch, with the times after `limit` in this column replaced by NULL.
+// Calls `visit` with a version of the batch in which the timestamps in `column` that are later than
+// `limit` are NULL.
 [[nodiscard]] Status without_times_after(Time limit, Batch& batch, size_t column,
                                          const Visit& visit);
-// Calls `visit` with the batch, with `shift` added to these timestamp columns.
+// Calls `visit` with a version of the batch in which `shift` is added to the given timestamp
+// columns.
 [[nodiscard]] Status shifted(Batch& batch, const std::vector<size_t>& columns, Time shift,
                              const Visit& visit);
 

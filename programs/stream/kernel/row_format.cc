@@ -197,8 +197,9 @@ Status RowFormat::decode(const std::vector<std::string_view>& rows, const Visit&
 
 namespace {
 
-// Returns before + added - removed, where NULL stands for a sum over no values. Returns nullopt if
-// the sum overflows, or if no value may be left, so that the correct result could be NULL.
+// Returns before + added - removed. As in SQL, a sum over no values is NULL. Returns nullopt if the
+// sum overflows, or if all non-NULL values may have been removed: the sums alone cannot tell
+// whether the result is then 0 or NULL.
 std::optional<duckdb::Value> adjusted_sum(const duckdb::Value& before, const duckdb::Value& added,
                                           const duckdb::Value& removed) {
   using duckdb::Hugeint;
@@ -236,7 +237,9 @@ Result<std::string> adjust_sums(const RowFormat& format, const std::vector<size_
   if (change.before.size() != 1 || change.added.size() > 1 || change.removed.size() > 1) {
     return result;
   }
-  // If no rows were added or none removed, decode `before` as a placeholder. Its sums are ignored.
+  // `adjust` expects a batch of exactly three rows: before, added and removed. If `added` or
+  // `removed` is empty, the row `before` fills its position, and `adjust` ignores the sums in that
+  // filler row.
   const auto row_of = [&](const auto& rows) { return rows.empty() ? change.before[0] : rows[0]; };
   const auto adjust = [&](Batch& batch) {
     duckdb::DataChunk row;

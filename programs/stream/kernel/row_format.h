@@ -46,8 +46,8 @@ struct SumChange {
                                               const std::vector<size_t>& sums,
                                               const SumChange& change);
 
-// Encodes these columns of each row such that the bytes are equal if GROUP BY considers the values
-// equal.
+// Encodes the given columns of each row as a key. Values that GROUP BY considers equal get the same
+// bytes.
 [[nodiscard]] Status encode_keys(const Batch& batch, const std::vector<size_t>& columns,
                                  const EachRow& visit);
 // Returns for each row the combined hash of its first `columns` columns.

@@ -2,10 +2,10 @@
 // Operator state that can be checkpointed and merged: Rows (raw rows) and Groups (aggregates by
 // key).
 //
-// At a barrier, both classes return a snapshot, which another thread serializes while the state
-// keeps changing. The bytes can be imported in any process. Importing into existing state merges
-// them: two exports of the same key become one group. Checkpoints, sliding windows and parallel
-// readers all rely on this.
+// For a checkpoint, both classes return a snapshot, which another thread serializes while the state
+// keeps changing. The bytes can be imported in any process. An import merges with the existing
+// state, so groups with the same key become one. Checkpoints, sliding windows and parallel readers
+// all rely on this merging.
 //
 // Snapshots are incremental. The first snapshot (or "piece") has the full state, and each later one
 // has the changes since the previous snapshot. The format of a piece is:
@@ -107,9 +107,9 @@ class Groups {
   static constexpr size_t kParts = 64;
   // Merging this many rows takes about two milliseconds.
   static constexpr size_t kRowsPerStep = 65'536;
-  // The panes of a sliding window are merged one hash partition at a time only if they average at
-  // least this many rows. Each partition has a fixed cost, so for smaller panes that would take at
-  // least twice as long as a single merge.
+  // A sliding window is computed by merging its panes (time slices). If the panes average at least
+  // this many rows, the merge is split into steps by hash partition. For smaller panes, the fixed
+  // cost per partition would at least double the total time.
   static constexpr size_t kRowsToDivide = 16'384;
 
   // `expected` estimates the number of groups. `is_shared` means that the groups will be merged
@@ -129,8 +129,9 @@ class Groups {
   [[nodiscard]] Status push(Batch& batch);
   // Merges a copy of the parts [first, end) of `other` into this object.
   [[nodiscard]] Status merge(Groups& other, size_t first = 0, size_t end = kParts);
-  // Partitions the groups ahead of time, which the first partial merge() would otherwise do. It may
-  // run on another thread if no other thread uses the object meanwhile.
+  // Splits the groups into their hash partitions now, so that the first merge() of a range of
+  // partitions does not have to. It may run on another thread if no other thread uses the object
+  // meanwhile.
   [[nodiscard]] Status divide();
   // Each snapshot moves the updated groups out of the active hash table, and finish() must merge
   // them back. Returns true if there are so many that finish() would be slow; see gather().

@@ -57,8 +57,8 @@ class Sorter final : public duckdb::PartitionedColumnData {
     state.fixed_partition_entries.resize(Groups::kParts);
   }
 
-  // Chooses a row's part from middle bits of its hash. DuckDB's hash table uses the lowest and the
-  // highest bits, which must therefore not be equal for all rows of a part.
+  // Chooses a row's partition by the middle bits of its hash. All rows of a partition share those
+  // bits, so they must not be the lowest or highest bits, on which DuckDB's hash table relies.
   void ComputePartitionIndices(State& state, DataChunk& rows) override {
     rows.Hash(keys_, hashes_);
     duckdb::UnaryExecutor::Execute<duckdb::hash_t, duckdb::idx_t>(

@@ -241,14 +241,16 @@ std::optional<TimeColumn> WindowColumns::of(const duckdb::Expression& expression
           "table's option watermark");
     }
     const Time slide = constant_length(*call->GetChildren()[1]);
-    // The new window may be based on a bound of an earlier window. That window emits its rows just
-    // before the watermark passes its end, so the new window must not close before then.
+    // A window can be applied to the start or end column of an earlier window. The earlier window
+    // emits its rows only when it closes. They arrive in time only if the new window that they fall
+    // into does not close sooner.
     const bool is_in_time =
         time->kind == TimeColumn::Kind::kEvent ||
         (time->names_window() && !time->names_session() &&
          (time->kind == TimeColumn::Kind::kEnd || (!time->is_sliding && slide % time->size == 0)));
     if (!is_in_time) {
-      // The rows could be late, so treat the column as an ordinary one whose groups never close.
+      // The rows could arrive after the new window has closed. So treat its start as an ordinary
+      // column and not as a window bound.
       return std::nullopt;
     }
     return TimeColumn{TimeColumn::Kind::kBegin, slide, slide,
@@ -304,9 +306,9 @@ bool WindowColumns::names_window(const duckdb::Expression& expression) const {
   return time && time->names_window();
 }
 
-// Sessions of different keys may start together but end at different times. A session's start
-// therefore counts only together with its key. Its end is enough, because sessions that end
-// together are emitted together.
+// For session windows, `keys` must include either the session's end, or both its start and its key.
+// The end is enough, because sessions that end together are emitted together. The start alone is
+// not, because sessions of different keys may start together but end at different times.
 bool WindowColumns::close_together(
     const duckdb::vector<duckdb::unique_ptr<duckdb::Expression>>& keys) const {
   bool has_begin = false;

@@ -23,8 +23,9 @@ struct TimeColumn {
   };
   Kind kind = Kind::kEvent;
   Time size = 0;  // for kBegin and kEnd, the window's length; 0 for a session
-  // If this is less than `size`, the column still identifies a pane (one slice of a sliding
-  // window). Planner::expand() turns it into a column that identifies the window.
+  // If this is less than `size`, rows have not yet been copied into their sliding windows, and the
+  // column identifies a pane (one slice of a window). After Planner::expand(), it identifies the
+  // window.
   Time slide = 0;
   // Identifies the window. A row can be in several, if one window is applied to the result of
   // another. The start and end columns of a window have the same identifier.
@@ -40,7 +41,8 @@ struct TimeColumn {
 class WindowColumns {
  public:
   void set(const duckdb::ColumnBinding& column, const TimeColumn& time) { times_[column] = time; }
-  // Stops treating those `columns` as window bounds that belong to a window other than `window`.
+  // Among `columns`, keeps only the bounds of `window` as window bounds. The bounds of other
+  // windows become ordinary columns.
   void keep_only(const std::string& window, const duckdb::vector<duckdb::ColumnBinding>& columns);
   [[nodiscard]] std::optional<TimeColumn> of(const duckdb::ColumnBinding& column) const;
   // Classifies a column reference or a call of a window function. Throws if the window is not based
@@ -84,8 +86,8 @@ struct Shift {
 };
 [[nodiscard]] std::optional<Shift> shift_of(const duckdb::Expression& expression);
 
-// If this is the condition by which tumble() and hop() drop rows without a time, returns its
-// column. Otherwise returns null.
+// tumble() and hop() add a filter that drops rows without a timestamp. If the expression is that
+// filter, returns the column that it checks. Otherwise returns null.
 [[nodiscard]] const duckdb::ColumnBinding* time_checked_by(const duckdb::Expression& condition);
 
 // Returns false for a join that computes `x IN (subquery)` as a value. A NULL in any row of the

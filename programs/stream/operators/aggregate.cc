@@ -15,8 +15,9 @@ kernel::Groups& AggregateOperator::pane(Time begin) {
   if (found != panes_.end()) {
     return found->second;
   }
-  // Expect as many groups in the new pane as the newest pane has. While another thread is
-  // partitioning the panes, they must not be read, so the count saved before that is used.
+  // Size the hash table of the new pane (time slice) for as many groups as the newest pane has. The
+  // panes must not be read while another thread is partitioning them, so in that case use the count
+  // that was saved earlier.
   const size_t expected = is_dividing()    ? closing_->groups
                           : panes_.empty() ? 0
                                            : panes_.rbegin()->second.groups();
@@ -45,8 +46,8 @@ Status AggregateOperator::push(size_t, Batch& batch) {
 }
 
 Status AggregateOperator::push_pane(Time begin, Batch& rows) {
-  // The last window that contains a pane is the one that starts with it. If even that window has
-  // closed, the rows are late.
+  // A row is late only if all windows that contain it have closed. The last of these is the window
+  // that starts at `begin`, the start of the row's time slice.
   if (begin < open_from(begin)) {
     late_rows_ += rows.rows();
     return Status::success();
@@ -82,9 +83,9 @@ Status AggregateOperator::on_time(Time time) {
   while (!panes_.empty() && first_open() <= time - window_.size) {
     // The previous window is still closing. Only one closes at a time, so finish it now.
     if (is_behind()) {
-      // Also pass its end downstream as the watermark. While the job works off a backlog, some
-      // window is always closing, so downstream operators would otherwise never see the watermark
-      // advance.
+      // Also pass the end of that window downstream as the watermark. While the job works off a
+      // backlog, some window is always closing, so downstream operators would otherwise never see
+      // the watermark advance.
       const Time end = (closing_ ? closing_->begin : gathering_->begin) + window_.size;
       RETURN_IF_ERROR(close_now());
       RETURN_IF_ERROR(tell_time(end));
@@ -193,8 +194,9 @@ Status AggregateOperator::close_now() {
   return Status::success();
 }
 
-// Called before rows are added to `pane`. If the window that is being closed contains that pane, it
-// is finished first, because rows that arrive after the watermark must not become part of it.
+// Called before rows are added to the time slice `pane`. If a window that contains this slice is
+// still being closed, finishes closing it first. The new rows are late for that window and must not
+// be counted in it.
 Status AggregateOperator::close_before_change(Time pane) {
   if (!closing_ || pane >= closing_->begin + window_.size) {
     return Status::success();

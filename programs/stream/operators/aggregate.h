@@ -6,14 +6,15 @@
 //            [   window     ]           a window merges copies of its panes when it closes
 //                 [   window     ]
 //
-// A tumbling window is one pane, which is finalized without a copy. If checkpoints have moved many
-// of its groups out of the hash table, another thread merges them back first. Barriers wait for
-// that thread, but rows do not.
+// A tumbling window is one pane, which is finalized without a copy. Checkpoints move groups out of
+// the pane's hash table. If many were moved, a background thread merges them back before the window
+// is emitted. The next checkpoint waits for that thread, but rows are still processed.
 //
 // A sliding window with many groups closes in steps, and new rows are processed between the steps.
-// First another thread partitions the groups of its panes (kernel/state.h). Then each step merges
-// some parts of all panes. The results are emitted together after the last step. A checkpoint
-// before that holds only the panes, so the window closes again after a restart.
+// First, a background thread hash-partitions the groups of each pane (kernel/state.h). Then each
+// step merges a few of these partitions across all panes. The results are emitted together after
+// the last step. A checkpoint taken in between holds only the panes, so after a restart the closing
+// starts over.
 #pragma once
 
 #include <future>

@@ -127,8 +127,8 @@ struct SavedOperator {
   SavedState state;
 };
 
-// Format, for each operator: its watermarks, its values and the number of its sections, then the
-// key and one piece for each section.
+// For each operator, the format has its watermarks, its scalar values and the number of its
+// sections (see SavedState), followed by the key and the snapshot of each section.
 Result<std::string> to_bytes(const std::vector<SavedOperator>& operators) {
   std::string bytes;
   Writer writer(bytes);

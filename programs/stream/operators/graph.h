@@ -29,7 +29,7 @@ class Graph {
   [[nodiscard]] uint64_t timeless_rows() const;
   // Returns the rows and the time of each operator since the last call, indexed by plan node.
   [[nodiscard]] std::vector<Work> take_work() const;
-  // The next six functions apply the function of Operator with the same name to all operators.
+  // Each of the next six functions calls the Operator method of the same name on all operators.
   [[nodiscard]] bool is_behind() const;
   [[nodiscard]] bool delays_barrier() const;
   [[nodiscard]] Status catch_up() const;

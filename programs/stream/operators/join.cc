@@ -9,11 +9,12 @@
 namespace quorate::stream {
 namespace {
 
-// After a run of the join, the next run waits for this many times the duration of that run, while
-// new rows are buffered. Joining thus takes about a quarter of the time.
+// The pause between two runs of the join, as a multiple of the last run's duration. New rows are
+// buffered meanwhile. Joining thus takes about a quarter of the job's time.
 constexpr int kRestPerJoin = 3;
-// The join runs early once this many rows are buffered, or as many as it has stored if that is
-// more. Without this limit, each run during a backlog would take longer and so buffer more rows.
+// The join runs early once the number of buffered rows reaches both this limit and the number of
+// stored rows. Otherwise, during a backlog, each run would be followed by a longer pause, which
+// would buffer even more rows for the next run.
 constexpr size_t kWaitingRowsMax = 32'768;
 constexpr size_t kLookupRowsMax = 131'072;
 

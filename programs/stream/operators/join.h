@@ -72,7 +72,8 @@ class JoinOperator final : public Operator {
   // For a temporal join: converts the stored changes of the right table into row versions.
   [[nodiscard]] Result<kernel::Rows> versions() const;
   [[nodiscard]] Status forget();
-  // Stores the newest row of each key among these expired right rows again (for ASOF joins).
+  // For an ASOF join: finds the newest row of each key among the expired right rows `old`, and puts
+  // it back into the state, because future left rows can still match it.
   [[nodiscard]] Status keep_newest(const kernel::Rows& old);
 
   const kernel::Node& node_;

@@ -37,7 +37,8 @@ void Keys::add(const Keys& other) {
     add(key, rows);
     counted += rows;
   }
-  // Also count the rows whose keys did not fit into the other map.
+  // `other` tracks only a limited number of keys. Add the rows of its untracked keys to the total
+  // too.
   all_ += other.all_ - counted;
 }
 

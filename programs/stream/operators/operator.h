@@ -117,8 +117,8 @@ class Operator {
   [[nodiscard]] Status advance(size_t input, Time time);
 
   // Signals that the rows since the previous call are the complete output of one window. The
-  // argument is the end of the window, or kEndOfTime for a result over the whole input. It has no
-  // meaning for sessions.
+  // argument is the end of the window, or kEndOfTime for a result over the whole input. For session
+  // windows, the argument has no meaning.
   [[nodiscard]] virtual Status end_window(Time) { return Status::success(); }
 
   // Returns true while the operator still has rows to emit for the current watermark, as when it

@@ -6,7 +6,7 @@
 namespace quorate::stream {
 namespace {
 
-// A record of OverOperator is the time at which its row can be emitted, followed by the row.
+// OverOperator stores each row with a prefix: the event time at which the row can be emitted.
 Time time_of_record(std::string_view record) { return static_cast<Time>(Reader(record).u64()); }
 
 void list_rows(std::string_view records, std::vector<std::string_view>& rows) {

@@ -36,9 +36,9 @@ class LimitOperator final : public RoundOperator {
 
  private:
   [[nodiscard]] Status round() override;
-  // Once the limit is reached, tells downstream operators that the input has ended. passed_ > 0
-  // excludes the copy in a reader thread (parts.h), which only buffers rows and must not end the
-  // input, even with LIMIT 0.
+  // Once the limit is reached, signals the end of input to downstream operators. The operator's
+  // copy in a reader thread (parts.h) only buffers rows, and must never signal that, even with
+  // LIMIT 0. The test passed_ > 0 excludes that copy.
   [[nodiscard]] Time done_to() const override {
     return is_done() && passed_ > 0 ? kernel::kEndOfTime : done_to_;
   }

@@ -6,13 +6,16 @@
 namespace quorate::stream {
 namespace {
 
-// After a round, an advancing watermark triggers no new round for this many times the round's
-// duration. Rows are only buffered meanwhile, so that each round covers many of them.
+// The minimum pause before an advancing watermark triggers another round (micro-batch), as a
+// multiple of the last round's duration. Rows are buffered meanwhile, so that each round covers
+// many.
 constexpr int kRestPerRound = 3;
-// A round runs early once this many rows are buffered, or as many as the last round read if that is
-// more. Without this limit, each round during a backlog would take longer and buffer more rows.
+// A round runs early once the number of buffered rows reaches both this limit and the number of
+// rows that the last round read. Otherwise, during a backlog, each round would be followed by a
+// longer pause, which would buffer even more rows for the next round.
 constexpr size_t kRoundRowsMax = 131'072;
-// Each scan for expired keys reads all keys, so scans must be rare.
+// The number of scans for expired keys per TTL period. It is small because each scan reads all
+// keys.
 constexpr Time kSweepsPerTtl = 4;
 
 }  // namespace

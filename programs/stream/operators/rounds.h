@@ -51,8 +51,8 @@ class Difference {
 
 class RoundOperator : public Operator {
  public:
-  // Buffers a batch. This default expects the columns of node_.formats[input], the last of which is
-  // the hash of the key, followed by a BOOLEAN that is true for a retraction.
+  // Buffers a batch. The default implementation expects the columns of node_.formats[input], which
+  // end with the hash of the key, and then a BOOLEAN column that is true for a retraction.
   [[nodiscard]] Status push(size_t input, Batch& batch) override;
   [[nodiscard]] Status update() override;
   [[nodiscard]] Status flush_deferred() override {

@@ -10,8 +10,8 @@
 namespace quorate::stream {
 namespace {
 
-// The operator looks for ended sessions at most this many times per session gap of event time,
-// because each search reads all buffered rows.
+// The maximum number of searches for ended sessions while the watermark advances by one session
+// gap. It is small because each search reads all buffered rows.
 constexpr Time kSweepsPerGap = 4;
 
 // Returns true if a session that ends at `end` is complete at the watermark `time`. The comparison
@@ -45,8 +45,8 @@ void SessionOperator::note(uint64_t key, Time time) {
   const auto [found, is_new] = spans_.try_emplace(key, Span{time, end});
   Span& first = found->second;
   if (is_new || time > first.end) {
-    // Only the earliest session of a key is tracked. The rows of a later one are pushed again after
-    // the earliest has been emitted, and are noted then.
+    // Only the earliest session of each key is tracked. A row of a later session can be ignored for
+    // now, because it goes through push() again once the earliest session has been emitted.
     return;
   }
   if (end < first.begin) {

@@ -2,10 +2,10 @@
 // SessionOperator: buffers rows until their session has ended, and then emits them with the
 // session's start and end. All rows of a session are emitted before the watermark advances again.
 //
-// A query finds the sessions among the rows of a key. That is far more expensive than buffering, so
-// it only runs for keys whose first session has ended. To know this, the operator tracks the span
-// of the first session of each key. Keys whose hashes collide share a span, which may delay a
-// session but cannot change it.
+// A SQL query splits the rows of a key into sessions. That is far more expensive than buffering, so
+// the operator tracks the time span of each key's earliest session, and runs the query only for
+// keys whose span has ended. Keys whose hashes collide share a span, which may delay the output of
+// a session but cannot change it.
 #pragma once
 
 #include <map>

@@ -1,10 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
 // UniqueOperator: checks that keys are unique before rows are upserted into a table.
 //
-// The rows of windows that end together have no order, so two such rows with the same key are an
-// error. No checkpoint is taken while a window emits its rows, so the seen keys need not be saved.
-// However, the inputs of a union close their windows at different points. In that case, rows are
-// buffered here until the watermark reaches their window end.
+// Rows from windows with the same end time have no defined order, so it is an error if two of them
+// have the same key. The keys seen so far are not checkpointed, because no checkpoint is taken
+// while a window emits its rows. After a UNION ALL, however, the inputs close the same window at
+// different times. Their rows are therefore buffered here until the watermark reaches the window's
+// end.
 #pragma once
 
 #include <map>

@@ -327,9 +327,10 @@ Status PartitionsOperator::each_result(const std::vector<Rows>& inputs, const Ea
   });
 }
 
-// Returns true if the group's sums should be updated incrementally instead of recomputed. A group
-// is recomputed once a third of its stored rows are removed but not yet freed. That frees them, and
-// ensures that an incremental update never empties a group. The first round always recomputes.
+// Returns true if the group's sums should be updated incrementally instead of recomputed. An
+// incremental update does not free the rows that it removes. Once these make up a third of the
+// group, it is recomputed, which frees them. This rule also ensures that an incremental update
+// never removes a group's last row. The first round always recomputes.
 bool PartitionsOperator::should_adjust(uint64_t hash, const Changes& changes) const {
   if (node_.sums.empty() || is_first_) {
     return false;

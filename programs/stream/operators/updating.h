@@ -30,8 +30,8 @@ class TotalsOperator final : public RoundOperator {
   void clear() override;
 
  private:
-  // The stored data for one hash of group keys, before and after add() has merged new states into
-  // it.
+  // The stored groups whose keys have one particular hash, before and after add() merges new
+  // aggregate states into them.
   struct Group {
     uint64_t hash = 0;
     std::string_view before;
@@ -72,9 +72,10 @@ class PartitionsOperator final : public RoundOperator {
   [[nodiscard]] Status each_result(const std::vector<Rows>& inputs, const EachResult& visit);
 };
 
-// UpdatingJoinOperator joins the rows of each changed key before and after the changes, and emits
-// the difference. As a shortcut, if only one side of a key has changed and its rows can be joined
-// independently of each other (Node::is_linear), only the changed rows of that side are joined.
+// UpdatingJoinOperator computes the join twice for each changed key, over its old rows and over its
+// new rows, and emits the difference. There is a shortcut if only one side has changed and its rows
+// can be joined independently of each other (Node::is_linear). Then only the changed rows are
+// joined with the other side.
 class UpdatingJoinOperator final : public RoundOperator {
  public:
   explicit UpdatingJoinOperator(const kernel::Node& node) : RoundOperator(node, 2) {}

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Assignment: a job that the cluster has given to this worker, as the worker passes it to the job's
-// process. Also the cluster commands that both processes use.
+// Assignment: describes a job that the cluster has given to this worker. The worker sends it to the
+// child process that runs the job. This file also has the cluster commands that both processes use.
 #pragma once
 
 #include <string>
@@ -29,8 +29,8 @@ struct WorkerOptions {
   std::string checkpoints = {};  // shared directory or S3 URL; empty: none
   std::string python = {};       // Python interpreter; empty: Python functions are disabled
   uint64_t memory_bytes = 0;     // limit for each job; 0: a share of the machine
-  // PEM files. Setting an authority enables TLS. The other two are for clusters that require client
-  // certificates.
+  // Paths of PEM files. Setting the CA certificate (tls_authority) enables TLS. The other two are
+  // for clusters that require client certificates.
   std::string tls_authority = {};
   std::string tls_certificate = {};
   std::string tls_key = {};
@@ -93,8 +93,8 @@ struct Assignment {
 [[nodiscard]] Status check_assignment(Client& client, const Assignment& assignment);
 
 // Returns the fencing token that this attempt attaches to its reads and writes in the cluster. Each
-// new attempt of a job has a higher token. Once that has been used, requests of older attempts are
-// rejected.
+// new attempt of a job gets a higher token. Once the cluster has seen a higher token, it rejects
+// the requests of older attempts.
 [[nodiscard]] Fence fence_of(const Assignment& assignment);
 // Converts the error for a request with an outdated fencing token to kLeaseLost. Any other status
 // is returned unchanged.

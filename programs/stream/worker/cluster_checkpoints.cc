@@ -228,8 +228,8 @@ class ClusterCheckpoints final : public Checkpoints {
            percent_encode(assignment_.job) + "/" + std::to_string(assignment_.submitted_at_ms);
   }
 
-  // Deletes the files that are not needed by `keep`, the checkpoints that the cluster can still
-  // resume from.
+  // Deletes all files except those that the checkpoints in `keep` need. `keep` lists the
+  // checkpoints from which the job can still be resumed.
   void remove_others(const std::vector<std::string_view>& keep) {
     if (!has_files_) {
       return;

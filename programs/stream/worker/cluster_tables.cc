@@ -29,8 +29,8 @@ constexpr size_t kWritesAtOnce = 4'096;
 // Limits the keys per request, since each value in the response may be large.
 constexpr size_t kLookupsAtOnce = 256;
 constexpr auto kPauseWhileFull = std::chrono::milliseconds(100);
-// If a keyspace stays full for this long, the attempt ends, so that the cluster shows why the job
-// is waiting.
+// If writes are rejected for this long because the keyspace is full, the job's process fails and is
+// restarted. That makes the reason for the stall visible in the job's status.
 constexpr auto kKeyedTimeout = std::chrono::seconds(5);
 
 // Returns true if a write was rejected because the keyspace or queue has reached its quota, or
@@ -42,7 +42,8 @@ Status status_of(const Result<T>& result) {
   return result.status();
 }
 
-// A transaction succeeds even if one of its commands fails.
+// A transaction reports success even if one of its commands fails, so the results of the commands
+// must be checked too.
 Status status_of(const Result<TxnDone>& result) {
   for (size_t i = 0; result.ok() && i < result->answers.size(); ++i) {
     if (result->answers[i].kind == Reply::Kind::kError) {
@@ -105,16 +106,16 @@ uint64_t count_rows(std::string_view text, bool is_csv) {
   return rows;
 }
 
-// KeySink writes each row as a string, a hash or a member of a sorted set. Of the rows between two
-// checkpoints, only the last one for each key or member is written, so writing them again after a
-// restart gives the same result.
+// KeySink writes each row as a Redis string, a hash or a member of a sorted set. Each checkpoint
+// holds only the last row for each key or member, so writing its rows again after a restart gives
+// the same result.
 class KeySink final : public Sink {
  public:
   enum class Type : uint8_t { kString, kHash, kSortedSet };
-  // `encode` computes texts: the key, for a sorted set the member, and then the values. A member
-  // or value starts with a marker byte, which distinguishes the empty string from NULL. A row whose
-  // values are all NULL is a deletion. In a hash, each value follows the name of its field, because
-  // the rows of a checkpoint may be written by a later script that has other columns.
+  // `encode` converts a row to a list of strings: the key, the member (for a sorted set), and the
+  // values. Members and values start with a marker byte, which distinguishes the empty string from
+  // NULL. A row whose values are all NULL is a deletion. For a hash, each value is preceded by its
+  // field name, because the job may resume with an edited script that has different columns.
   struct Layout {
     Type type = Type::kString;
     kernel::Chain encode = {};
@@ -174,7 +175,8 @@ class KeySink final : public Sink {
   }
 
  private:
-  // The name and the values of a row. Both are sequences of length-prefixed texts.
+  // A row's identity (its key, plus the member for a sorted set) and its values. Both are sequences
+  // of length-prefixed strings.
   using Row = std::pair<std::string_view, std::string_view>;
 
   Status add(Batch& texts) {
@@ -220,7 +222,7 @@ class KeySink final : public Sink {
                : client_.set(key, value.substr(1), {.ttl = layout_.ttl, .fence = fence()});
   }
 
-  // The hash is replaced as a whole, so that no reader sees fields of two rows.
+  // Replaces the whole hash atomically, so that no reader sees a mix of old and new fields.
   Pending<TxnDone> write_hash(const Row& row) const {
     const std::string key(Reader(row.first).bytes());
     Txn::Command set = {"HSET", key};
@@ -273,13 +275,14 @@ class KeySink final : public Sink {
   const Fence fence_;
   const std::string table_;
   const Layout layout_;
-  std::map<std::string, std::string> rows_;  // since the last barrier
+  std::map<std::string, std::string> rows_;  // the rows buffered since the last checkpoint
   size_t bytes_ = 0;
   bool is_held_ = false;
 };
 
-// Redis keeps a score as a DOUBLE, which holds whole numbers exactly only up to 2^53. It rejects
-// NaN, and a row that is rejected after its checkpoint would fail every later attempt too.
+// Returns SQL that casts the score to DOUBLE, as a sorted set stores it. The SQL fails for NaN, and
+// for integers and decimals from 2^53 on, which could be rounded. NaN must be caught before the row
+// is checkpointed: ZADD rejects it, so the saved row would fail the job again after every restart.
 std::string exact_score(const std::string& score) {
   return "CASE WHEN isnan(" + score + "::DOUBLE) THEN error('a score must not be NaN') WHEN abs(" +
          score + "::DOUBLE) >= 9007199254740992 AND typeof(" + score +
@@ -313,8 +316,9 @@ std::string texts_of(const kernel::Table& table, const std::vector<kernel::Colum
   return list;
 }
 
-// An evicted string or hash is just missing. An evicted sorted set would come back with only the
-// members that change later.
+// Fails if the keyspace of a sorted set evicts keys. After an eviction, later writes would recreate
+// the set with only the changed members, so it would be silently incomplete. Strings and hashes
+// need no such check, because an evicted one is simply missing.
 Status check_no_eviction(Client& client, const kernel::Table& table) {
   const auto policy = client.command({"CONFIG", "GET", "maxmemory-policy"}).wait();
   if (policy.ok() && !policy->items.empty() && policy->items.back().text.starts_with("allkeys")) {
@@ -352,7 +356,8 @@ Result<std::unique_ptr<Sink>> open_keys(Client& client, const Fence& fence, kern
 constexpr uint64_t kPlacesPerWriter = 1 << 24;
 constexpr uint64_t kPlacesAtOnce = 4'096;
 constexpr size_t kBatchBytes = 1 << 20;
-// A queue remembers a writer for a week. One day of that allows for differences between clocks.
+// How long the sink relies on a queue to deduplicate resent rows. The queue remembers each writer
+// for seven days; one day is subtracted as a margin for clock skew.
 constexpr kernel::Time kQueueRetention = kernel::Time{6} * 86'400 * 1'000'000;
 
 // Returns a random first sequence number ("place") for this process. Writer names are derived from
@@ -362,8 +367,9 @@ uint64_t begin_of_places() {
   return ((uint64_t{random()} << 32) + random()) / kPlacesPerWriter * kPlacesPerWriter;
 }
 
-// Returns the end of the batch that starts with the row `begin`, whose sequence number is `place`.
-// A batch never has rows of two writers.
+// Returns the index after the last row of the batch that starts at rows[begin]. `place` is the
+// sequence number of that first row. A batch stays within one block of kPlacesAtOnce sequence
+// numbers, because the next block is sent under a different writer name.
 size_t end_of_batch(const std::vector<std::string>& rows, size_t begin, uint64_t place) {
   const uint64_t max = kPlacesAtOnce - place % kPlacesAtOnce;
   size_t end = begin;
@@ -380,9 +386,10 @@ size_t end_of_batch(const std::vector<std::string>& rows, size_t begin, uint64_t
 //   place:  0 ...        4,096 ...     8,192 ...          262,144 ...
 //   slot:   0            1             2                  0
 //
-// The places are dealt out to 64 slots in blocks of 4,096, which spreads the rows over the queue's
-// partitions: each slot has its own writer name, and all rows of a writer go to one partition. The
-// slot depends only on the place, so a resent row reaches the partition that can deduplicate it.
+// Sequence numbers are assigned to 64 slots in round-robin blocks of 4,096. Each slot sends under
+// its own writer name, and the queue puts all rows of a writer into one partition, so this spreads
+// the rows over the partitions. The slot depends only on the sequence number, so a resent row
+// reaches the partition that can deduplicate it.
 class QueueWriter {
  public:
   QueueWriter(Client& client, std::string queue, bool is_csv)
@@ -463,11 +470,12 @@ Result<std::unique_ptr<Sink>> open_queue(Client& client, kernel::Engine& engine,
        .retention = kQueueRetention});
 }
 
-// The scripts for a stream keep a counter for each writer in the hash KEYS[2]. Its value is the
-// place of the writer's next row, followed by the time of its creation.
+// The next two Lua scripts deduplicate appends to a Redis stream. They keep one counter per writer
+// in the hash KEYS[2]. Each value has the sequence number of the writer's next row, followed by the
+// time at which the counter was created.
 //
-// This script creates the counter ARGV[1] with the place ARGV[2], unless it exists. Each attempt of
-// a job adds a counter, so the oldest one is dropped when the hash has a thousand.
+// This script creates the counter ARGV[1] with the initial value ARGV[2], unless it exists. Every
+// restart of a job adds a counter, so the oldest is deleted once the hash has 1,000 of them.
 constexpr const char* kReserveScript = R"lua(
 if redis.call('HEXISTS', KEYS[2], ARGV[1]) == 1 then return 0 end
 if redis.call('HLEN', KEYS[2]) >= 1000 then
@@ -481,10 +489,13 @@ end
 return redis.call('HSET', KEYS[2], ARGV[1], ARGV[2] .. ' ' .. redis.call('TIME')[1])
 )lua";
 
-// This script appends the entries whose places are not below the counter, and advances the counter.
-// The arguments are the writer, the first place, the limit of the length, and each entry as a JSON
-// array. An error does not undo the earlier writes of a script, so the counter must be right on
-// every path. It is set once before the first entry, in case the worker has no right to write it.
+// This script appends entries to the stream and advances the writer's counter. It skips entries
+// whose sequence number is below the counter. ARGV has the writer, the first sequence number, the
+// stream's MAXLEN, and then each entry as a JSON array.
+//
+// A failing script is not rolled back, so the counter is updated on errors too. It is also written
+// before the first XADD, so that a worker without permission to write it fails before appending
+// anything.
 constexpr const char* kAppendScript = R"lua(
 local counted, created = string.match(redis.call('HGET', KEYS[2], ARGV[1]) or '', '^(%d+)(.*)$')
 local place, done = tonumber(ARGV[2]), tonumber(counted)
@@ -500,13 +511,14 @@ count()
 return ARGV[3] == '' or redis.call('XTRIM', KEYS[1], 'MAXLEN', ARGV[3])
 )lua";
 
-// Appends rows to a Redis stream. As for a queue, each row has a place. A hash beside the stream
-// counts the rows of each writer, so a row that is sent again is dropped, and other programs may
-// append to the same stream. No fence is needed: a stale attempt can only send rows of a completed
-// checkpoint, which its successor sends with the same places.
+// Appends rows to a Redis stream exactly once. Each row has a sequence number (its "place"), and a
+// separate hash counts the rows that each writer has appended. So a resent row is dropped, even if
+// other programs append to the same stream. No fencing token is needed: a stale process can only
+// send rows of a completed checkpoint, and its successor sends these with the same sequence
+// numbers.
 //
-// A counter is created before the checkpoint with its rows is stored. A missing counter has
-// therefore been deleted or evicted, and is never mistaken for one that has counted nothing yet.
+// A writer's counter is created before the first checkpoint with that writer's rows is stored. So a
+// missing counter always means that it was deleted or evicted, never that nothing was written yet.
 class StreamWriter {
  public:
   StreamWriter(Client& client, const kernel::Table& table, std::string counters)
@@ -515,7 +527,8 @@ class StreamWriter {
         counters_(std::move(counters)),
         length_max_(option(table, "maxlen")) {}
 
-  // REQUIRES: this process has written all of its rows before `place`.
+  // Creates the counters for the rows in `text`, whose sequence numbers start at `place`.
+  // REQUIRES: this process has written all of its earlier rows.
   Status reserve(uint64_t place, std::string_view text) const {
     for (uint64_t left = count_rows(text, false); left > 0;) {
       RETURN_IF_ERROR(send(call_of(kReserveScript, place)));
@@ -577,7 +590,8 @@ class StreamWriter {
   const std::string length_max_;  // empty: no limit
 };
 
-// The counters must be in the same slot as the stream, so their key has the same hash tag.
+// Returns the key of the hash with the stream's deduplication counters. It must be in the same hash
+// slot as the stream, so it gets the same hash tag.
 Result<std::string> counters_of(const std::string& stream) {
   const size_t open = stream.find('{');
   const size_t close = stream.find('}', open);

@@ -240,23 +240,26 @@ OpenGateway open(const Assignment& assignment) {
         std::to_string(std::max(assignment.interval_ms, kIntervalMillisMin)) + " ms"}});
 }
 
-// By default, Flink restarts a failing job forever, and its gateway reports that job as running.
+// Returns the settings that limit how often Flink restarts a failing job. By default, Flink
+// restarts it forever, and the gateway keeps reporting it as running.
 std::vector<std::string> restart_settings(uint64_t failures_max) {
   const std::string delay = "restart-strategy.exponential-delay.";
   return {flink::setting("restart-strategy.type", failures_max == 0 ? "none" : "exponential-delay"),
           flink::setting(delay + "attempts-before-reset-backoff",
                          std::to_string(std::min<uint64_t>(failures_max, INT32_MAX))),
           flink::setting(delay + "backoff-multiplier", "2"),
-          // This includes the five minutes for which a restarted job may wait for slots.
+          // Flink resets its failure count after this long without a failure. The time must exceed
+          // the five minutes for which a restarted job may wait for task slots.
           flink::setting(delay + "reset-backoff-threshold", "10 min"),
-          // With this value, a job that has failed keeps its last checkpoint.
+          // Despite its name, DELETE_ON_CANCELLATION is set to retain the last checkpoint of a
+          // failed job.
           flink::setting("execution.checkpointing.externalized-checkpoint-retention",
                          "DELETE_ON_CANCELLATION")};
 }
 
-// Submits the job and returns its id. A previous attempt may have submitted it and died before
-// recording the id, so an existing job is reused. A job of an earlier submission is stopped first:
-// it may still be running if all workers were down.
+// Submits the job to Flink and returns Flink's ID for it. If Flink already has the job, because a
+// previous attempt died before recording the ID, that job is reused. If the user has resubmitted
+// the job, its old version is stopped first; it may still be running if all workers were down.
 Result<std::string> start(Client& client, flink::Gateway& gateway, const Assignment& assignment) {
   const auto jobs = gateway.jobs();
   RETURN_IF_ERROR(jobs);
@@ -287,8 +290,9 @@ Result<std::string> start(Client& client, flink::Gateway& gateway, const Assignm
     id = gateway.submit(statements);
     RETURN_IF_ERROR(id);
   }
-  // All attempts use the same mark. It is set last, so that a script that Flink rejects leaves
-  // none.
+  // Record that this job has written to its sinks (see table_marks.h). The mark is the submission
+  // time, so it is the same after a restart. This is done last, so that the sinks do not count as
+  // written if Flink rejects the script.
   for (const std::string& sink : sinks) {
     marks.advance(sink, assignment.submitted_at_ms);
   }
@@ -302,9 +306,10 @@ Result<std::string> start(Client& client, flink::Gateway& gateway, const Assignm
 
 // Polls the job until it has ended or this process is told to stop.
 //
-// The job keeps running without the gateway, so this waits while the gateway is down. Ending the
-// attempt would count as a failure, and after several the cluster would give up a job that is still
-// running. A restarted gateway has lost the session, so a new one is opened.
+// If Flink's SQL gateway is down, the job itself keeps running, so this function waits for the
+// gateway to return. Returning an error would count as a failure, and after several failures the
+// cluster would give up on a job that is still running. A restarted gateway has lost the session,
+// so a new one is opened.
 Status follow(OpenGateway& gateway, const std::string& id, const Assignment& assignment) {
   for (; !is_unwanted; std::this_thread::sleep_for(kStatusPollInterval)) {
     const auto jobs =
@@ -327,7 +332,8 @@ Status follow(OpenGateway& gateway, const std::string& id, const Assignment& ass
                  : Status(Code::kInvalidArgument, "the job " + id + " is " + job->state +
                                                       " in Flink. See its logs for the reason");
     }
-    // Stop duplicates: a stale attempt may have submitted the job too, after this one checked.
+    // Stop duplicates of the job. A stale process may have submitted one after start() looked for
+    // an existing job.
     for (const flink::FlinkJob& other : *jobs) {
       if (other.name == job->name && other.id != id && !other.has_ended()) {
         RETURN_IF_ERROR((*gateway)->stop(other.id));

@@ -10,18 +10,21 @@
 namespace quorate::stream::flink {
 namespace {
 
-// Java's regular expressions cannot recurse, so a pattern grows with the depth that it can match.
+// The maximum nesting depth of JSON values that the patterns can match. Java's regular expressions
+// cannot recurse, so each level makes the pattern longer.
 constexpr int kJsonDepthMax = 16;
 // Repetitions of groups must be possessive (*+), or a long message overflows Java's stack.
 const std::string kStringPattern = R"("(?:[^"\\]++|\\.)*+")";
 
-// Matches a string, a whole object or array, or the text between them.
+// Returns a regular expression for one piece of JSON: a string, a whole object or array, or the
+// text between such values.
 std::string piece_pattern(int depth = kJsonDepthMax) {
   return R"((?:[^"\[\]{}]++|)" + kStringPattern +
          (depth == 0 ? ")" : R"(|[\[{])" + piece_pattern(depth - 1) + R"(*+[\]}]))");
 }
 
-// Matches a key and its colon. Many JSON writers escape characters other than letters and digits.
+// Returns a regular expression for a JSON key and its colon. Characters other than letters and
+// digits also match in escaped form, because many JSON writers escape them.
 std::string key_pattern(const std::string& key) {
   std::string pattern = "\"";
   for (size_t at = 0; at < key.size();) {
@@ -42,7 +45,9 @@ std::string key_pattern(const std::string& key) {
   return pattern + R"("\s*:)";
 }
 
-// Returns the arguments of a function that matches the message up to a field, and then `value`.
+// Returns the two arguments for one of Flink's REGEXP functions: the message column and a pattern.
+// The pattern skips to the field at `path`, and matches its value with the regular expression
+// `value`.
 std::string match_arguments(const JsonPath& path, const std::string& value) {
   std::string pattern = R"(^\s*)";
   for (const std::string& key : path) {
@@ -60,14 +65,16 @@ std::string fail_unless(const std::string& condition, const std::string& error) 
          "]";
 }
 
-// Each key has one colon outside of strings.
+// Returns SQL that counts the keys in a JSON text, by counting the colons outside of strings.
 std::string count_keys(const std::string& json) {
   return "CHAR_LENGTH(REGEXP_REPLACE(" + json + ", '" + kStringPattern + R"(|[^":]++', '')))";
 }
 
-// Unlike REGEXP_EXTRACT, this function of Flink does not compile its pattern for each row.
+// Returns SQL that extracts the JSON text of a field. It uses REGEXP_EXTRACT_ALL, because Flink's
+// REGEXP_EXTRACT recompiles the pattern for each row.
 std::string extract_field(const JsonPath& path, int depth) {
-  // A value that is nested deeper yields only its opening bracket, which no conversion accepts.
+  // For a value that is nested more than `depth` levels deep, only the opening bracket is
+  // extracted. The conversion to the column's type then fails.
   return "REGEXP_EXTRACT_ALL(" +
          match_arguments(path, R"(([-+.\w]++|)" + piece_pattern(depth) + "|.)") + ", 1)[1]";
 }
@@ -79,8 +86,9 @@ std::string json_field(const JsonPath& path, const std::string& type) {
                            : "JSON_UNQUOTE(" + extract_field(path, 0) + ")";
 }
 
-// Our engine parses an object or array and prints it again. Removing the white space has the same
-// result if each string and number is already written as the engine would print it.
+// When Quorate's own engine reads a JSON object or array into a VARCHAR column, it parses the value
+// and prints it again. In Flink, we only remove the whitespace. If a number or an escape sequence
+// might be printed differently by our engine, the job fails rather than produce a different text.
 std::string json_to_varchar(const std::string& json) {
   const std::string string = R"("(?:[^"\\]++|\\[^u/])*+")";
   const std::string number =
@@ -95,7 +103,8 @@ std::string json_to_varchar(const std::string& json) {
 }
 
 std::string MessageFields::add(const JsonPath& path, const std::string& type) {
-  // A missing field is not NULL, because our engine would also accept its name in another case.
+  // A missing field fails the job instead of becoming NULL. The message might have the field with
+  // different capitalization, which Quorate's own engine would accept but this pattern does not.
   checks_ +=
       fail_unless("REGEXP(" + match_arguments(path, "") + ")",
                   "a field is missing, or follows a value that is nested too deeply, at field: " +
@@ -104,8 +113,9 @@ std::string MessageFields::add(const JsonPath& path, const std::string& type) {
   return "`$fields`[" + std::to_string(++count_) + "]";
 }
 
-// UNNEST of a single element keeps Flink from moving a query's filter before the checks, and from
-// extracting a field again for each use.
+// The fields pass through an UNNEST of a one-element array, which acts as an optimization barrier.
+// Without it, Flink could apply a query's filter before the checks, and would extract a field again
+// for each use.
 std::string MessageFields::from_clause(const std::string& source) const {
   const std::string message = kMessageColumn;
   return " FROM (SELECT * FROM " + kernel::flink_name(source) + " WHERE " + kHasMessage +

@@ -1,9 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 // Expressions in Flink's SQL that read the fields of a raw JSON message.
 //
-// Flink's JSON format is not used for messages: if an object repeats a key, it drops one value, may
-// read another field as NULL, and leaves no trace of either. Flink's JSON functions reformat
-// numbers and sort keys. So they only validate a message, and regular expressions find its fields.
+// Flink's JSON format is not used, because it mishandles objects with a duplicate key: it silently
+// drops one value, and may read another field as NULL. Flink's JSON functions reformat numbers and
+// sort keys, so they are used only to validate a message. The fields are extracted with regular
+// expressions.
 #pragma once
 
 #include <string>
@@ -13,7 +14,7 @@ namespace quorate::stream::flink {
 
 // This column of a source has the text of the message.
 inline constexpr const char* kMessageColumn = "`$message`";
-// This condition is not true for a tombstone or a blank line.
+// A SQL condition that filters out tombstones and blank lines.
 inline constexpr const char* kHasMessage = R"(REGEXP(`$message`, '\S'))";
 
 // The keys that lead to a field, starting with the key in the outermost object.
@@ -30,11 +31,12 @@ using JsonPath = std::vector<std::string>;
 // MessageFields collects the fields that a query reads from the messages of a source.
 class MessageFields {
  public:
-  // Returns an expression that has the value of json_field().
+  // Registers a field, and returns a SQL expression for its value as json_field() would extract it.
   [[nodiscard]] std::string add(const JsonPath& path, const std::string& type);
 
-  // Returns the FROM clause for these expressions. A message that is invalid, has a duplicate key
-  // or lacks a field fails the job there, before any other operator receives its row.
+  // Returns the FROM clause that the expressions from add() refer to. The clause fails the job if a
+  // message is invalid, has a duplicate key or lacks a field, before any other operator sees the
+  // row.
   // REQUIRES: add() was called.
   [[nodiscard]] std::string from_clause(const std::string& source) const;
 

@@ -88,7 +88,8 @@ Result<Properties> client_settings(const kernel::Table& table, bool reads_files)
       result[type] = "PEM";
     }
   }
-  // The client that checks a script may lack the part of the settings that only the workers have.
+  // When a script is only being validated (`reads_files` is false), the SASL settings may be
+  // missing, because they may be set only on the workers. The login is skipped in that case.
   if ((reads_files || given.contains("sasl.mechanism")) &&
       lower_case(given["security.protocol"]).starts_with("sasl")) {
     const auto login = login_of(given);
@@ -160,16 +161,18 @@ std::string primary_key(const std::vector<std::string>& key) {
   return ", PRIMARY KEY (" + list + ") NOT ENFORCED";
 }
 
-// REQUIRES: the times of the table are numbers.
+// Returns SQL that converts a numeric timestamp field to microseconds since 1970.
+// REQUIRES: the table's option `timestamps` names a numeric format.
 std::string micros_in_field(const kernel::Table& table, const std::string& field) {
   return "CAST(ROUND(CAST(" + field + " AS DOUBLE) * " +
          (timestamps_of(table) == "s" ? "1000000" : "1000") + ", 0) AS BIGINT)";
 }
 
-// Returns an expression for the text of the time in a field.
+// Returns SQL that converts a timestamp field to a string that Flink can cast to TIMESTAMP.
 std::string time_in_field(const kernel::Table& table, const std::string& field) {
   if (timestamps_of(table) == "zoned") {
-    // Flink's cast to a time would turn February 30 into the last day of that month.
+    // Validate the date separately, because Flink's cast to TIMESTAMP would silently turn February
+    // 30 into the last day of February.
     return "CASE WHEN TRY_CAST(SUBSTR(" + field +
            ", 1, 10) AS DATE) IS NULL THEN 'invalid date: ' || " + field +
            " ELSE REGEXP_REPLACE(REPLACE(" + field + ", 'T', ' '), '(Z|[+]00(:00)?)$', '') END";
@@ -190,11 +193,12 @@ std::string parsed_field(const kernel::Table& table, const kernel::Column& colum
   const std::string type = kernel::flink_type(column.type);
   const std::string text = column.type == "TIMESTAMP" ? time_in_field(table, field) : field;
   std::string value = "CAST(" + text + " AS " + type + ")";
-  if (type.ends_with("INT")) {  // the cast would ignore a fraction, but fails on other text
+  if (type.ends_with("INT")) {  // Flink's cast would truncate 1.5, so make it unparsable
     value =
         "CAST(REGEXP_REPLACE(" + field + ", '[.](?!0*$)', ' has the fraction .') AS " + type + ")";
   } else if (type.starts_with("DECIMAL")) {
-    // The pattern finds the excess digits that are too small to change a DOUBLE.
+    // Fail if the cast changes the value. Comparing both values as DOUBLE detects most cases. The
+    // regular expression catches extra digits that are beyond the precision of a DOUBLE.
     const std::string scale = std::to_string(std::stoi(type.substr(type.find(',') + 1)));
     value = "CASE WHEN REGEXP(" + field + ", '[.][0-9]{" + scale +
             "}0*[1-9][^eE]*$|([0-9][.]?){16}[eE]|[eE]-[0-9]{3}') OR CAST(IFNULL(CAST(" + value +
@@ -215,9 +219,9 @@ constexpr const char* kPositionColumns =
     ", `$partition` INT METADATA FROM 'partition' VIRTUAL"
     ", `$offset` BIGINT METADATA FROM 'offset' VIRTUAL";
 
-// After log compaction, a tombstone may be the only trace of a deletion. This adds a second source
-// to `statements`, which reads the keys of tombstones. It returns a query for those of `rows` that
-// no tombstone follows.
+// After Kafka's log compaction, a tombstone may be the only trace of a deletion. This function adds
+// a second source to `statements`, which reads the keys of tombstones. It returns the query `rows`,
+// minus the rows whose key has a later tombstone.
 std::string add_tombstones(const kernel::Table& table, const std::string& rows, Properties options,
                            std::vector<std::string>& statements) {
   options.erase("format");
@@ -300,16 +304,20 @@ std::vector<std::string> changing_source(const kernel::Table& table,
   return statements;
 }
 
-// In Flink, a row that is exactly at the watermark is late, and a window closes a millisecond
-// before its end. A session must also wait for a row that comes exactly at its end.
-// Several operators start with a watermark of 0, and would silently drop the rows before 1970.
+// Returns the definitions of a source's event time column and watermark.
+//
+// The watermark lags by an extra millisecond, because Flink treats a row exactly at the watermark
+// as late, and closes a window a millisecond before its end. With sessions it lags by two, because
+// a row exactly at the end of a session still belongs to it. Event times before 1970 fail the job:
+// several Flink operators start with a watermark of 0, and would silently drop these rows.
 Result<std::string> watermark_of(const kernel::Table& table, bool has_session) {
   if (!table.delay || *table.delay % kernel::kFlinkTimeUnit != 0) {
     return unsupported("the watermark of table " + table.name +
                        ", which must be a column minus a constant number of milliseconds");
   }
   const std::string time = flink_name(kernel::kFlinkRowtime);
-  // Flink evaluates this again for each use of the time, so it must extract the field rarely.
+  // Flink evaluates the event time expression again wherever it is used, so the expression should
+  // repeat this costly extraction as few times as possible.
   const std::string field = json_field({table.event_time}, "TIMESTAMP");
   const std::string value = timestamps_of(table) == "zoned"
                                 ? time_in_field(table, field)
@@ -328,7 +336,8 @@ Result<std::string> watermark_of(const kernel::Table& table, bool has_session) {
          flink_interval(*table.delay + (has_session ? 2 : 1) * kernel::kFlinkTimeUnit) + " END";
 }
 
-// Returns the columns of a source that the translated queries need, and at least one.
+// Returns the columns of a source that the translated queries need. The result has at least one
+// column, even if they need none.
 Result<std::vector<kernel::Column>> needed_columns(const kernel::Table& table,
                                                    const std::string& queries) {
   std::vector<kernel::Column> columns;
@@ -394,7 +403,8 @@ Result<std::vector<std::string>> source_of(const kernel::Table& table, const std
                          values.substr(2) + fields.from_clause(messages)};
 }
 
-// Adds the key of the messages, in the form that our own sink writes. Returns its columns.
+// Adds the options that make Flink write Kafka message keys in the same format as Quorate's own
+// sink. Returns the names of the key columns.
 Result<std::vector<std::string>> add_key(const kernel::Table& table, Properties& options) {
   const std::string expression = option(table, "key");
   const std::vector<std::string> key = expression.empty() ? table.key : std::vector{expression};
@@ -407,7 +417,8 @@ Result<std::vector<std::string>> add_key(const kernel::Table& table, Properties&
         column->type != "INTEGER") {
       return unsupported("a key of type " + column->type);
     }
-    // The format raw would write a number in binary.
+    // A single numeric key uses the format "csv" to be written as text; "raw" would write it in
+    // binary.
     options["key.format"] = key.size() > 1 ? "json" : column->type == "VARCHAR" ? "raw" : "csv";
     options["key.fields"] += (name == key.front() ? "" : ";") + name;
   }
@@ -421,7 +432,7 @@ Result<std::vector<std::string>> add_key(const kernel::Table& table, Properties&
 
 struct FlinkSink {
   std::string definition;
-  bool is_changelog = false;  // it has the column _deleted
+  bool is_changelog = false;  // true if the sink has the column _deleted
 };
 
 Result<FlinkSink> sink_of(const kernel::Table& table, bool is_updating, const std::string& job) {
@@ -448,7 +459,8 @@ Result<FlinkSink> sink_of(const kernel::Table& table, bool is_updating, const st
        {"sink.delivery-guarantee",
         option(table, "delivery") == "at_least_once" ? "at-least-once" : "exactly-once"},
        {"sink.transactional-id-prefix", "quorate-" + job + "/" + table.name},
-       // A transaction must outlast a restart of the job, within the brokers' default limit.
+       // The timeout must be long enough for a transaction to survive a restart of the job. 15
+       // minutes is the maximum that brokers allow by default.
        {"properties.transaction.timeout.ms", "900000"}});
   if (is_updating && !key->empty()) {
     (*options)["connector"] = "upsert-kafka";

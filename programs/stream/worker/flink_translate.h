@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Translates a job to statements of Apache Flink. The kernel translates each query from its typed
-// plan (kernel/flink_plan.h); this adds the tables, with their options, and the job's settings.
+// Translates a job to Apache Flink SQL statements. The queries are translated by
+// kernel/flink_plan.h. This file adds the table definitions and the job's settings.
 #pragma once
 
 #include <functional>

@@ -10,13 +10,16 @@
 namespace quorate::stream {
 namespace {
 
-// The lock's owner is named READER#CHECKSUM, with a checksum of the queue's name. For a job in a
-// cluster, READER is stream/POOL/JOB. Each queue has its own owner, because renewing an owner
-// renews all of its locks, even the lock of a queue that the job no longer reads.
+// The owner of a queue's lock is named READER#CHECKSUM. For a job in a cluster, READER is
+// stream/POOL/JOB. CHECKSUM is computed from the queue's name, so that a job uses a different owner
+// for each queue. LOCK.RENEW renews all locks of an owner, so with a single owner the job would
+// keep the lock of a queue that it no longer reads.
 constexpr std::string_view kJobOwner = "stream/";
-// Longer than the longest pause between two attempts of a job.
+// The lease of the queue's lock. It exceeds the longest delay before a job is restarted, so the job
+// keeps the lock across restarts.
 constexpr std::chrono::milliseconds kJobClaimLease = std::chrono::minutes(2);
-// The cluster cannot tell whether `quorate stream run` has ended, so its claim must expire soon.
+// The lease for a local job (`quorate stream run`). It is short, because the cluster has no other
+// way to find out that such a job has ended.
 constexpr std::chrono::milliseconds kRunClaimLease = std::chrono::seconds(3);
 constexpr auto kRenewInterval = std::chrono::seconds(1);
 constexpr auto kAcquirePause = std::chrono::milliseconds(200);
@@ -51,7 +54,8 @@ Status QueueClaim::keep(bool is_urgent) {
   if (!is_urgent && std::chrono::steady_clock::now() < renew_at_) {
     return Status::success();
   }
-  // An owner outlives the release of its lock, so a renewal alone does not prove the claim.
+  // LOCK.RENEW succeeds even if the owner's lock has been released, so also check who holds the
+  // lock.
   if (is_held_) {
     const auto holder = read_holder();
     is_held_ =
@@ -63,7 +67,8 @@ Status QueueClaim::keep(bool is_urgent) {
   return allow_all_deliveries();
 }
 
-// Waits long enough for the claim of a dead `quorate stream run` to expire.
+// If the lock is taken, this waits long enough for the lease of a killed `quorate stream run` to
+// expire.
 Status QueueClaim::acquire() {
   const auto end = std::chrono::steady_clock::now() + 2 * kRunClaimLease;
   const std::string lease = std::to_string(lease_.count());
@@ -96,7 +101,8 @@ Result<std::string> QueueClaim::read_holder() {
   return holders.items.empty() ? std::string() : field_in(holders.items[0], "owner").text;
 }
 
-// The names of pools and jobs may contain slashes, so each way to split the name is tried.
+// For a job in a cluster, `reader` is stream/POOL/JOB. Both names may contain slashes, so every
+// slash is tried as the separator.
 bool QueueClaim::has_ended(const std::string& reader) {
   bool is_job = false;
   for (size_t slash = reader.find('/', kJobOwner.size());
@@ -113,8 +119,9 @@ bool QueueClaim::has_ended(const std::string& reader) {
   return is_job;
 }
 
-// A partitioned queue may fail to respond while one of its groups has no leader. That is no reason
-// to stop reading, and the next call tries again.
+// Removes the queue's limit on deliveries per message. Errors other than a missing permission are
+// ignored, and the next call tries again. For example, a partitioned queue may not respond while
+// one of its Raft groups has no leader, which is no reason to stop reading.
 Status QueueClaim::allow_all_deliveries() {
   const auto queue = client_.read({"QUEUE.INFO", queue_}).wait();
   if (!queue.ok() || field_in(*queue, "deliveries_max").integer == 0) {

@@ -2,12 +2,12 @@
 // QueueClaim: makes a job the only reader of a queue, and keeps its restarts from turning messages
 // into dead letters.
 //
-// Two readers would each count a part of the messages. So a reader holds the lock
-// stream/queue/NAME. Its owner is the job, not the attempt, so the claim outlasts a restart. The
-// claim of a job that has ended is released by the next reader.
+// Two readers would each receive only some of the messages. So a reader must hold the lock
+// stream/queue/NAME. The lock belongs to the job rather than to its process, and so survives a
+// restart. If the job has ended, the next reader releases the lock.
 //
-// Each attempt receives the messages since the last checkpoint again, and the queue counts these
-// deliveries. So the claim also removes the queue's limit on deliveries.
+// After each restart, the job receives the messages since its last checkpoint again. These
+// redeliveries count towards the queue's delivery limit, so QueueClaim removes that limit.
 #pragma once
 
 #include <chrono>

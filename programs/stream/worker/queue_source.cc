@@ -22,8 +22,8 @@ using Clock = std::chrono::steady_clock;
 // The messages of a killed process are redelivered after this time.
 constexpr Duration kMessageLease = Duration::seconds(3);
 constexpr auto kExtendInterval = std::chrono::seconds(1);
-// This long after a start, the source assumes that all messages which an earlier process had
-// received have been redelivered. It must be longer than kMessageLease.
+// After a restart, the source waits this long for the unacknowledged messages of the previous
+// process to be redelivered. The time must be longer than kMessageLease.
 constexpr auto kAllAreBack = std::chrono::seconds(4);
 // read() returns after this time without messages, so that checkpoints continue.
 constexpr Duration kReceiveWait = Duration::millis(20);
@@ -32,12 +32,13 @@ constexpr auto kRetryInterval = std::chrono::milliseconds(100);
 // A new queue reports an error until all of its partitions have been created. The source asks this
 // many times before it gives up.
 constexpr int kTriesWhileCreated = 50;
-// Reads from a partitioned queue cannot be fenced, so the source asks the cluster this often
-// whether this attempt still owns the job. The cluster waits a second before it starts another
-// attempt.
+// The interval at which the source asks the cluster whether this process still owns the job. That
+// is needed for a partitioned queue, whose reads cannot carry a fencing token. The interval is well
+// below the one second that the cluster waits before it restarts the job.
 constexpr auto kAskInterval = std::chrono::milliseconds(200);
-// How often the source checks for empty partitions. An empty partition holds back the watermark by
-// one to two intervals, so that a batch in flight to several partitions is not late.
+// How often the source checks for empty partitions. An empty partition holds back the watermark for
+// one to two intervals. If a producer sends a batch to several partitions, this keeps the messages
+// that arrive last from being late.
 constexpr auto kEmptyInterval = std::chrono::milliseconds(500);
 // The limit for unacknowledged messages. A checkpoint lists them all, and must fit into a log entry
 // of 256 KiB.
@@ -70,9 +71,9 @@ class QueueSource final : public Source {
         expects_returns_(assignment != nullptr && assignment->attempt > 1) {}
 
   // Finds out whether the queue is partitioned, and whether another consumer has unacknowledged
-  // messages that will be redelivered. That is the only way for a resubmitted job to learn about
-  // the messages of its predecessor. `ours` is the number of unacknowledged messages that this
-  // source has received. It must be called once before the other functions.
+  // messages that will be redelivered. A resubmitted job has no other way to learn about the
+  // messages of its predecessor. `ours` is the number of unacknowledged messages that this source
+  // has received. Call this function once before any other.
   Status check_other_readers(size_t ours) {
     auto partitions = queue_.partitions().wait();
     for (int tries = 1;
@@ -126,8 +127,8 @@ class QueueSource final : public Source {
     Messages known;
     for (const QueueMessage& message : *messages) {
       const std::string id = message_of(message.receipt);
-      // A redelivered message produces no row. If a complete checkpoint has it, it is acknowledged
-      // again. If it is still held, only its receipt is updated.
+      // A redelivered message produces no row. If a complete checkpoint already covers it, it is
+      // acknowledged again. If it is still waiting for a checkpoint, only its receipt is updated.
       if (settled_.contains(id)) {
         known.push_back({.receipt = message.receipt});
       } else if (held_.insert_or_assign(id, message.receipt).second) {
@@ -163,8 +164,8 @@ class QueueSource final : public Source {
     return skipped_before_ + (decoder_ ? decoder_->skipped_lines() : 0);
   }
 
-  // The position lists the receipts of all messages that are in the job's state and may be
-  // redelivered.
+  // A queue has no offsets, so the position is a list of receipts. It covers all messages that the
+  // job has processed and that may still be redelivered.
   Result<std::string> position() const override {
     has_checkpoints_ = true;
     std::string bytes;
@@ -232,7 +233,8 @@ class QueueSource final : public Source {
       // out whether it is partitioned.
       RETURN_IF_ERROR(check_other_readers(messages->size()));
     }
-    // The queue may have been created since the claim was last renewed.
+    // After the first messages, renew the QueueClaim at once. The queue may not have existed at the
+    // last renewal, in which case its delivery limit has not been removed yet.
     RETURN_IF_ERROR(has_read_ || messages->empty() ? Status::success() : keep_claim_(true));
     has_read_ = has_read_ || !messages->empty();
     return messages;
@@ -248,9 +250,9 @@ class QueueSource final : public Source {
   }
 
   // Advances the watermarks of empty partitions. A partition that is empty now has delivered
-  // everything that was sent before the previous check. So it gets the watermark that the fastest
-  // partition had then. A partition without a leader does not respond, and keeps its watermark. The
-  // check is asynchronous, because the other partitions still deliver.
+  // everything that was sent before the previous check. So it advances to the highest watermark
+  // that any partition had at that check. A partition without a leader does not respond, and keeps
+  // its watermark. The check is asynchronous, so that the other partitions can be read meanwhile.
   void pass_empty_partitions() {
     if (partitions_query_ && partitions_query_->ready()) {
       const auto partitions = partitions_query_->wait();
@@ -293,9 +295,10 @@ class QueueSource final : public Source {
                          : Status(Code::kCorrupted, "the position in a queue is damaged");
   }
 
-  // Acknowledges messages. A receipt is stale if an earlier process has acknowledged the message
-  // already, or has received it again just before dying. In the second case the message will be
-  // redelivered, so it is remembered in settled_ to keep it from producing a second row.
+  // Acknowledges messages. The queue rejects a receipt as stale if an earlier process has already
+  // acknowledged the message, or has received it again just before dying. In the second case the
+  // message will be redelivered, so it is remembered in settled_ to keep it from producing a second
+  // row.
   Status acknowledge(const Messages& messages) {
     for (size_t begin = 0; begin < messages.size(); begin += kernel::kBatchRowsMax) {
       const auto first = messages.begin() + static_cast<ptrdiff_t>(begin);
@@ -360,7 +363,7 @@ class QueueSource final : public Source {
   // The latest watermark of each partition. A message's partition is its id modulo the number of
   // partitions.
   std::vector<kernel::Time> times_ = {kernel::kBeginOfTime};
-  // the pending request for the partitions' message counts
+  // The pending request for the number of messages in each partition.
   std::optional<Pending<std::vector<QueuePartition>>> partitions_query_;
   Clock::time_point next_query_at_;
   kernel::Time latest_at_query_ = kernel::kBeginOfTime;
@@ -371,8 +374,8 @@ class QueueSource final : public Source {
   std::optional<Clock::time_point> all_are_back_;
   bool is_ready_ = true;  // the last read() found messages
   Clock::time_point read_at_;
-  // Set by position(), which is only called with checkpoints. Without them, messages are
-  // acknowledged as soon as they are read.
+  // True if the job takes checkpoints, which the source infers from a call of position(). Without
+  // checkpoints, messages are acknowledged as soon as they are read.
   mutable bool has_checkpoints_ = false;
   uint64_t skipped_before_ = 0;  // lines skipped before the restart
 };

@@ -6,10 +6,10 @@
 // An unacknowledged message is redelivered. If a complete checkpoint already contains it, it is
 // acknowledged without producing a row. So the process may die between any two of these steps.
 //
-// An attempt may be suspended, and wake up after another worker has taken over the job. If it
-// received messages then, they would only reach that worker after their windows had closed. So it
-// reads under a fence with the attempt's token. A partitioned queue cannot be fenced. In that case,
-// the attempt asks the cluster a few times per second whether it still owns the job.
+// A job's process may be suspended, and wake up after another worker has taken over the job. Any
+// messages that it received then would be redelivered to the new worker too late for their windows.
+// To prevent that, each read carries a fencing token. A partitioned queue does not support fencing,
+// so there the process asks the cluster a few times per second whether it still owns the job.
 #pragma once
 
 #include <functional>

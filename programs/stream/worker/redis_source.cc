@@ -20,8 +20,8 @@ namespace {
 // A stream without new entries is polled at this interval.
 constexpr auto kStreamPollInterval = std::chrono::milliseconds(20);
 
-// Returns the counters of the stream and the entries in a range of ids. A script reads both from
-// the same state, so a concurrent trim is never mistaken for a loss.
+// This script returns the stream's counters and the entries in a range of IDs. It reads both
+// atomically; otherwise an XTRIM between the two reads could be mistaken for lost entries.
 constexpr const char* kReadScript = R"lua(
 if redis.call('EXISTS', KEYS[1]) == 0 then return {0, 0, '0-0', {}, 0} end
 local info = {}
@@ -147,7 +147,8 @@ class RedisSource final : public Source {
                       std::move(parts[3].items), static_cast<uint64_t>(parts[4].integer)};
   }
 
-  // Fails unless the stream still has every entry after the position.
+  // Fetches the next entries. Fails if any entry that the job has not read yet was removed from the
+  // stream.
   Result<StreamPage> fetch_next() {
     auto page = fetch(count_);
     while (page.status().code() == Code::kTooLarge && count_ > 1) {
@@ -155,7 +156,8 @@ class RedisSource final : public Source {
       page = fetch(count_);
     }
     RETURN_IF_ERROR(page);
-    // Producers may have trimmed the stream since open(). A new job has lost nothing by that.
+    // A new job starts at the oldest entry that exists now. Entries that were trimmed since open()
+    // do not count as lost.
     if (std::exchange(starts_at_oldest_, false)) {
       passed_ = page->added - page->length;
     }
@@ -199,8 +201,8 @@ class RedisSource final : public Source {
     return status.ok() ? status : status.saying(with_id(status.message(), key_, messages));
   }
 
-  // The decoder names an unreadable entry as KEY:OFFSET, but Redis finds an entry only by its id.
-  // If the text begins with such a name, this replaces the offset with the id.
+  // The decoder's errors refer to an entry as KEY:OFFSET, but users can look up an entry only by
+  // its ID. If `text` begins with such a reference, this function replaces the offset with the ID.
   static std::string with_id(std::string text, const std::string& key,
                              const std::vector<Message>& messages) {
     const size_t begin = key.size() + 1;
@@ -232,13 +234,13 @@ class RedisSource final : public Source {
   kernel::Engine& engine_;
   const kernel::Table table_;
   const std::string key_;
-  std::vector<std::string> names_;  // of the columns that are read
+  std::vector<std::string> names_;  // the names of the columns that are read
   std::vector<std::string> types_;
   std::unique_ptr<Decoder> decoder_;
   std::vector<SkippedLine> skipped_entries_;
   std::string last_id_ = "0-0";
   uint64_t created_ = 0;                    // identifies the stream; 0 until it exists
-  uint64_t passed_ = 0;                     // the entries that were added up to last_id_
+  uint64_t passed_ = 0;                     // number of entries ever added, up to last_id_
   uint64_t stop_ = UINT64_MAX;              // the value of passed_ at which the source ends
   std::string stop_id_ = "+";               // the id of the last entry before stop_
   bool starts_at_oldest_ = false;           // the first read() begins with the oldest entry

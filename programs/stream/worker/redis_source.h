@@ -2,8 +2,9 @@
 // A source that reads a Redis stream of the cluster by position, so that any number of jobs can
 // read the same stream, and each sees every entry exactly once.
 //
-// The position is the id of the last entry that was read, and the number of entries that had been
-// added up to it. Ids have gaps, so only that number shows whether entries were removed unread.
+// The position consists of the ID of the last entry read, and the total number of entries that were
+// added to the stream up to that entry. IDs are not consecutive, so the count is needed to detect
+// that unread entries were removed.
 #pragma once
 
 #include <memory>

@@ -2,8 +2,9 @@
 // SettledMessages: queue messages that are already in a complete checkpoint, but may still be
 // redelivered because a dying process received them. They must not produce rows again.
 //
-// Such a message is redelivered within two minutes. The job only sees it while it is reading, so
-// time spent elsewhere, such as waiting for a sink, does not count.
+// Such a message is redelivered within two minutes, and can be forgotten after that. Only time
+// spent reading the queue counts towards these two minutes, because the job cannot see a redelivery
+// while it is, for example, waiting for a sink.
 #pragma once
 
 #include <algorithm>

@@ -18,13 +18,15 @@ namespace {
 
 constexpr const char* kMarksKey = "stream/mark/tables";
 constexpr const char* kAcceptedMark = "accept";
-// A table has this mark from its claim until its first rows.
+// The mark of a table that a job has claimed but has not written to yet.
 constexpr const char* kFirstMark = "00000000000000000000";
-// A claim needs two rounds, and more only while other jobs claim the same tables.
+// The maximum number of iterations in claim(). It normally needs two, one to write and one to
+// verify, and more only if other jobs are claiming the same tables concurrently.
 constexpr int kClaimRoundsMax = 8;
 
-// The arguments are triples of a field, its expected value and its new value. The script changes
-// all fields, or returns 0. It may be retried.
+// An atomic compare-and-set on several hash fields. ARGV has triples of field, expected value and
+// new value. If any field has an unexpected value, the script changes nothing and returns 0. It
+// also accepts fields that already have their new value, so it is safe to retry.
 constexpr const char* kMarkScript = R"lua(
 for i = 1, #ARGV, 3 do
   local value = redis.call('HGET', KEYS[1], ARGV[i]) or ''
@@ -37,18 +39,20 @@ end
 return 1
 )lua";
 
-// Marks have the same length, so that replacing one needs no room in a full keyspace.
+// Setting the top two bits makes every random mark 20 digits long. Replacing a mark then needs no
+// extra space, and works even if the keyspace is full.
 std::string random_mark() {
   std::random_device random;
   return std::to_string(uint64_t{random()} << 32 | random() | uint64_t{3} << 62);
 }
 
-// The value of a field is "MARK OWNER", and the subject of an updating table is "NAME CHECKSUM".
+// These functions split a two-word string: a value in the hash of marks ("MARK OWNER"), or a result
+// of subject_of_updates() ("NAME CHECKSUM").
 std::string before_space(const std::string& text) { return text.substr(0, text.find(' ')); }
 std::string after_space(const std::string& text) { return text.substr(text.find(' ') + 1); }
 
-// Names the data of a table: "kafka/TOPIC", for example, or "keys/KEY/TABLE" or
-// "keys/PREFIX*/TABLE" for strings, hashes and sorted sets.
+// Returns a string that identifies where a table's data is stored, such as "kafka/TOPIC". For
+// strings, hashes and sorted sets, it is "keys/KEY/TABLE" or "keys/PREFIX*/TABLE".
 std::string destination_of(const kernel::Table& table) {
   if (has_named_rows(table)) {
     const KeyRange keys = key_range_of(table);
@@ -67,8 +71,9 @@ bool includes_keys(const std::string& wide, const std::string& narrow) {
          narrow.starts_with(wide.substr(0, std::min(wide.find('*'), wide.rfind('/') + 1)));
 }
 
-// An updating query writes only changes, so its state is valid only for one table, and only while
-// the location and the form of the rows stay the same.
+// Returns the table's name and a checksum of its destination, key and columns. A query that emits
+// updates writes only the rows that change, and relies on the table still having all others. So it
+// can resume from a checkpoint only if this string is unchanged.
 std::string subject_of_updates(const kernel::Table& table) {
   std::string layout = destination_of(table) + "\n" + key_expression(table);
   for (const char* name : {"connector", "keyspace", "score", "value"}) {
@@ -112,7 +117,7 @@ std::string unused_key_in(int64_t first_slot, int64_t last_slot) {
   }
 }
 
-// Returns the command with which a user sets a field, for an error message.
+// Returns the HSET command that an error message suggests to the user for overriding a mark.
 std::string set_command(const std::string& keyspace, const std::string& field,
                         const std::string& value) {
   return std::string("`HSET ") + kMarksKey + " " + field + " " + value + "`" +
@@ -141,7 +146,8 @@ KeyRange key_range_of(const kernel::Table& table) {
   if (close == std::string::npos) {
     return {};
   }
-  std::string form = lower_case(key.substr(0, open) + key.substr(close));  // ' is the literal
+  // `form` is the expression with its first string literal reduced to a single quote character.
+  std::string form = lower_case(key.substr(0, open) + key.substr(close));
   std::erase_if(form, [](char letter) { return letter == ' ' || letter == '\n'; });
   const bool is_prefix = form == "'" || form.starts_with("'||") || form.starts_with("concat(',");
   return is_prefix ? KeyRange{key.substr(open + 1, close - open - 1), form == "'"} : KeyRange{};
@@ -179,9 +185,11 @@ Status TableMarks::open(const std::vector<kernel::Statement>& statements, std::s
   return restore(saved);
 }
 
-// A result that updates by key belongs to one query, whatever the name of its job. Several jobs may
-// append to one sink, so each has its own mark. The other sinks need none: final rows overwrite
-// their keys, and a single file is truncated to the position of the checkpoint, except in Flink.
+// Decides which mark, if any, protects a sink. If a query updates the sink's rows by key, it must
+// be the only writer, so all jobs use the same mark. If it appends rows, other jobs may do so too,
+// so each job has its own mark. The remaining sinks need no mark: rewriting a final row just
+// overwrites its key, and a single file is truncated to the checkpoint's position. Flink does not
+// truncate files, so there a file counts as a sink that is appended to.
 void TableMarks::add_sink(const kernel::Table& table, bool is_updating) {
   const std::string destination = destination_of(table);
   const std::string subject = is_updating ? subject_of_updates(table) : destination;
@@ -210,8 +218,8 @@ TableMarks::Mark& TableMarks::add(const kernel::Table& table, const std::string&
   return mark;
 }
 
-// The state may come from a job with another name. Its marks are then advanced along with ours, so
-// that only one job can continue from that state.
+// The checkpoint may come from a job with a different name (--from). This job then updates that
+// job's marks along with its own, so that only one of them can continue from the checkpoint.
 Status TableMarks::restore(std::string_view saved) {
   const auto declared = marks_;
   Reader reader(saved);
@@ -275,7 +283,8 @@ Status TableMarks::publish() {
   return Status::success();
 }
 
-// The last round changes nothing. It detects a concurrent claim of overlapping keys.
+// Reads and writes the marks until there is nothing left to change. The final read detects whether
+// another job has claimed overlapping keys at the same time.
 Status TableMarks::claim() {
   const auto client = client_of_("");
   RETURN_IF_ERROR(client);
@@ -284,7 +293,8 @@ Status TableMarks::claim() {
     if (!changes.ok() || changes->empty()) {
       return changes.status();
     }
-    // A stale attempt must not take the tables back from its successor.
+    // Check that this process still owns the job. A stale process must not take the tables back
+    // from the one that has replaced it.
     RETURN_IF_ERROR(job_.empty() ? Status::success() : check_assignment(**client, *assignment_));
     RETURN_IF_ERROR(write(*changes));
   }
@@ -297,14 +307,16 @@ Result<TableMarks::Changes> TableMarks::plan_claim() {
   for (auto& [name, mark] : marks_) {
     const auto fields = read_fields(mark);
     RETURN_IF_ERROR(fields);
-    // A job without state may begin with the messages that are left in a queue.
+    // A job that starts without a checkpoint may read whatever is left in a queue, so it adopts the
+    // queue's current mark.
     if (const std::string current = before_space(fields->at(mark.field));
         mark.is_source && !has_claimed_ && !current.empty() && current != kAcceptedMark) {
       mark.before = mark.after = current;
     }
     for (const auto& [field, value] : *fields) {
       RETURN_IF_ERROR(check_owner(mark, field, value));
-      // The marks of overlapping tables are deleted, so that their jobs cannot resume.
+      // Delete the marks of other tables whose keys overlap with ours, so that the jobs that wrote
+      // those tables cannot resume.
       const std::string wanted = field == mark.field ? mark.after + " " + owner_ : "";
       if (value != wanted) {
         changes[mark.keyspace][field] = {value, wanted};
@@ -328,7 +340,8 @@ Result<TableMarks::Changes> TableMarks::plan_claim() {
                     refusals);
 }
 
-// All jobs write the keyspaces in the same order, so one of two concurrent claims gets all tables.
+// Each keyspace is updated atomically, and all jobs update the keyspaces in the same order. So if
+// two jobs claim the same tables concurrently, one of them gets all the tables.
 Result<bool> TableMarks::write(const Changes& changes) {
   for (const auto& [keyspace, fields] : changes) {
     std::vector<std::string> words = {"EVAL", kMarkScript, "1", kMarksKey};
@@ -366,7 +379,8 @@ Result<TableMarks::Fields> TableMarks::read_fields(const Mark& mark) const {
   return fields;
 }
 
-// Fails if the owner is another job of the cluster that has not ended, or that may still write.
+// Fails if the table belongs to another job of the cluster, and that job is still active or could
+// still write to it. `value` is the table's entry in the hash of marks.
 Status TableMarks::check_owner(const Mark& mark, const std::string& field,
                                const std::string& value) const {
   const std::string owner = after_space(value);
@@ -393,7 +407,8 @@ Status TableMarks::check_owner(const Mark& mark, const std::string& field,
     if (has_ended && assignment_ != nullptr && assignment_->worker.pool == pool) {
       return fence_off(mark, pool, name);
     }
-    // Our token cannot fence that job off. The command removes the owner, but keeps the mark.
+    // Our fencing token cannot lock out that job's workers, so the user must confirm that they are
+    // gone. The suggested command clears the table's owner but keeps its mark.
     return Status(Code::kPreconditionFailed,
                   "a suspended worker of the earlier job " + name + " of the pool " + pool +
                       " could still overwrite keys.\nMake sure that there is none, run this "
@@ -412,9 +427,10 @@ Status TableMarks::check_owner(const Mark& mark, const std::string& field,
                      : ""));
 }
 
-// A suspended worker may still hold rows of a job that has ended. An empty write under that job's
-// lock makes each partition reject them. Within a pool, our token is lower than those of the job's
-// future attempts, so the job can still resume.
+// Fences off the workers of `job`, which has ended: a suspended worker could wake up and write
+// stale rows. This function sends a no-op write to each partition, with that job's lock name and
+// our newer fencing token, after which the partition rejects the older tokens. The job can still be
+// resumed later, because tokens increase within a pool and it will get a higher one than ours.
 Status TableMarks::fence_off(const Mark& mark, const std::string& pool,
                              const std::string& job) const {
   const auto client = client_of_(mark.keyspace);
@@ -439,7 +455,9 @@ Result<std::string> TableMarks::find_mismatch(const Mark& mark, const Fields& fi
   }
   const bool is_new = !mark.is_restored && !has_claimed_;
   if (!is_new || !mark.keys) {
-    // A running job knows that its state is current. But its keys may be gone along with the mark.
+    // A missing mark is fine for a new job. It is also fine for a job that is already running,
+    // whose state is known to be current, unless the table is stored in keys. Those keys may have
+    // been deleted or evicted along with the mark.
     const bool may_be_missing = is_new || (has_claimed_ && !mark.keys);
     return std::string(!current.empty() ? "another run has changed it"
                        : may_be_missing ? ""

@@ -1,11 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
-// TableMarks: lets a job change a table only if its state matches the table, and no other job has
-// claimed the table.
+// TableMarks: lets a job change a table only if the job's state matches the table's contents, and
+// no other job has claimed the table.
 //
-// Rows in a sink cannot be taken back, and a queue does not deliver acknowledged messages again. A
-// job that started from an old savepoint, or without state, would repeat rows, leave stale ones,
-// or miss messages. So each such table has a field in a hash of its keyspace. The field holds a
-// random number, the table's "mark", and the submission that owns the table.
+// Rows in a sink cannot be taken back, and a queue does not redeliver acknowledged messages. So a
+// job that started from an old savepoint, or without state, could duplicate rows, leave stale rows
+// behind, or miss messages. To detect that, each keyspace has a hash with one field per such table.
+// The field holds the table's "mark", a random number that acts as the version of its contents, and
+// the job submission that owns the table.
 //
 //   1. A job checks all of its tables before it claims any, so a refused job changes nothing. A
 //      table must have no other active owner, and one of the two marks in the job's checkpoint.
@@ -13,7 +14,7 @@
 //   2. A checkpoint that changes the table stores the table's current mark and a new one.
 //   3. Once it is complete, the job sets the field to the new mark, and then changes the table.
 //
-// A user accepts a table as it is by setting its field to "accept".
+// To override the check and use a table as it is, a user sets its field to "accept".
 #pragma once
 
 #include <functional>
@@ -33,8 +34,9 @@ struct KeyRange {
   std::string prefix = {};
   bool is_one_key = false;  // the prefix is the whole key
 };
-// Derives the range from the literal at the start of the key expression. Without such a literal,
-// the range has all keys. REQUIRES: has_named_rows(table).
+// Derives the key prefix from the string literal at the start of the table's key expression, as in
+// 'user:' || id. Without such a literal, the range covers all keys. REQUIRES:
+// has_named_rows(table).
 [[nodiscard]] KeyRange key_range_of(const kernel::Table& table);
 
 class TableMarks {
@@ -48,7 +50,8 @@ class TableMarks {
   // or empty. Call it once, before the other functions.
   [[nodiscard]] Status open(const std::vector<kernel::Statement>& statements,
                             std::string_view saved);
-  // Gives the table a new mark, if it needs one. The mark is random if `value` is 0.
+  // Chooses the next mark of the table, for publish() to write: `value`, or a random number if
+  // `value` is 0. Does nothing for a table without a mark.
   void advance(const std::string& table, uint64_t value = 0);
   // Returns the marks, for a checkpoint.
   [[nodiscard]] std::string save() const;
@@ -61,7 +64,9 @@ class TableMarks {
     std::set<std::string> tables = {};  // several tables may name the same topic, for example
     std::string keyspace = {};
     std::string field = {};
-    std::string subject = {};  // a restored mark applies to the tables with the same subject
+    // Identifies the table independently of the job's name. It is used to match the marks in a
+    // checkpoint to the tables of the current script.
+    std::string subject = {};
     std::string before = {};
     std::string after = {};
     std::optional<KeyRange> keys = {};  // set for strings, hashes and sorted sets
@@ -69,7 +74,8 @@ class TableMarks {
     bool is_restored = false;
   };
   using Fields = std::map<std::string, std::string>;
-  // For each keyspace and field, the expected value and the new one. Empty means missing.
+  // Maps a keyspace and a hash field to the field's expected value and its new value. An empty
+  // string stands for a field that does not exist.
   using Changes = std::map<std::string, std::map<std::string, std::pair<std::string, std::string>>>;
 
   void add_sink(const kernel::Table& table, bool is_updating);
@@ -80,7 +86,8 @@ class TableMarks {
   // Returns false if a field does not have the expected value.
   [[nodiscard]] Result<bool> write(const Changes& changes);
 
-  // Reads the field of the mark, and the fields of other jobs' tables whose keys overlap with it.
+  // Reads the hash field that stores this mark. Also reads the fields of other jobs' tables whose
+  // key ranges overlap with this table's.
   [[nodiscard]] Result<Fields> read_fields(const Mark& mark) const;
   [[nodiscard]] Status check_owner(const Mark& mark, const std::string& field,
                                    const std::string& value) const;
@@ -92,7 +99,7 @@ class TableMarks {
   const ClientOf client_of_;
   const Assignment* const assignment_;
   const std::string job_;    // POOL/JOB/; empty for a job that runs locally
-  const std::string owner_;  // job_ and the time of the submission, or a random number
+  const std::string owner_;  // job_ plus the submission time; random for a local job
   std::map<std::pair<std::string, std::string>, Mark> marks_;  // by keyspace and field
   bool has_claimed_ = false;
 };

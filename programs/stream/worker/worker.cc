@@ -69,7 +69,8 @@ void Leftovers::clean(const Jobs& started) {
   for (const auto& [job, submissions] : started) {
     known_[job].insert(submissions.begin(), submissions.end());
   }
-  // A directory lists the jobs' folders, and S3 lists whole paths. Both begin with the job's name.
+  // For a directory, list() returns the jobs' folders, and for S3 the paths of all files in them.
+  // In both cases, the first path component is the job's name.
   for (const std::string& name : store_.list(folder_)) {
     if (const auto job = percent_decode(name.substr(0, name.find('/')))) {
       known_.try_emplace(*job);
@@ -119,8 +120,9 @@ void Leftovers::clean(const std::string& job, std::set<std::string>& submissions
   }
 }
 
-// Deletes the files of an old submission of a job, except for those that the checkpoints in
-// `needed` use. A savepoint may refer to them, or a new submission that started from the old state.
+// Deletes the files of an old submission of a job, but keeps the files of the checkpoints in
+// `needed`. Those checkpoints are still in use as savepoints, or by a new submission that started
+// from them.
 bool Leftovers::clean_folder(const std::string& folder, const std::set<std::string>& needed) {
   std::vector<std::string> kept;
   for (const std::string& place : needed) {
@@ -349,9 +351,10 @@ void Worker::beat() {
   }
 }
 
-// Reconciles the running jobs with the response to a heartbeat. The response may predate jobs that
-// this worker has since taken or returned. So a missing job is only returned after a while, and a
-// job that started after the heartbeat was sent is not killed.
+// Reconciles the running jobs with the list in a heartbeat response. The list may be out of date,
+// because this worker may have taken or returned jobs since. So a listed job that is not running
+// here is returned to the cluster only after a delay. An unlisted job is killed only if it started
+// before the heartbeat was sent.
 void Worker::hear(const verbs::Beaten& said) {
   std::set<uint64_t> wanted;
   for (const verbs::Beaten::Job& job : said.jobs) {

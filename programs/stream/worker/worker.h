@@ -4,9 +4,9 @@
 //   STREAM.TAKE   waits for a job while a slot is free
 //   STREAM.BEAT   is the heartbeat; the response lists the jobs that this worker should have
 //
-// A running job that the cluster no longer lists is killed, because it was cancelled or moved to
-// another worker. A listed job that is not running here is returned to the cluster, because a
-// response was lost.
+// If the cluster no longer lists a running job, the job was cancelled or moved to another worker,
+// and is killed. If the cluster lists a job that is not running here, a response was lost, and the
+// worker returns the job to the cluster.
 //
 // Processes are started ahead of time, because loading the engine takes a while. Each has a socket
 // to the worker, over which it receives its job and notices if the worker dies.
