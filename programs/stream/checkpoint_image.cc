@@ -11,7 +11,7 @@ Result<CheckpointImage> CheckpointImage::read(std::string_view bytes) {
   if (reader.u8() != kVersion) {
     return Status(Code::kPreconditionFailed,
                   "the checkpoint was written by another release of Quorate. Start the job without "
-                  "it, or resume it with that release");
+                  "the checkpoint, or resume the job with that release");
   }
   image.engine = reader.bytes();
   image.sources.resize(reader.count(3));

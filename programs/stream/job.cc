@@ -798,7 +798,7 @@ Status Job::restore(const Checkpoint& checkpoint) {
     return Status(Code::kPreconditionFailed,
                   "the checkpoint was written with DuckDB " + std::string(image->engine) +
                       ", and this engine has " + kernel::engine_version() +
-                      ". Start the job without it, or resume it with the release that wrote it");
+                      ". Start the job without the checkpoint, or use the release that wrote it");
   }
   const auto added = std::ranges::find_if(feeds_, [&](const auto& feed) {
     return std::ranges::count(image->sources, feed.first, &CheckpointImage::Source::table) == 0;

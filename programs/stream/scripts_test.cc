@@ -75,7 +75,7 @@ TEST(Scripts, what_would_be_ignored_is_refused) {
       {"INSERT INTO side SELECT 2 RETURNING n", "rows of this statement would be lost"},
       {"PREPARE p AS SELECT 1; EXECUTE p", "rows of this statement would be lost"},
       {"SELECT price + $1 FROM bid", "must not contain parameters"},
-      {"COPY side TO '" + file + "'; FROM '" + file + "'", "a query cannot read this file itself"}};
+      {"COPY side TO '" + file + "'; FROM '" + file + "'", "cannot read this file directly"}};
   for (const auto& [statement, error] : rows) {
     auto engine = kernel::Engine::open();
     ASSERT_TRUE(engine.ok());

@@ -53,18 +53,18 @@ Options of export:
 
 Options of worker:
   --cluster HOST:PORT,...   the Redis ports of the cluster (default: 127.0.0.1:7001)
-  --slots N                 how many jobs it runs at a time (default: 1)
+  --slots N                 maximum number of concurrent jobs (default: 1)
   --pool NAME               the pool to take jobs from (default: default)
   --name NAME               a unique name for this worker process (default: HOST-PID)
   --checkpoints PLACE       for state over 256 KiB: a directory that all workers share, or
-                            s3://BUCKET/FOLDER, with the environment variables of AWS
+                            s3://BUCKET/FOLDER, configured by the AWS_* environment variables
   --python PROGRAM          enables Python functions with this interpreter. They run with all
                             permissions of your account (default: disabled)
   --memory SIZE             memory limit per job, for example 4GB; the state may use half
-                            (default: 80 % of the machine, divided by the slots)
+                            (default: 80 % of the machine's memory, divided by --slots)
 
 Options of all commands that use a cluster:
-  --tls-authority FILE      enables TLS: the authority that signed the nodes' certificates
+  --tls-authority FILE      enables TLS: the CA certificate for verifying the nodes
                             (QUORATE_TLS_AUTHORITY)
   --tls-certificate FILE    your certificate, if the nodes require one
   --tls-key FILE            the private key of that certificate

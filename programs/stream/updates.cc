@@ -103,7 +103,7 @@ Status prepare_updates(kernel::Engine& engine, const kernel::Table& target, kern
   if (key.empty()) {
     return option(target, "value").empty()
                ? Status::success()
-               : fail("this query emits updates, so the option value needs a key");
+               : fail("this query emits updates, so a table with the option 'value' needs a key");
   }
   size_t node = 0;
   const std::vector<size_t> columns = key_columns(target);

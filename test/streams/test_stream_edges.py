@@ -47,8 +47,8 @@ def test_event_time_can_be_computed(tmp_path, options, text):
     ("(a INT, t AS (_arrival + INTERVAL 1 DAY)) WITH (connector = 'stdin')", "column of its own"),
     ("(a INT, b AS (c), c AS (a)) WITH (connector = 'stdin')", "table t, column b"),
     ("(p STRUCT(a INT), b AS (p.a)) WITH (connector = 'stdin')", "like this: (payload).sent"),
-    ("(t AS (_arrival)) WITH (connector = 'stdin')", "column must not be a computed"),
-    ("(a INT, k AS (_key)) WITH (connector = 'stdin')", "needs a topic or a queue"),
+    ("(t AS (_arrival)) WITH (connector = 'stdin')", "column that is not computed"),
+    ("(a INT, k AS (_key)) WITH (connector = 'stdin')", "is message metadata"),
     ("(a INT) WITH (connector = 'stdin', format = 'debezium')", "needs a PRIMARY KEY"),
     ("(a INT) WITH (connector = 'file', path = 'x', format = 'parquet')", "rotate = '1 minute'"),
     ("(a STRUCT(t TIMESTAMP)) WITH (connector = 'stdin', timestamps = 'ms')", "inside the column"),
@@ -56,7 +56,7 @@ def test_event_time_can_be_computed(tmp_path, options, text):
      "cannot hold every INTERVAL"),
     ("(a INT) WITH (connector = 'file', path = 'x', rotate = '1 hour')", "it is write-only"),
     ("(a INT) WITH (connector = 'file', path = 'x', rotate = '1 hour', partition_by = 'a, b')",
-     "none named b")])
+     "unknown column: b")])
 def test_a_table_that_cannot_work_is_refused(tmp_path, table, said):
     done = run(tmp_path, f"CREATE TABLE t {table}; FROM t;")
     assert done.returncode == 1 and said in done.stderr, done.stderr

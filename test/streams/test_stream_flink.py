@@ -432,7 +432,7 @@ def test_a_job_that_keeps_failing_is_reported_as_failed(site):
 
 
 @pytest.mark.soak
-@pytest.mark.parametrize("row, said", [({"K": "a"}, "at field: after"),
+@pytest.mark.parametrize("row, said", [({"K": "a"}, "Field name: after"),
                                        ({"k": "__debezium_unavailable_value"}, "incomplete")])
 def test_a_change_event_without_a_value_fails_the_job(site, row, said):
     event = {"op": "c", "before": None, "after": {"id": 1, **row}}
@@ -450,7 +450,7 @@ def test_a_change_event_without_a_value_fails_the_job(site, row, said):
     ({"n": 1.5}, "n", "has the fraction .5"),
     ({"m": 1.005}, "m", "does not fit"),
     ({"m": "1.00000000000000000001"}, "m", "does not fit"),
-    ({"k": [0.0001]}, "k", "may have been reformatted"),
+    ({"k": [0.0001]}, "k", "might format differently"),
     ({"t": -5}, "count(*) OVER (ORDER BY t)", "after the start of 1970"),
     ({"t": 1.0005}, "count(*) OVER (ORDER BY t)", "has the fraction .000500")])
 def test_a_value_that_flink_would_get_wrong_fails_the_job(site, row, value, said):
@@ -460,7 +460,7 @@ def test_a_value_that_flink_would_get_wrong_fails_the_job(site, row, value, said
 @pytest.mark.soak
 @pytest.mark.parametrize("line, said", [('{"k": "a", "k": "b", "n": 1}', "has a duplicate key"),
                                         ('{"k": {"a": 1, "a": 2}, "n": 1}', "has a duplicate key"),
-                                        ('{"k": [1e400], "n": 1}', "may have been reformatted")])
+                                        ('{"k": [1e400], "n": 1}', "might format differently")])
 def test_json_that_flink_would_misread_fails_the_job(site, line, said):
     assert said in error_of(site, "format = 'json'", line, "k, n")
 
@@ -469,7 +469,7 @@ def test_json_that_flink_would_misread_fails_the_job(site, line, said):
 @pytest.mark.parametrize("value", ["1.50", "1e3", "0.1234567890123456789012", "-0", "1e-400",
                                    r'"\u00e9"', r'"\/"'])
 def test_json_that_flink_cannot_print_as_the_engine_fails_the_job(site, value):
-    assert "reformatted" in error_of(site, "format = 'json'", f'{{"k": [{value}]}}', "k")
+    assert "format differently" in error_of(site, "format = 'json'", f'{{"k": [{value}]}}', "k")
 
 
 def main(first, jobs):

@@ -37,7 +37,7 @@ def test_a_sink_refuses_an_option_that_it_would_ignore(tmp_path, options, said):
 @pytest.mark.parametrize("options, said", [
     ("key = 'n'", "key is for sinks"),
     ("settings = 'isolation.level=read_uncommitted'",
-     "isolation.level of Kafka cannot be changed")])
+     "isolation.level cannot be changed")])
 def test_a_source_refuses_an_option_that_it_would_ignore(tmp_path, options, said):
     assert said in refusal(tmp_path, "CREATE TABLE t (n BIGINT) WITH (connector = 'kafka', "
                                      f"brokers = '127.0.0.1:1', {options}); FROM t;")

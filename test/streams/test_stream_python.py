@@ -123,7 +123,7 @@ def test_a_function_may_use_its_result_again(tmp_path, kind, body, options):
     (function("f(x BIGINT) RETURNS INT", "return ("), "line 5.*SyntaxError"),
     (function("f(x BIGINT) RETURNS INT", "os.kill(os.getpid(), 11)"), "died of signal 11"),
     (function("f(x BIGINT) RETURNS INT", "time.sleep(999)", "timeout = 1"), "not returned in time"),
-    (function("f(x BIGINT) RETURNS INT", "pass", "retries = 1"), "2:1: .* no option retries"),
+    (function("f(x BIGINT) RETURNS INT", "pass", "retries = 1"), "2:1: .*invalid option retries"),
     (function("f(x INTERVAL) RETURNS INT", "pass"), "cannot receive or return the type INTERVAL"),
     (function("upper(x BIGINT) RETURNS INT", "pass"), "this name already exists"),
     ("CREATE FUNCTION f(x INT) RETURNS INT LANGUAGE rust AS $$ $$;", "2:47: write CREATE FUNCTION"),

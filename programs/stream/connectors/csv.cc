@@ -39,8 +39,8 @@ Result<CsvColumns> csv_columns(const kernel::Table& table, std::string_view head
         known += (known.empty() ? "" : ", ") + name;
       }
       return Status(Code::kInvalidArgument, "table " + table.name +
-                                                ": the header of its file has no column " +
-                                                column.name + ", only " + known);
+                                                ": the CSV header has no column " + column.name +
+                                                ", only " + known);
     }
     result.of_column.push_back(found);
   }

@@ -79,7 +79,8 @@ Status check_exact(std::string_view text, const kernel::Shape& shape) {
                         : "which holds " + std::to_string(shape.scale) + " digits after the point");
     }
     if (shape.scale == 0 && is_beyond_double(text)) {
-      return misfit("in which a number of this size must be written without an exponent");
+      return misfit(
+          "which accepts an integer this large only if it is written without an exponent");
     }
   }
   if (shape.exact == kBoolean && text.find_first_of(kNonZeroDigits) != std::string_view::npos &&

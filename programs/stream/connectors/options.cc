@@ -124,7 +124,7 @@ std::string mismatch_of(const kernel::Table& table) {
            std::ranges::count(table.computed, name, &kernel::Computed::name) > 0;
   };
   if (std::ranges::all_of(table.columns, is_computed, &kernel::Column::name)) {
-    return "at least one column must not be a computed column";
+    return "the table needs at least one column that is not computed";
   }
   if (format == "csv" && (connector == "kafka" || table.is_changing)) {
     return "Kafka topics and changelog tables must have the format json or debezium";
@@ -135,10 +135,10 @@ std::string mismatch_of(const kernel::Table& table) {
   }
   if (!table.message.empty() && !has({"kafka", "queue", "stream"}, connector)) {
     return table.message.front().name +
-           " is message metadata, and needs a topic or a queue, or a Redis stream";
+           " is message metadata, which only Kafka topics, queues and Redis streams have";
   }
   if (format == "debezium" && std::ranges::any_of(table.key, is_computed)) {
-    return "the PRIMARY KEY must be columns of the change events, and cannot be computed";
+    return "with format = 'debezium', the PRIMARY KEY columns cannot be computed";
   }
   if (std::ranges::count(table.key, table.arrival) > 0) {
     return "the _arrival column cannot be in the PRIMARY KEY";
@@ -171,7 +171,7 @@ Result<std::string> partition_columns(const kernel::Table& table) {
           return lower_case(column.name) == lower_case(name);
         })) {
       return Status(Code::kInvalidArgument,
-                    "the option partition_by must list columns, and there is none named " + name);
+                    "the option partition_by names an unknown column: " + name);
     }
     list += (list.empty() ? "" : ", ") + stream::quoted(name);
   }
@@ -230,7 +230,7 @@ Status check_use(const kernel::Table& table, bool writes) {
   }
   if (writes && table.is_changing) {
     return Status(Code::kInvalidArgument,
-                  "table " + table.name + " is a source of changes, so it is read-only");
+                  "table " + table.name + " is a changelog source, so it is read-only");
   }
   if (!writes && !table.key.empty() && !table.is_changing) {
     return Status(Code::kInvalidArgument,

@@ -46,9 +46,8 @@ Result<Settings> all_settings(const kernel::Table& table, rd_kafka_type_t type, 
     const auto given = std::ranges::find(*all, name, &Settings::value_type::first);
     // A different group.id is no conflict: a sink always overrides it with its own consumer group.
     if (given != all->end() && given->second != value && name != "group.id") {
-      return Status(Code::kInvalidArgument,
-                    "table " + table.name + ": the setting " + name +
-                        " of Kafka cannot be changed, because the job sets it");
+      return Status(Code::kInvalidArgument, "table " + table.name + ": the Kafka setting " + name +
+                                                " cannot be changed, because the job sets it");
     }
   }
   if (type == RD_KAFKA_PRODUCER) {

@@ -901,7 +901,8 @@ void Engine::Body::execute(duckdb::unique_ptr<duckdb::SQLStatement> statement) {
   if (!is_call &&
       result->GetStatementProperties().return_type == duckdb::StatementReturnType::QUERY_RESULT &&
       result->RowCount() > 0) {
-    throw duckdb::BinderException("the rows of this statement would be lost: write a SELECT");
+    throw duckdb::BinderException(
+        "the rows of this statement would be lost. To output rows, use a SELECT");
   }
   check_kept();
 }

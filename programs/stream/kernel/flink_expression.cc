@@ -231,9 +231,9 @@ std::string flink_call(const duckdb::BoundFunctionExpression& call, const FlinkN
     return cast_in_flink(value, type);
   }
   refuse_for_flink("the function " + name + "(" + types + ")" +
-                   (name == "error"
-                        ? ". An INSERT calls it if a column could round a value: write a cast"
-                        : ""));
+                   (name == "error" ? ". An INSERT calls error() implicitly if a value might be "
+                                      "rounded to fit its column. To avoid that, write a cast"
+                                    : ""));
 }
 
 std::string flink_function(const duckdb::BoundFunctionExpression& call, const FlinkNames& names) {

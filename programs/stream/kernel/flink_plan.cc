@@ -680,8 +680,9 @@ FlinkRelation FlinkPlanner::unnest(duckdb::LogicalOperator& clause) {
     values.push_back(value_in(rows.fields, *elements->GetChildren()[i]));
   }
   if (values.empty()) {
-    refuse_for_flink(hop ? "so many sliding windows over rows that an earlier step has held back"
-                         : "unnest() of " + list.ToString());
+    refuse_for_flink(
+        hop ? "this many overlapping windows over rows that an earlier step has held back"
+            : "unnest() of " + list.ToString());
   }
   std::vector<FlinkRelation> copies(values.size(), rows);
   for (size_t i = 0; i < values.size(); ++i) {

@@ -163,7 +163,7 @@ void Planner::check(const LogicalOperator& clause) const {
         (void)clause.Copy(context_);
       } catch (const duckdb::NotImplementedException&) {
         throw duckdb::BinderException(
-            "a query cannot read this file itself. Load it into a table first: "
+            "a query cannot read this file directly. Load it into a table first: "
             "CREATE TABLE name AS FROM 'file'");
       }
       break;

@@ -154,7 +154,7 @@ void refuse_unsupported_call(const duckdb::Expression& expression) {
     }
     // A job executes plans directly, so DuckDB has no current statement that it could return.
     if (function.GetName() == "current_query") {
-      throw duckdb::BinderException(expression, "a query of a job cannot call current_query()");
+      throw duckdb::BinderException(expression, "a streaming query cannot call current_query()");
     }
   }
   duckdb::ExpressionIterator::EnumerateChildren(

@@ -70,7 +70,7 @@ Status PythonProcess::check(const kernel::PythonFunction& function) {
     if (!is_right) {
       return Status(
           Code::kInvalidArgument,
-          "there is no option " + name + " = '" + value +
+          "invalid option " + name + " = '" + value +
               "'. The options are on_error ('fail' or 'skip'), batch (true or false), and "
               "timeout (a number of seconds)");
     }

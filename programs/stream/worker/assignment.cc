@@ -68,7 +68,7 @@ Status check_assignment(Client& client, const Assignment& assignment) {
   const bool is_ours = said.ok() && std::ranges::count(said->jobs, Token(assignment.token),
                                                        &verbs::Beaten::Job::token) > 0;
   return is_ours ? Status::success()
-                 : Status(Code::kLeaseLost, "another worker has the job, or it has ended");
+                 : Status(Code::kLeaseLost, "the job has ended or was moved to another worker");
 }
 
 Fence fence_of(const Assignment& assignment) {

@@ -102,7 +102,7 @@ Result<std::string> unpacked(const std::string& state) {
   std::string bytes(size <= kUnpackedBytesMax ? size : 0, '\0');
   if (bytes.empty() ||
       ZSTD_decompress(bytes.data(), bytes.size(), state.data(), state.size()) != size) {
-    return Status(Code::kCorrupted, "the checkpoint in the log of the cluster is damaged");
+    return Status(Code::kCorrupted, "the checkpoint in the cluster's Raft log is damaged");
   }
   return bytes;
 }
@@ -214,7 +214,7 @@ class ClusterCheckpoints final : public Checkpoints {
     if (assignment_.worker.checkpoints.empty()) {
       return Status(
           Code::kInvalidArgument,
-          "the state of the job is too large for the log of the cluster. Start the workers "
+          "the state of the job is too large for the cluster's Raft log. Start the workers "
           "with --checkpoints PLACE: a directory that all of them share, or s3://BUCKET");
     }
     return CheckpointStore(directory()).write(directory() + "/" + name.text(), bytes);
@@ -272,8 +272,8 @@ Result<Checkpoint> read_checkpoint(uint64_t number, const std::string& place,
     if (!bytes.ok()) {
       bytes = bytes.status().saying(
           bytes.status().message() +
-          ". The newest checkpoint needs this file. All workers must share the place "
-          "that --checkpoints names. If the file is lost, cancel the job, and submit "
+          ". The newest checkpoint needs this file. All workers must share the location given by "
+          "--checkpoints. If the file is lost, cancel the job, and submit "
           "it under a new name, with a savepoint or from the start");
     }
     return bytes;

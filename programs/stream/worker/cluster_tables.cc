@@ -198,9 +198,9 @@ class KeySink final : public Sink {
     }
     for (auto& [name, values] : rows) {
       if (!Reader(name).bytes().starts_with(layout_.prefix)) {
-        return Status(
-            Code::kInvalidArgument,
-            "each key must begin with " + literal(layout_.prefix) + ", as the option key does");
+        return Status(Code::kInvalidArgument, "each key must begin with " +
+                                                  literal(layout_.prefix) +
+                                                  ", the prefix in the option 'key'");
       }
       keep_row(std::move(name), std::move(values));
     }
@@ -325,7 +325,7 @@ Status check_no_eviction(Client& client, const kernel::Table& table) {
     return Status(Code::kInvalidArgument,
                   "table " + table.name +
                       ": its keyspace evicts keys, so the sorted set could "
-                      "lose members. Choose another one with the option keyspace");
+                      "lose members. Set the option 'keyspace' to a keyspace without eviction");
   }
   return policy.status().code() == Code::kPermissionDenied ? Status::success() : policy.status();
 }
@@ -599,7 +599,8 @@ Result<std::string> counters_of(const std::string& stream) {
     return stream + ":written";
   }
   if (stream.find('}') != std::string::npos) {
-    return Status(Code::kInvalidArgument, "the name of a stream may have a } only in a hash tag");
+    return Status(Code::kInvalidArgument,
+                  "a stream name may contain '}' only as part of a hash tag");
   }
   return "{" + stream + "}:written";
 }

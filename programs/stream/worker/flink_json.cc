@@ -96,7 +96,8 @@ std::string json_to_varchar(const std::string& json) {
   return "CASE WHEN REGEXP(" + json + ", '^\"') THEN JSON_VALUE(" + json + ", '$') WHEN REGEXP(" +
          json + R"(, '^[\[{](?!(?:[^-"\d]++|)" + string + "|" + number + ")++$)') THEN " +
          kernel::flink_error(
-             "a number or escape in this JSON text may have been reformatted outside of Flink",
+             "Flink cannot read this JSON value as VARCHAR, because it has a number or escape "
+             "sequence that the built-in engine might format differently",
              json, "STRING") +
          " ELSE ARRAY_JOIN(REGEXP_EXTRACT_ALL(" + json + ", '" + kStringPattern +
          R"(|[^"\s]++', 0), '') END)";
@@ -105,10 +106,10 @@ std::string json_to_varchar(const std::string& json) {
 std::string MessageFields::add(const JsonPath& path, const std::string& type) {
   // A missing field fails the job instead of becoming NULL. The message might have the field with
   // different capitalization, which Quorate's own engine would accept but this pattern does not.
-  checks_ +=
-      fail_unless("REGEXP(" + match_arguments(path, "") + ")",
-                  "a field is missing, or follows a value that is nested too deeply, at field: " +
-                      path.front() + (path.size() > 1 ? "." + path.back() : ""));
+  checks_ += fail_unless("REGEXP(" + match_arguments(path, "") + ")",
+                         "a field is missing from the JSON message, or cannot be found because an "
+                         "earlier value is nested too deeply. Field name: " +
+                             path.front() + (path.size() > 1 ? "." + path.back() : ""));
   values_ += (count_ == 0 ? "" : ", ") + json_field(path, type);
   return "`$fields`[" + std::to_string(++count_) + "]";
 }

@@ -411,7 +411,9 @@ Result<std::vector<std::string>> add_key(const kernel::Table& table, Properties&
   for (const std::string& name : key) {
     const auto column = std::ranges::find(table.columns, name, &kernel::Column::name);
     if (column == table.columns.end() || !is_in_kafka(table)) {
-      return unsupported("the key of table " + table.name + ", which must be columns of a topic");
+      return unsupported(
+          "the key of table " + table.name +
+          ". Only a Kafka topic can have a key, and the key must consist of plain columns");
     }
     if (key.size() == 1 && column->type != "VARCHAR" && !column->type.ends_with("INT") &&
         column->type != "INTEGER") {
@@ -526,7 +528,8 @@ class Translation {
     const bool is_updating = query.plan.is_updating();
     if (flink.is_updating && !is_updating) {
       return unsupported(
-          "final rows for this query, because Flink would write rows and retract them later");
+          "this query: it should emit only final rows, but Flink would write rows and retract them "
+          "later");
     }
     const kernel::Table& table = *tables_.at(query.target);
     const auto sink = sink_of(table, is_updating, job_);

@@ -82,10 +82,11 @@ Status QueueClaim::acquire() {
     RETURN_IF_ERROR(holder);
     const std::string reader = holder->substr(0, holder->rfind('#'));
     if (std::chrono::steady_clock::now() > end) {
-      return Status(Code::kAlreadyExists,
-                    "the queue " + queue_ + " is read by " + reader +
-                        ", and two readers would each get a part of its messages. Put the queries "
-                        "into one job, or use a Redis stream, which any number of jobs can read");
+      return Status(
+          Code::kAlreadyExists,
+          "the queue " + queue_ + " is read by " + reader +
+              ", and two readers would each get only some of the messages. Put the queries "
+              "into one job, or use a Redis stream, which any number of jobs can read");
     }
     if (has_ended(reader)) {
       (void)client_.write({"LOCK.RELEASE", lock_, *holder, "COUNT", "0"}).wait();
@@ -131,8 +132,8 @@ Status QueueClaim::allow_all_deliveries() {
   return status.code() != Code::kPermissionDenied
              ? Status::success()
              : status.saying(
-                   "restarts of the job would turn messages into dead letters, and it has no right "
-                   "to prevent that. Run: quorate queue set " +
+                   "restarts of the job would turn messages into dead letters, and the job lacks "
+                   "the permission to remove the queue's delivery limit. Run: quorate queue set " +
                    queue_ + " --deliveries-max 0");
 }
 

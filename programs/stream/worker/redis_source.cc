@@ -170,8 +170,9 @@ class RedisSource final : public Source {
           "entries of the stream " + key_ + " after " + last_id_ +
               " were trimmed or deleted before the job read them, or the stream was "
               "replaced. To accept the loss, empty the sinks, and submit the script under a new "
-              "name, without --from. It then reads the entries that are left. A topic with a key "
-              "must be a new one, and `run` needs new sinks and checkpoints");
+              "name, without --from. The new job reads the remaining entries. If a sink is a Kafka "
+              "topic with a key, use a new topic. With `quorate stream run`, use new sinks and a "
+              "new checkpoint directory");
     }
     created_ = page->created;
     return page;

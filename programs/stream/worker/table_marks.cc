@@ -409,12 +409,12 @@ Status TableMarks::check_owner(const Mark& mark, const std::string& field,
     }
     // Our fencing token cannot lock out that job's workers, so the user must confirm that they are
     // gone. The suggested command clears the table's owner but keeps its mark.
-    return Status(Code::kPreconditionFailed,
-                  "a suspended worker of the earlier job " + name + " of the pool " + pool +
-                      " could still overwrite keys.\nMake sure that there is none, run this "
-                      "command, and start or resume this job.\n  table " +
-                      *mark.tables.begin() + ": " +
-                      set_command(mark.keyspace, field, before_space(value)));
+    return Status(
+        Code::kPreconditionFailed,
+        "a suspended worker of the earlier job " + name + " of the pool " + pool +
+            " could still overwrite keys.\nMake sure that no such worker exists, run this "
+            "command, and start or resume this job.\n  table " +
+            *mark.tables.begin() + ": " + set_command(mark.keyspace, field, before_space(value)));
   }
   return Status(
       Code::kPreconditionFailed,
@@ -422,7 +422,7 @@ Status TableMarks::check_owner(const Mark& mark, const std::string& field,
           ". To replace that job, cancel it, and submit this script under a new name with "
           "--from " +
           name +
-          (mark.keys ? ". To run both, begin their keys with different literals, and "
+          (mark.keys ? ". To run both, give their keys different constant prefixes, and "
                        "start without --from"
                      : ""));
 }
@@ -459,9 +459,11 @@ Result<std::string> TableMarks::find_mismatch(const Mark& mark, const Fields& fi
     // whose state is known to be current, unless the table is stored in keys. Those keys may have
     // been deleted or evicted along with the mark.
     const bool may_be_missing = is_new || (has_claimed_ && !mark.keys);
-    return std::string(!current.empty() ? "another run has changed it"
-                       : may_be_missing ? ""
-                                        : "its mark was deleted or evicted, or taken over");
+    return std::string(
+        !current.empty() ? "another run has changed it"
+        : may_be_missing
+            ? ""
+            : "its version mark was deleted or evicted, or another job has taken over its keys");
   }
   for (const auto& [field, value] : fields) {
     if (value.find(' ') != std::string::npos && value.find('/') == std::string::npos &&
@@ -476,9 +478,9 @@ Result<std::string> TableMarks::find_mismatch(const Mark& mark, const Fields& fi
     return key;
   }
   return "the key " + as_text(*key) + " already exists" +
-         (mark.keys->prefix.empty()
-              ? " (all keys count, unless the option key begins with a literal)"
-              : "");
+         (mark.keys->prefix.empty() ? " (the whole keyspace must be empty, unless the option 'key' "
+                                      "begins with a constant prefix)"
+                                    : "");
 }
 
 }  // namespace quorate::stream

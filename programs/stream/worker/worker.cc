@@ -166,7 +166,7 @@ void say(const std::string& text) { std::cerr << "quorate stream worker: " << te
 
 std::string too_large(uint64_t limit) {
   return "it was killed, because it needed more than " + std::to_string(limit >> 20) +
-         " MiB of memory, with its checkpoints and its functions in Python. Keep less state, or "
+         " MiB of memory, including checkpoints and Python functions. Keep less state, or "
          "raise the limit: quorate stream worker --memory SIZE";
 }
 
