@@ -103,7 +103,7 @@ Status prepare_updates(kernel::Engine& engine, const kernel::Table& target, kern
   if (key.empty()) {
     return option(target, "value").empty()
                ? Status::success()
-               : fail("this query emits updates, so the option value needs a key");
+               : fail("this query emits updates, so a table with the option 'value' needs a key");
   }
   size_t node = 0;
   const std::vector<size_t> columns = key_columns(target);
@@ -137,8 +137,8 @@ Status prepare_updates(kernel::Engine& engine, const kernel::Table& target, kern
 
 Status prepare_final_rows(kernel::Engine& engine, const kernel::Table& target, kernel::Plan& plan,
                           const FindView& view) {
-  // Nothing is replaced in a table without a key. The option `key` of a Kafka topic does not count,
-  // because it only chooses the partition.
+  // A table without a key never replaces rows, so there is nothing to check. The option `key` of a
+  // Kafka topic does not count as a key here, because it only chooses the partition.
   if (target.key.empty() && !has_named_rows(target)) {
     return Status::success();
   }
