@@ -34,10 +34,11 @@ class Front {
   // The request body is a HomeRequest, and the response a HomeAnswer. To read such a value, call
   // read() with the service kCache.
   virtual void change(const state::Query& request, state::Done done) = 0;
-  // Returns the values that this node keeps in memory, outside the log, for the groups that it
-  // leads.
+  // Returns the store for cache values that are not written to the Raft log. It holds such values
+  // for the groups that this node leads.
   [[nodiscard]] virtual HomeStore& store() = 0;
-  // `wake` is called when store() may have values that must be written to a backing store.
+  // Registers `wake`, which is called whenever store() may have new dirty values to write back to a
+  // backing store.
   virtual void on_unsaved(UniqueFunction<void()> wake) = 0;
   virtual void set_region(uint32_t region, const RegionOptions& options) = 0;
   // Returns true if this node has a cached response with this id, and may serve it now.

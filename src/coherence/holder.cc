@@ -21,9 +21,9 @@ Duration with_margin(Duration lease) {
   return MUTANT(cache_leases_ignore_drift) ? lease * 13 / 10 : lease * 9 / 10;
 }
 
-// Returns how much of a key's remaining TTL it is safe to cache the key for. The leader's clock may
-// run 1/8 fast while it is being corrected (env/steady_clock.h), and the monotonic clocks may
-// drift.
+// Returns how long a key may be cached if its remaining TTL is `left`. The cached copy must not
+// outlive the key, so a quarter is kept as a safety margin: the leader's clock may run 12.5 % fast
+// while it is being corrected (env/steady_clock.h), and the nodes' monotonic clocks may drift.
 Duration certain_part(Duration left) { return left / 4 * 3; }
 
 }  // namespace
@@ -46,9 +46,9 @@ const Line* Holder::find(const Asked& asked, Instant now) {
 }
 
 bool Holder::is_leased(const Scope& scope, Instant now) const {
-  // A cached response may be served only in the lease session in which it was cached, and only
-  // while that lease is valid. The numbers in brackets refer to the rules in
-  // docs/internals/cache.md.
+  // A cached response may be served only if this node's cache lease has not expired, and still has
+  // the session number that it had when the response was cached. The numbers in brackets refer to
+  // the rules in docs/internals/cache.md.
   const Lease& lease = leases_[scope.lease];
   const bool is_of_session =
       lease.session == scope.session || MUTANT(cache_lines_outlive_sessions);         // [9]
@@ -69,8 +69,9 @@ Holder::Miss Holder::miss(const Asked& asked, ReaderId reader, Instant now) {
       request.later.push_back(reader);
       return {current->second, false};
     }
-    // Two queries have the same cache key (a hash collision). An invalidation would find only the
-    // new request, so the response to the old one must not be cached.
+    // Two different queries have the same cache key (a hash collision). The new request replaces
+    // the old one in current_, so an invalidation would no longer find the old request. Its
+    // response must therefore not be cached.
     request.is_void = true;
   }
   const RequestId id = next_request_++;
@@ -116,9 +117,10 @@ Holder::Filled Holder::filled(RequestId id, NodeId home, const Fill& fill, std::
       keep(request, scope_of(lease, request.group), fill.left, answer);
     }
   }
-  // A reader that joined the request after it was sent may have started after a write that the
-  // response does not include. Such a reader must retry, unless the response is valid in the cache
-  // now, which proves that it is current (rule 16 in docs/internals/cache.md).
+  // Concurrent readers of a key share one request to the leader. For a reader that arrived after
+  // the request was sent, the response may be stale: a write may have completed in between. Such a
+  // reader must retry, unless the response is now validly cached, which proves that it is still
+  // current (rule 16 in docs/internals/cache.md).
   const auto line = lines_.find(request.line);
   const bool is_of_now =
       line != lines_.end() && is_good(line->second, now) && line->second.query == request.query;
@@ -189,7 +191,8 @@ void Holder::renewing(NodeId home, Instant now) {
   lease.asked[lease.asks++ % lease.asked.size()] = now;
 }
 
-// Grants may arrive out of order, so one that answers an older renewal is ignored.
+// Updates the cache lease from the leader's reply to a renewal. Replies may arrive out of order, so
+// a reply to an older renewal is ignored.
 void Holder::lend(Lease& lease, const Grant& grant) {
   if (grant.sent <= lease.sent) {
     return;

@@ -8,10 +8,12 @@
 //   granted()         takes a lease; a new session invalidates all lines of that home
 //   invalidate()      drops lines; the caller then acknowledges the invalidation
 //
-// A line may be served only while this node has a valid lease from its home. The lease has a
-// session number, which the home changes when it has written without this node's acknowledgement;
-// lines from an earlier session are invalid. Each line refers to a small record per home and group
-// (a Scope). Renumbering that record invalidates all of its lines in constant time.
+// A line may be served only while this node has a valid lease from the line's home. Each lease
+// carries a session number. If this node fails to acknowledge an invalidation, the home changes
+// that number, and all lines that were cached under the old number become invalid.
+//
+// All lines from the same home and group refer to one small record, a Scope. Changing the Scope's
+// number invalidates all of these lines in constant time.
 //
 // Numbers in brackets refer to the rules in docs/internals/cache.md. The class is deterministic and
 // has no clock: the caller passes in the time.
@@ -69,9 +71,10 @@ class Holder {
   // Reports that the request failed. The readers in `served` get the error, and the others retry.
   [[nodiscard]] Filled failed(RequestId request);
 
-  // Handles a lease from `home`. It is ignored unless it answers a recent renewal of this process.
-  // After a reboot the monotonic clock restarts at zero, so a lease that was meant for the previous
-  // process could appear to last far into the future (rule 17 in docs/internals/cache.md).
+  // Handles a cache lease that the leader `home` has granted. The lease is ignored unless this
+  // process has recently requested it. The reason is that the monotonic clock restarts at zero
+  // after a reboot, so a lease that was meant for the previous process could appear to last far
+  // into the future (rule 17 in docs/internals/cache.md).
   void granted(NodeId home, const Grant& grant);
   void invalidate(NodeId home, const Invalidation& invalidation);
   // Returns the leaders that this node should ask to renew its cache lease: those whose cached
@@ -93,15 +96,17 @@ class Holder {
     Instant sent;  // when the renewal that produced this lease was sent
     Instant end;
     uint32_t renewals_left = 0;
-    // A ring buffer of the times at which recent lease renewals were sent. granted() accepts only
-    // replies to these, so the buffer must span the round trip to any node.
+    // A ring buffer with the send times of recent lease renewals. granted() ignores the reply to a
+    // renewal that is no longer listed here, so the buffer must be large enough for all renewals
+    // that are sent during one round trip.
     std::array<Instant, 64> asked = {};
     size_t asks = 0;
   };
   struct Scope {
     uint32_t lease = 0;  // index into leases_
     uint64_t session = 0;
-    // Cached responses store this number, so changing it invalidates all of them.
+    // A generation number. Each cached response of this scope stores a copy, and is valid only
+    // while the copy matches. Changing the number thus invalidates all of them.
     uint64_t number = 0;
   };
   struct Request {
@@ -136,7 +141,7 @@ class Holder {
   std::map<uint32_t, Region> regions_;
   std::vector<Lease> leases_;
   std::vector<Scope> scopes_;
-  // Index into scopes_, by lease index and group.
+  // Maps a lease (an index into leases_) and a group to an index into scopes_.
   std::map<std::pair<uint32_t, GroupId>, uint32_t> scope_places_;
   uint64_t next_scope_ = 1;
   std::map<RequestId, Request> requests_;

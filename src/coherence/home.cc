@@ -13,7 +13,8 @@ namespace {
 
 constexpr uint64_t bit_of(size_t place) { return uint64_t{1} << place; }
 
-// Calls visit(place) with the index of each set bit, which is an index into peers_.
+// Calls visit(i) for each node in a set of nodes. The set is a bitmask, in which bit i stands for
+// peers_[i].
 template <class Visit>
 void for_each_place(uint64_t places, const Visit& visit) {
   for (; places != 0; places &= places - 1) {
@@ -31,8 +32,9 @@ void Home::begin(GroupId id, Instant writes_from) {
   }
   std::unique_ptr<Group>& group = groups_[id.value()];
   if (group != nullptr && !MUTANT(cache_sessions_survive_elections)) {
-    // Other nodes may still cache values from an earlier term of this leader, which may have
-    // changed since. A new lease session invalidates them (rule 15 in docs/internals/cache.md).
+    // Other nodes may still have values that they cached when this node last led the group. Another
+    // leader may have changed those values since. Starting a new lease session invalidates them
+    // (rule 15 in docs/internals/cache.md).
     for_each_place(group->anybody, [this](size_t place) { give_up(place); });
   }
   std::erase(held_, id);
@@ -169,8 +171,8 @@ void Home::close(Group& group, const Write& write) {
   if (write.touched.everything) {
     --group.busy_wholly;
     if (write.owed == 0) {
-      // All nodes have dropped the group's cached responses, and none could be cached during the
-      // write.
+      // No node has any response of this group cached now: all nodes have acknowledged the
+      // invalidation, and caching was blocked during the write.
       group.holders.clear();
     }
   }
@@ -206,13 +208,14 @@ void Home::resolve_writes(GroupId id, Instant now) {
   end_drops(id);
 }
 
-// Records that the node peers_[place] no longer serves cached values that the write changes.
+// Records that the write no longer has to wait for the node peers_[place], because that node has
+// stopped serving the affected values from its cache.
 void Home::settled(Group& group, Write& write, size_t place) {
   write.owed &= ~bit_of(place);
   if (write.touched.everything) {
-    // The node has dropped all cached responses of the group, so other writes need not wait for it
-    // either. They might never get its acknowledgement, because may_renew() resends invalidations
-    // only to nodes in `anybody`.
+    // The node has dropped all cached responses of the group, so no other pending write needs to
+    // wait for it either. Such a wait might never end: the node is removed from `anybody` here, and
+    // may_renew() resends lost invalidations only to the nodes in that set.
     group.anybody &= ~bit_of(place);
     for (Write& other : group.writes) {
       other.owed &= ~bit_of(place);
@@ -276,8 +279,8 @@ std::optional<Grant> Home::renew(NodeId holder, const Renew& renew, Instant now,
   if (!place.has_value()) {
     return std::nullopt;
   }
-  // One cache lease covers all groups that this node leads. So it is granted only if may_renew() is
-  // true for each group whose responses the requesting node may have cached.
+  // A single cache lease covers all groups that this node leads. So may_renew() must agree for
+  // every group from which the requesting node may have cached a response.
   bool may = true;
   for (const GroupId id : std::vector<GroupId>(held_)) {
     may = may_renew(id, *place, now, leadership) && may;
@@ -313,8 +316,9 @@ bool Home::may_renew(GroupId id, size_t place, Instant now, Leadership& leadersh
   if (group->leads && group->busy_wholly == 0 && now - group->kept_at >= options_.idle) {
     drop_all(id, now);
   }
-  // Resend the unacknowledged invalidations. A node that stays silent for too long gets no lease;
-  // otherwise the write could wait forever.
+  // Resend the invalidations that the node has not acknowledged. After ack_timeout, stop renewing
+  // its lease. A write waits for either the acknowledgement or the expiry of the lease, so further
+  // renewals could block the write forever.
   bool may = true;
   for (const Write& write : group->writes) {
     if ((write.owed & bit_of(place)) != 0) {

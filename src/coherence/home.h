@@ -10,8 +10,8 @@
 //
 // From begin_write() until applied(), no node may cache responses that the write may change.
 //
-// Numbers in brackets refer to the rules in docs/internals/cache.md, which says what goes wrong
-// without each. The class is deterministic and has no clock: the caller passes in the time.
+// Numbers in brackets refer to the rules in docs/internals/cache.md, which also explains why each
+// rule is needed. The class is deterministic and has no clock: the caller passes in the time.
 #pragma once
 
 #include <cstddef>
@@ -34,8 +34,9 @@ namespace quorate::coherence {
 class Leadership {
  public:
   virtual ~Leadership() = default;
-  // Returns true if this node holds a valid leader lease for the group. An idle group that has
-  // stopped its heartbeats has none; it is then woken, so that a later call succeeds.
+  // Returns true if this node holds a valid leader lease for the group. An idle group stops its
+  // heartbeats, and so has no lease. In that case this call returns false and wakes the group, so
+  // that a later call can succeed.
   [[nodiscard]] virtual bool is_certain(GroupId group) = 0;
 };
 
@@ -46,23 +47,24 @@ class Home {
     // A node that has not acknowledged an invalidation within this time gets no further lease. Its
     // lease then expires, and the waiting write can proceed.
     Duration ack_timeout = Duration::millis(50);
-    // The maximum number of cached keys (lines) that the leader tracks per group. At the limit, all
-    // nodes are told to drop everything that they have cached of the group.
+    // The maximum number of cached keys (lines) that the leader tracks per group. When the limit is
+    // reached, the leader tells all nodes to drop the group's keys from their caches.
     size_t lines_max = 1'000'000;
     // If no node has cached a new response of a group for this long, all nodes are told to drop
     // their cached responses of that group. The group then needs no leader lease any more, and can
     // stop its heartbeats.
     Duration idle = Duration::seconds(60);
-    // The first invalidation number and session number. It must differ widely between processes, so
-    // that messages from before a restart are not mistaken for current ones.
+    // The initial value for numbering invalidations and lease sessions. It must differ widely from
+    // one process start to the next, so that messages from before a restart are not mistaken for
+    // current ones.
     uint64_t first_number = 1;
   };
   struct Sending {
     NodeId to;
     Invalidation invalidation;
   };
-  // Identifies a write that begin_write() has registered, and is also the number of its
-  // invalidation. It is zero if the write changes nothing that can be cached.
+  // Identifies a write that begin_write() has registered. The invalidation messages for the write
+  // carry the same number. The ticket is zero if the write affects no cacheable data.
   using Ticket = uint64_t;
 
   explicit Home(const Options& options) : options_(options), next_number_(options.first_number) {}
@@ -89,9 +91,10 @@ class Home {
   }
 
   // ---- reads ----------------------------------------------------------------------------------
-  // Records that the node `reader` will cache a response (`line`) that was read from committed
-  // state. Returns the lease session under which it may do so, or nothing if it must not cache the
-  // line. REQUIRES: watches(group), and this node is certain that it is still the leader.
+  // Records that the node `reader` is about to cache the response `line`, which was read from
+  // committed state. Returns the number of the reader's lease session, or nothing if the response
+  // must not be cached. REQUIRES: watches(group), and this node is certain that it is still the
+  // leader.
   [[nodiscard]] std::optional<uint64_t> keep(GroupId group, LineId line, NodeId reader,
                                              Instant now);
 
@@ -108,7 +111,7 @@ class Home {
   // resends the invalidations that the node has not acknowledged.
   [[nodiscard]] std::optional<Grant> renew(NodeId holder, const Renew& renew, Instant now,
                                            Leadership& leadership);
-  // Returns true if more than half of the cache lease of the node `holder` is left.
+  // Returns true if the node `holder` has more than half of its cache lease left.
   [[nodiscard]] bool is_leased(NodeId holder, Instant now);
   void acknowledged(NodeId holder, const Acknowledgement& acknowledgement);
   [[nodiscard]] std::vector<Sending> take_sendings();
@@ -122,7 +125,8 @@ class Home {
   struct Peer {
     NodeId node;
     uint64_t session = 0;
-    Instant lease_end;       // by this node's clock; the peer stops using the lease earlier
+    // When the peer's cache lease expires, by this node's clock. The peer stops using it earlier.
+    Instant lease_end;
     bool is_in_use = false;  // the peer got a line or a lease in this session
   };
   struct Write {

@@ -114,12 +114,13 @@ namespace {
 using Known = HomeAnswer::State;
 using Step = HomeRequest::Verb;
 
-// The maximum number of values that one kSweep or kDrain request removes, because it blocks the
-// event loop.
+// The maximum number of values that one kSweep or kDrain request removes. The limit keeps the
+// request from blocking the event loop for long.
 constexpr uint64_t kSweptMax = 10'000;
 
-// During a leadership transfer, new write-backs are blocked once only this many values are unsaved.
-// Saving those takes only milliseconds, so clients are not blocked for long.
+// A leader saves its dirty values before it transfers the leadership. Once at most this many are
+// left, it blocks new writes to write-back regions, so that it can finish. Saving the rest takes
+// only milliseconds, so clients are not blocked for long.
 constexpr uint64_t kLastUnsaved = 500;
 
 constexpr Duration kFinishedFor = Duration::millis(limits::kKeyedAnswerMillis);
@@ -193,8 +194,9 @@ HomeAnswer HomeStore::answer_of(const Item* item, Stamp now) {
             .value = item->answer};
   }
   const bool is_claimed = item->is_claimed(now);
-  // A dirty item without a value was removed or has expired. Any value in the backing store is
-  // outdated, so the key is absent rather than unknown.
+  // If a dirty item has no value, the key was deleted or has expired, and the backing store does
+  // not reflect that yet. Report the key as absent rather than unknown, so that the caller does not
+  // load the outdated value from the store.
   if (item->is_dirty) {
     return {.state = Known::kAbsent};
   }
@@ -230,8 +232,9 @@ HomeStore::Readiness HomeStore::check(GroupId group, const HomeRequest& request,
     return Readiness::kRefused;
   }
   const bool is_claimed = item != nullptr && item->is_claimed(now);
-  // A client that loads a missing value (kLoad) may take long. So its lock on the key (its claim)
-  // does not block other requests, and a write to the key cancels that lock.
+  // A client that fetches a missing value itself (kLoad) may hold its lock on the key (its claim)
+  // for a long time. Other requests therefore do not wait for such a lock, and a write to the key
+  // cancels it.
   const bool is_loading = is_claimed && item->state == Known::kAbsent;
   const auto busy = request.waits ? Readiness::kBusy : Readiness::kRefused;
   switch (request.verb) {
@@ -282,8 +285,8 @@ HomeStore::Readiness HomeStore::check(GroupId group, const HomeRequest& request,
   return is_full ? Readiness::kBusy : Readiness::kReady;
 }
 
-// None of these errors is kUnavailable, because the node that forwarded the request would then
-// retry it.
+// This function avoids the code kUnavailable, which would make the forwarding node retry the
+// request.
 Status HomeStore::refusal(GroupId group, const HomeRequest& request, Place place, Stamp now) const {
   const Place wanted{request.epoch,
                      request.verb == Step::kDrain ? Place::Stage::kClosing : Place::Stage::kOpen};
@@ -377,17 +380,17 @@ bool HomeStore::reuses_key(GroupId id, const WriteId& write, Stamp now) const {
          first->first.fingerprint != write.fingerprint && now < first->second.at + kFinishedFor;
 }
 
-// Returns true for a retry whose first attempt may have been applied although its result is not
-// known here, for example by the previous leader. Applying it could bring back an overwritten
-// value.
+// Returns true if the request is a retry, and this node cannot tell whether the first attempt was
+// applied. For example, the previous leader may have applied it. Such a retry must be rejected,
+// because repeating the write could overwrite a newer value.
 bool HomeStore::may_be_duplicate(GroupId id, const HomeRequest& request, Stamp now) const {
   const WriteId& write = request.once;
   if (write.age == Duration() || !serves(id) || finished(id, request, now) != nullptr) {
     return false;
   }
-  // A conditional write is safe if the key still has the expected write number: numbers never
-  // repeat, so the first attempt was not applied. A request that must wait (kBusy) is checked after
-  // the wait, because its first attempt may finish meanwhile.
+  // A compare-and-swap is safe to retry if the key still has the expected version (`number`).
+  // Versions never repeat, so the first attempt cannot have been applied. For a request that must
+  // wait (kBusy), the decision is postponed, because the first attempt may finish during the wait.
   if ((request.condition == HomeRequest::Condition::kNumber &&
        holds(request, find(id, request), now)) ||
       check(id, request, now) == Readiness::kBusy) {
@@ -397,9 +400,10 @@ bool HomeStore::may_be_duplicate(GroupId id, const HomeRequest& request, Stamp n
   return group.finished.contains(write) || now - write.age <= group.remembers_after;
 }
 
-// Stores the result of a write with an idempotency key, to deduplicate retries. A request that only
-// locks the key (a claim) is not stored. kSeize is the exception, because its sender may then write
-// to the backing store without notifying this node.
+// Stores the result of a write that has an idempotency key, so that retries can be deduplicated.
+// Requests that only lock the key are not recorded, except for kSeize. After kSeize, the sender
+// writes directly to the backing store, and this node may never learn the outcome. So that write is
+// recorded as "in doubt".
 void HomeStore::remember(GroupId id, const HomeRequest& request, const HomeAnswer& answer,
                          Stamp now) {
   const bool is_in_doubt = request.verb == Step::kSeize;
@@ -420,7 +424,8 @@ void HomeStore::remember(GroupId id, const HomeRequest& request, const HomeAnswe
   }
 }
 
-// Applies the request to the item. REQUIRES: leave_room() was called for the item.
+// Applies the request to the item. REQUIRES: leave_room() has removed the item from its region's
+// counters and queues.
 void HomeStore::change(Item& item, const HomeRequest& request, uint64_t number, Stamp now) {
   if (request.claims()) {
     item.claim = number;
@@ -438,7 +443,8 @@ void HomeStore::change(Item& item, const HomeRequest& request, uint64_t number, 
   const bool is_restored =
       std::exchange(item.is_put_aside, false) && request.verb == Step::kRestore;
   if (request.verb == Step::kRestore || (request.verb == Step::kRemove && was_claim)) {
-    // The request only unlocks the key. kRestore also brings back the value that kSeize had hidden.
+    // The request only unlocks the key. If the old value was hidden while the key was locked
+    // (kSeize), kRestore also makes that value visible again.
     item.state = item.is_dirty ? item.state : is_restored ? Known::kValue : Known::kUnknown;
     return;
   }

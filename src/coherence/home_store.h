@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// HomeStore: cache values that are not written to the Raft log. They live in the memory of their
-// group's leader (the "home"), and are lost when it stops leading. After that a key is unknown; it
-// never reverts to an older value.
+// HomeStore: holds the cache values that are not written to the Raft log. They live in the memory
+// of their group's leader (the "home"), and are lost when that node stops leading. The new leader
+// treats their keys as not cached:
 //
 //   region without backing     a lost value is a miss
 //   backed by another store    a lost value is loaded again; a write that was not saved yet is gone
@@ -35,8 +35,8 @@
 
 namespace quorate::coherence {
 
-// HomeRequest: a request for an unlogged value, which the home of the key serves from its
-// HomeStore. The format is in docs/formats/cache.md.
+// HomeRequest: a request to read or write a cache value that is not in the Raft log. The leader of
+// the key's group serves it from its HomeStore. The format is in docs/formats/cache.md.
 //
 // A claim is a short lock on a key: only its owner may read or write the key in the backing store.
 // Each write and each claim gets a number that is larger than all earlier ones in its group, even
@@ -87,8 +87,8 @@ struct HomeRequest {
   Condition condition = Condition::kNone;
   uint64_t number = 0;  // with Condition::kNumber, the expected number of the value or claim
   bool waits = false;   // if the key is claimed, wait instead of failing
-  // For a write-back, the name of the region; the value is then dirty and must be saved later.
-  // Empty for all other writes.
+  // The name of the region, if the region uses write-back. A non-empty name marks the value as
+  // dirty, so that the leader saves it to the backing store later. Empty for all other writes.
   std::string_view unsaved_of = {};
   RegionOptions room = {};
   // Identifies the write. If the leader has already applied it, the response is kRepeated, and
@@ -125,7 +125,7 @@ struct HomeAnswer {
 
 void encode(const HomeRequest& request, std::string& out);
 void encode(const HomeAnswer& answer, std::string& out);
-// The results point into `bytes`.
+// The string views in the decoded structs point into `bytes`.
 [[nodiscard]] Result<HomeRequest> decode_home_request(std::string_view bytes);
 [[nodiscard]] Result<HomeAnswer> decode_home_answer(std::string_view bytes);
 
@@ -157,9 +157,9 @@ class HomeStore {
   // remain available from take_orphans().
   void end(GroupId group);
   [[nodiscard]] bool serves(GroupId group) const { return groups_.contains(group); }
-  // Starts or cancels the preparation for a leadership transfer. Meanwhile, unsaved writes are
-  // saved without the write-back delay. When only a few are left, check() returns kBusy for new
-  // write-backs, so that the backlog can drain completely.
+  // Starts or cancels the preparation for a leadership transfer. During the preparation, dirty
+  // values are saved at once instead of after the write-back delay. When only a few are left,
+  // check() returns kBusy for new writes to write-back regions, so that the backlog can drain.
   void hand_over(GroupId group, bool hands_over);
   [[nodiscard]] bool is_handed_over(GroupId group) const;
   // The number of the group's writes that have not reached the backing store yet.
@@ -168,14 +168,16 @@ class HomeStore {
   // The views in the result are valid until the next change. REQUIRES: serves(group).
   [[nodiscard]] HomeAnswer get(GroupId group, const HomeRequest& request, Stamp now);
   enum class Readiness : uint8_t { kReady, kRefused, kBusy, kUnsavable };
-  // Checks whether a write may be applied now. kBusy: it must wait, for another client's lock on
-  // the key or for values to be saved. kUnsavable: the backing store rejects values.
+  // Checks whether a write may be applied now. Returns kBusy if the write must wait until another
+  // client unlocks the key, or until dirty values have been saved. Returns kUnsavable if the
+  // backing store currently rejects values.
   [[nodiscard]] Readiness check(GroupId group, const HomeRequest& request, Stamp now) const;
   // Applies the request if check() returns kReady. Otherwise returns the key's current state.
   [[nodiscard]] HomeAnswer apply(GroupId group, const HomeRequest& request, Stamp now);
-  // Returns an error if the request used other region settings than the group's current ones
-  // (`place`), if it reuses the idempotency key of a different call, if it is a retry whose
-  // first attempt has an unknown outcome, or if check() returns kUnsavable.
+  // Returns an error if the request must be rejected. There are four reasons: its sender used
+  // region settings that differ from the current ones (`place`); its idempotency key belongs to a
+  // different call; it is a retry and the outcome of the first attempt is unknown; or the backing
+  // store currently rejects values.
   [[nodiscard]] Status refusal(GroupId group, const HomeRequest& request, Place place,
                                Stamp now) const;
   // Records, for the statistics, that another node may cache the value from now on.
@@ -188,16 +190,18 @@ class HomeStore {
     bool operator==(const UnsavedRegion&) const = default;
   };
   [[nodiscard]] std::vector<UnsavedRegion> unsaved_regions() const;
-  // Returns the unsaved writes of groups that this node no longer leads, each only once. They can
-  // still be saved until the new leader accesses the backing store and so fences them off.
+  // Removes and returns the writes that were still unsaved when this node lost the leadership of
+  // their group. The caller can still save them, but only until the new leader accesses the backing
+  // store with its larger fencing token.
   [[nodiscard]] std::vector<Unsaved> take_orphans() { return std::exchange(orphans_, {}); }
   [[nodiscard]] bool has_unsaved() const { return dirty_ != 0 || !orphans_.empty(); }
-  // Returns at most `max` unsaved writes of a region that are older than `before`, oldest first.
-  // Each is returned once, until saved() reports its result.
+  // Returns up to `max` of the region's unsaved writes that are older than `before`, oldest first.
+  // A returned write is not returned again while it is being saved; the caller must report the
+  // outcome with saved().
   [[nodiscard]] std::vector<Unsaved> take_unsaved(uint32_t region, Stamp before, size_t max);
-  // Reports the outcome of a save. A write that was not saved is returned again by take_unsaved().
-  // As long as the backing store rejects a write (`why` is its reason), the region accepts no
-  // values for further keys, because they could not be saved either.
+  // Reports the outcome of a save. If the save failed, take_unsaved() returns the write again. For
+  // kRefused, `why` is the backing store's error message. While the store refuses a write, the
+  // region accepts new values only for keys that are already dirty.
   void saved(const Unsaved& write, Saving outcome, std::string_view why = {});
   // Counts a write from take_orphans() that could not be saved.
   void lost() { ++lost_; }
@@ -236,7 +240,8 @@ class HomeStore {
     uint64_t number = 0;
     uint64_t count = 0;
     Stamp at = {};
-    bool is_in_doubt = false;  // a write to the backing store has begun, but not reported its end
+    // A node has begun to write the key to the backing store, and has not reported the outcome.
+    bool is_in_doubt = false;
   };
   struct Group {
     uint64_t next_number = 0;
@@ -265,7 +270,7 @@ class HomeStore {
   [[nodiscard]] Room& room_of(uint32_t region) { return rooms_[region]; }
   [[nodiscard]] static bool holds(const HomeRequest& request, const Item* item, Stamp now);
   [[nodiscard]] static HomeAnswer answer_of(const Item* item, Stamp now);
-  // The remembered result of a duplicate write, or null if the write is new.
+  // Returns the stored result if the request is a retry of a completed write, and otherwise null.
   [[nodiscard]] const Finished* finished(GroupId group, const HomeRequest& request,
                                          Stamp now) const;
   [[nodiscard]] bool reuses_key(GroupId group, const WriteId& write, Stamp now) const;

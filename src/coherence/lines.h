@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// Cache lines. A line is one query response that a node has cached. With the types in this file, a
-// state machine says which of its responses other nodes may cache, and which of those a command may
-// change. docs/internals/cache.md describes the protocol that keeps the caches coherent.
+// Cache lines. A line is one query response that a node has cached. A state machine uses the types
+// in this file to declare which responses may be cached, and which cached responses a command may
+// make stale. docs/internals/cache.md describes the protocol that keeps the caches coherent.
 #pragma once
 
 #include <cstdint>
@@ -13,8 +13,8 @@
 
 namespace quorate::coherence {
 
-// Identifies a cache line: a hash of the name of the data that a response depends on, such as a
-// key. Two keys with the same hash share a line, which only causes unnecessary invalidations.
+// Identifies a cache line. The id is a hash of the key (or other name) whose data the response
+// contains. A hash collision between two keys is harmless: it only causes extra invalidations.
 using LineId = Strong<struct LineTag, uint64_t>;
 
 // Clients could choose keys whose LineIds fall into one bucket (hash flooding), so hash maps hash
@@ -40,8 +40,8 @@ struct Keepable {
   Duration left = kForever;  // the remaining TTL of the data
 };
 
-// Exclusion: a lock that protects a node's cache when other threads of an embedding program read
-// it. A standalone node has one thread and no Exclusion.
+// Exclusion: a lock that protects a node's cache. It is needed when the node is embedded in an
+// application whose own threads read the cache. A standalone node has one thread and needs no lock.
 
 class Exclusion {
  public:

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// The messages, other than reads, between a node that caches lines (the holder) and the leader of
-// their group (the home). The format is in docs/formats/cache.md.
+// The lease and invalidation messages of the cache protocol. They are exchanged between a node that
+// caches responses (the holder) and the leader of the Raft group that the responses come from (the
+// home). The format is in docs/formats/cache.md.
 //
 //   holder                          home
 //     |------ Renew(sent) ----------->|      with the heartbeats between nodes
@@ -38,7 +39,8 @@ struct Grant {
   bool operator==(const Grant&) const = default;
 };
 
-// Tells a node to drop cached responses. The Acknowledgement repeats `number` to identify it.
+// Tells a node to drop cached responses. The node replies with an Acknowledgement that has the same
+// `number`.
 struct Invalidation {
   uint64_t number = 0;
   GroupId group;

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Region: limits the memory that a node uses for one keyspace, and decides which lines it evicts
-// first.
+// Region: limits the memory that a node uses to cache one keyspace, and decides which cache entries
+// (lines) to evict first.
 //
 //   LRU       the line that nobody has read for the longest time
 //   S3-FIFO   most lines are read only once. New lines enter a small queue, a tenth of the
@@ -29,8 +29,9 @@
 
 namespace quorate::coherence {
 
-// Identifies the lease session under which a line was cached: an index into Holder::scopes_, and
-// that scope's number at the time. If the scope has another number now, the line is invalid.
+// Ties a cache entry (line) to the lease under which it was cached. It holds an index into
+// Holder::scopes_, and the generation number that this scope had at the time. Once the scope's
+// number changes, the entry is invalid.
 struct ScopeRef {
   uint32_t at = 0;
   uint64_t number = 0;
@@ -113,7 +114,8 @@ class Region {
   void remember(LineId id);
 
   struct InScope {
-    // The newest ScopeRef::number seen; `lines` counts only the lines cached under that number.
+    // The newest generation (ScopeRef::number) seen so far. `lines` counts only the cache entries
+    // of this generation, because older ones are invalid.
     uint64_t number = 0;
     uint64_t lines = 0;
   };

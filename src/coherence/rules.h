@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// Rules: says, for each service, which responses other nodes may cache and which of them a command
-// may change. The server fills the table at startup and passes it to the node. The responses of a
-// service without a rule are never cached.
+// Rules: a table with one caching rule per service. A rule says which responses may be cached, and
+// which cached responses a command may make stale. The server fills the table at startup and passes
+// it to the node. If a service has no rule, its responses are never cached.
 #pragma once
 
 #include <array>
@@ -20,8 +20,8 @@
 namespace quorate::coherence {
 
 struct Rule {
-  // Adds to `touched` the ids of the cached responses that the command may make stale, whatever
-  // state it is applied to. A command that cannot be decoded changes nothing.
+  // Adds to `touched` the ids of all cached responses that the command could make stale. The result
+  // must hold for any state of the state machine. A command that cannot be decoded adds no ids.
   void (*add_touched)(std::string_view command, TouchedLines& touched) = nullptr;
   // Returns nothing if the response to the query must not be cached.
   std::optional<Keepable> (*keepable)(const state::Hosted& machine, std::string_view query,

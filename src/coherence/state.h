@@ -2,13 +2,14 @@
 // State: the replicated part of the cache protocol. It records the longest lease under which any
 // node may have cached responses of the group. Zero means that nothing was ever cached.
 //
-// A new leader cannot know which responses its predecessors let other nodes cache. So it waits this
-// long before its first write, until all their leases have expired. A leader logs the lease before
-// it lets any node cache a response, so every later leader knows it.
+// A new leader does not know which responses other nodes have cached under earlier leaders. So it
+// delays its first write by the recorded lease duration, after which all old leases have expired. A
+// leader logs this duration before it allows any caching, so every later leader knows it.
 //
-// The log also records where the values of each region are stored. Each node routes by its own copy
-// of the settings, which may be stale, so the group rejects requests that were routed by other
-// settings (state/routing.h).
+// The log also records, for each cache region, whether its values are stored in the log or in the
+// leader's memory. Nodes route requests by their own copy of the region's settings, which may be
+// stale. The group therefore rejects a request that is based on other settings than the recorded
+// ones (state/routing.h).
 //
 //   in the log --> open --> closing --> closed: in the log again
 //
@@ -31,8 +32,9 @@
 
 namespace quorate::coherence {
 
-// Place: says which settings of a cache region are in force in this group, and thus whether its
-// values are in the log or in the leader's memory. A later Place compares as larger.
+// Place: identifies the settings that this group currently uses for a cache region. They determine
+// whether the region's values are in the log or in the leader's memory. A newer Place compares
+// greater than an older one.
 struct Place {
   enum class Stage : uint8_t {
     kOpen = 0,
@@ -72,7 +74,8 @@ class State {
   [[nodiscard]] Duration lease() const { return lease_; }
 
   [[nodiscard]] Place place_of(uint32_t region) const;
-  // Returns the id of the region's settings in force, or zero while its values are in the log.
+  // Returns the id of the region's current settings, or zero if the region stores its values in the
+  // log.
   [[nodiscard]] uint64_t epoch_of(uint64_t region) const;
 
   [[nodiscard]] Answer apply(const Command& command, const state::ApplyContext&);
