@@ -58,8 +58,9 @@ struct AddNode {
   }
 };
 
-// A joining node sends this once its own replica of the meta group lists it as a node, which proves
-// that the replica has caught up. The node is then assigned its share of the data replicas.
+// A joining node sends this command once it finds itself in its local copy of the cluster map,
+// which proves that its replica of the meta group has caught up. The node is then assigned its
+// share of the data replicas.
 struct ActivateNode {
   NodeId node;
 
@@ -110,8 +111,8 @@ struct ResumeNode {
   static void fields(auto& self, auto& io) { io("node", self.node); }
 };
 
-// Removes a node that has no replicas of data groups and no vote in the meta group. With `force` it
-// removes the node even if it has them, which is meant for a machine that is permanently lost.
+// Removes a node from the cluster. The node must not hold a replica of any data group, and must not
+// be a voter of the meta group. `force` skips these checks, for a machine that is permanently lost.
 struct RemoveNode {
   NodeId node;
   bool force = false;
@@ -168,8 +169,8 @@ struct GroupReport {
   }
 };
 
-// Reports the current leader and members of groups. A node sends one such command for many groups
-// that it leads. Outdated reports are ignored.
+// Reports the current leader and members of groups. A node batches the reports for the groups that
+// it leads into one command. Outdated reports are ignored.
 struct ReportGroups {
   std::vector<GroupReport> reports;
 
@@ -177,7 +178,8 @@ struct ReportGroups {
   static void fields(auto& self, auto& io) { io("reports", self.reports); }
 };
 
-// Recomputes the wanted placement of replicas and leaders, as happens after any change of nodes.
+// Recomputes the target placement of replicas and leaders. This also happens automatically whenever
+// the set of nodes changes.
 struct Rebalance {
   bool operator==(const Rebalance&) const = default;
   static void fields(auto&, auto&) {}
@@ -209,8 +211,8 @@ struct DeleteObject {
   }
 };
 
-// Creates or updates a user or token. An empty hash keeps the old one. A token's hash cannot
-// change.
+// Creates or updates a user or token. If the hash of the secret is empty, the stored hash is kept.
+// The hash of an existing token cannot be changed.
 struct PutPrincipal {
   Principal principal;
 
@@ -263,7 +265,8 @@ struct SetNodeSite {
   }
 };
 
-// Sets Settings::leader_zones. Each must be the zone of a node.
+// Sets the zones in which leaders should preferably run (Settings::leader_zones). Each of these
+// zones must contain a node.
 struct SetLeaderZones {
   std::vector<std::string> zones;
 
@@ -271,8 +274,9 @@ struct SetLeaderZones {
   static void fields(auto& self, auto& io) { io("zones", self.zones); }
 };
 
-// Sent by the meta group's leader for a node that has been dead for long, to recreate its replicas
-// on other nodes. It is refused if may_evict() in topology.h does not allow it.
+// Recreates the replicas of a dead node on other nodes. The meta group's leader sends this command
+// when the node has been dead for a long time. See may_evict() in topology.h for when it is
+// refused.
 struct EvictNode {
   NodeId node;
 

@@ -18,7 +18,8 @@ void encode(const T& value, std::string& out) {
   write_value(value, out);
 }
 
-// False if the bytes are not exactly one T; `value` is then unspecified.
+// Returns false unless `bytes` holds one encoded T and nothing else. After a failure, `value` is
+// unspecified.
 template <class T>
 [[nodiscard]] bool decode(std::string_view bytes, T& value) {
   return !bytes.empty() && static_cast<uint8_t>(bytes.front()) == kFormatVersion &&

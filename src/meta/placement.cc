@@ -23,7 +23,7 @@
 namespace quorate::meta {
 namespace {
 
-// A counter for each ordered pair of nodes. Nodes are identified by their position.
+// A counter for each ordered pair of nodes. A node is identified by its index in the node list.
 class PairCounts {
  public:
   explicit PairCounts(size_t nodes) : nodes_(nodes), counts_(nodes * nodes) {}
@@ -40,8 +40,9 @@ class PairCounts {
   std::vector<uint32_t> counts_;
 };
 
-// Searches breadth-first from `sources`, along the edges `joined(a, b)`, for a node with
-// `target(node)`. Returns the path including both ends, or an empty vector.
+// Finds the shortest path from any of the `sources` to a node for which `target(node)` is true, by
+// breadth-first search. There is an edge from a to b if `joined(a, b)` is true. Returns the path
+// including both ends, or an empty vector if there is no path.
 template <class Joined, class Target>
 [[nodiscard]] std::vector<size_t> shortest_path(size_t nodes, const std::vector<size_t>& sources,
                                                 const Joined& joined, const Target& target) {
@@ -125,9 +126,9 @@ class ReplicaSpread {
     return static_cast<int64_t>(load_[node]) - static_cast<int64_t>(quota_[node]);
   }
 
-  // True if the zone and host limits allow the group's replica on `giver` to move to `node`, which
-  // may be the same node. To test adding a replica instead, pass the invalid index nodes_ as
-  // `giver`.
+  // Returns true if the group respects the zone and host limits after its replica moves from
+  // `giver` to `node`. Pass the same node twice to check an existing replica. To check an
+  // additional replica, pass nodes_ (which means "no node") as `giver`.
   [[nodiscard]] bool admits(size_t group, size_t node, size_t giver) const {
     if (!domains_.restricts()) {
       return true;
@@ -185,8 +186,9 @@ class ReplicaSpread {
     }
   }
 
-  // Returns the replica to remove, or nodes_ if the group has no surplus. It prefers replicas that
-  // violate a zone or host limit, then those on the most loaded nodes, then the lowest score.
+  // Returns the node that should give up its replica of the group, or nodes_ ("no node") if no
+  // replica has to go. Replicas that violate a zone or host limit go first, then those on the most
+  // loaded nodes, and then those with the lowest rendezvous hash score.
   [[nodiscard]] size_t surplus_of(size_t group) const {
     size_t victim = nodes_;
     std::tuple<bool, int64_t, uint64_t> worst;
@@ -229,8 +231,8 @@ class ReplicaSpread {
     return shift_from(outside);
   }
 
-  // Each node below its quota takes over replicas from nodes above theirs. It begins with the
-  // groups for which it has the highest score.
+  // Moves replicas from nodes that are above their quota to nodes that are below it. A receiving
+  // node prefers the groups for which it has the highest rendezvous hash score.
   void take_by_score() {
     for (size_t taker = 0; taker < nodes_; ++taker) {
       if (excess(taker) >= 0) {
@@ -253,9 +255,9 @@ class ReplicaSpread {
     }
   }
 
-  // Chooses the member of the group that should give its replica to the node `taker`. Among those
-  // that `taker` may replace, it is the one furthest above its quota. Returns nodes_ if there is
-  // none.
+  // Chooses which member of the group should hand its replica to the node `taker`. Of the members
+  // that `taker` may replace, it picks the one that exceeds its quota the most. Returns nodes_ ("no
+  // node") if no member qualifies.
   [[nodiscard]] size_t fullest(size_t group, size_t taker) const {
     size_t found = nodes_;
     for (const NodeId replica : groups_[group]) {
@@ -276,8 +278,8 @@ class ReplicaSpread {
     }
   }
 
-  // Takes one replica off one of the `sources`, through a chain of moves that ends at a node below
-  // its quota. Returns the source that was relieved.
+  // Reduces the load of one node in `sources` by one replica, and returns that node. This may take
+  // a chain of moves: A passes a replica to B, B passes another to C, and C was below its quota.
   size_t shift_from(const std::vector<size_t>& sources) {
     const std::vector<size_t> path = shortest_path(
         nodes_, sources, [this](size_t a, size_t b) { return may_give(a, b); },
@@ -312,8 +314,8 @@ class ReplicaSpread {
   PairCounts together_;  // for each pair of nodes, the number of groups that contain both
 };
 
-// The state of one call of spread_leaders(). The possible leaders of a group are its voters with
-// `may_lead` that have the lowest `leader_rank` among them.
+// The state of one call of spread_leaders(). A voter is a candidate to lead its group if it has
+// `may_lead` set, and no other such voter has a lower `leader_rank`.
 class LeaderSpread {
  public:
   LeaderSpread(const PlacementRules& rules, const Placement& placement,
@@ -461,9 +463,10 @@ class LeaderSpread {
     }
   }
 
-  // Rounding may give nodes of equal weight quotas that differ by one, without regard to which of
-  // them can actually lead more groups. This swaps the quotas of two such nodes if a chain of
-  // transfers can then even out their loads. Returns true if it did.
+  // Because of rounding, two nodes of equal weight may have leader quotas that differ by one, and
+  // the larger quota may have gone to the wrong node. If two such nodes differ by more than one
+  // leadership, and a chain of transfers connects them, this swaps their quotas and moves one
+  // leadership along the chain. Returns true if it found such a pair.
   [[nodiscard]] bool trade_quotas() {
     for (size_t giver = 0; giver < nodes_; ++giver) {
       const std::vector<size_t> path = shortest_path(
@@ -539,8 +542,8 @@ std::vector<uint32_t> quotas(const std::vector<Claim>& claims, uint32_t total) {
     open.push_back(i);
     weight += claims[i].weight;
   }
-  // Claims whose share would reach their cap get exactly the cap. That leaves more for the others,
-  // which may then reach their caps too, so repeat until nothing changes.
+  // If a recipient's proportional share reaches its cap, it gets exactly the cap. That leaves more
+  // for the other recipients, which may then reach their caps too, so repeat until nothing changes.
   for (bool changed = true; changed;) {
     changed = false;
     for (auto at = open.begin(); at != open.end();) {
@@ -661,9 +664,9 @@ bool Domains::admits(std::span<const size_t> members, size_t node) const {
   return in_zone < in_zone_max_ && on_host < on_host_max_;
 }
 
-// Divides in three levels: all replicas among the zones, each zone's part among its hosts, and each
-// host's part among its nodes. No part exceeds what its zone or host may hold, so an assignment
-// with these quotas exists.
+// Distributes the replicas top-down: first among the zones, then among the hosts of each zone, and
+// then among the nodes of each host. No zone or host gets more than its limit allows, which
+// guarantees that a placement with these quotas exists.
 std::vector<uint32_t> Domains::shares(uint32_t groups, const std::vector<uint32_t>& held) const {
   const auto claim_of = [&](const Zone& hosts, size_t room) {
     Claim claim{.weight = 0, .cap = groups * static_cast<uint32_t>(room), .held = 0};

@@ -45,40 +45,42 @@ using Placement = std::vector<std::vector<NodeId>>;  // by group, each sorted by
 
 [[nodiscard]] uint64_t placement_score(uint64_t seed, GroupId group, NodeId node);
 
-// A node, host or zone that gets a part of the total in quotas(). `cap` is the most that it may
-// get, and `held` is how much it has now.
+// One of the recipients (nodes, hosts or zones) among which quotas() divides a total. `cap` is the
+// maximum that the recipient may get, and `held` is how much it has now.
 struct Claim {
   uint32_t weight = 0;  // must not be 0
   uint32_t cap = 0;
   uint32_t held = 0;
 };
-// Divides `total` among the claims in proportion to their weights, with no part above its cap. Each
-// part is its exact share, rounded down or up. Claims that already hold more than their
-// rounded-down share are rounded up first, so that less has to move, and then those with the
-// largest remainder. REQUIRES: the caps add up to at least `total`.
+// Divides `total` among the recipients (`claims`) in proportion to their weights, without exceeding
+// any cap. Fractional shares are rounded down or up so that the sum is `total`. To minimize moves,
+// rounding up favours recipients that already hold more than their rounded-down share, and then
+// those with the largest fraction. REQUIRES: the caps add up to at least `total`.
 [[nodiscard]] std::vector<uint32_t> quotas(const std::vector<Claim>& claims, uint32_t total);
 
 // Gives each group min(replication, nodes) replicas, and keeps those in `current` where possible.
 [[nodiscard]] Placement place(const PlacementRules& rules, Placement current);
 
-// Chooses a leader for each group among its eligible voters, or none if it has no such voter. It
-// keeps those in `current` where possible, and balances by weight as far as the placement allows.
+// Chooses a leader for each group from its eligible voters; a group without such a voter gets no
+// leader. The leaders in `current` are kept where possible. Each node leads a number of groups in
+// proportion to its weight, as far as the placement of the replicas allows.
 [[nodiscard]] std::vector<NodeId> spread_leaders(const PlacementRules& rules,
                                                  const Placement& placement,
                                                  std::vector<NodeId> current);
 
-// Returns the sorted voters of the meta group. With up to two nodes, all of them vote. Otherwise
-// the number of voters is the largest odd number up to `voters_max`, or a smaller odd number if
-// only that would keep a majority after the loss of a zone or host. The voters in `current` stay if
-// possible.
+// Chooses the voters of the meta group, and returns them sorted. In a cluster of one or two nodes,
+// all nodes vote. Otherwise the number of voters is the largest possible odd number up to
+// `voters_max`. A smaller odd number is used if that is the only way to keep a majority after the
+// loss of a zone or host. The voters in `current` are kept where possible.
 [[nodiscard]] std::vector<NodeId> place_meta(const PlacementRules& rules, uint32_t voters_max,
                                              const std::vector<NodeId>& current);
 
 // Domains: the failure domains (zones and hosts), and how many replicas of one group each may hold.
 //
-// A zone holds only a minority of a group's replicas, and a host holds one. If there are too few
-// zones or hosts for that, the limits are raised as little as possible, with priority for the zone
-// limit. A node without a host counts as its own host, and a host without a zone as its own zone.
+// A zone may hold only a minority of a group's replicas, and a host may hold only one. If there are
+// too few zones or hosts for that, the limits are raised as little as possible; keeping the zone
+// limit low takes priority. A node with no configured host counts as a separate host, and a host
+// with no configured zone counts as a separate zone.
 //
 // Nodes are identified by their position in the list of candidates.
 
@@ -89,7 +91,8 @@ class Domains {
 
   [[nodiscard]] size_t in_zone_max() const { return in_zone_max_; }
   [[nodiscard]] size_t on_host_max() const { return on_host_max_; }
-  // Returns true if the zone and host limits forbid some combination of distinct nodes.
+  // Returns true if the zone and host limits actually constrain the placement. If false, a group
+  // may use any set of distinct nodes.
   [[nodiscard]] bool restricts() const { return restricts_; }
   // Returns true if `node` can be added to a group with these `members` without exceeding a limit.
   // `node` must not be among the members.

@@ -71,7 +71,8 @@ class Planner {
   }
   // Returns true if the node could vote in an election now. That matters because an election during
   // a joint change needs majorities of both the old and the new voters. A replica that may have
-  // lost data (`doubted`) does not count: only a leader can repair it, and there would be none.
+  // lost data (`doubted`) does not count: it must first be repaired by a leader, and during an
+  // election there is no leader.
   [[nodiscard]] bool would_vote(NodeId node) const {
     const PeerState* state = peer(node);
     return live(node) && (state == nullptr || !state->doubted);
@@ -83,8 +84,9 @@ class Planner {
     return static_cast<size_t>(votes) >= majority(voters.size());
   }
 
-  // Adds and removes learners. They count in no quorum, so this is always safe. Adding one copies
-  // data, and so waits until the group may move replicas (`has_turn`).
+  // Plans which learners to add or remove. Learners do not vote, so this is always safe. A new
+  // learner needs a copy of the data, and copying is throttled, so learners are added only when it
+  // is this group's turn (`has_turn`).
   [[nodiscard]] Step set_learners() const {
     Step step{StepKind::kChange, {}, NodeId(), Reason::kLearners};
     const auto add = [&](NodeId node) {
@@ -108,9 +110,10 @@ class Planner {
     return step.changes.empty() ? wait(Reason::kAsWanted) : step;
   }
 
-  // Returns true if a wanted learner has not been added yet. The group is then not reported as
-  // finished, so that the caller keeps checking it. Nothing else would trigger a check: a new node
-  // receives no map until it is a learner, and so sends no command.
+  // Returns true if a node should be a learner but has not been added yet. The plan must then not
+  // report the group as finished, or the caller would stop checking it. The new node cannot trigger
+  // another check: it sends no command until it has the cluster map, and it receives the map only
+  // as a learner.
   [[nodiscard]] bool awaits_learner() const {
     return std::any_of(group_.learners.begin(), group_.learners.end(),
                        [this](NodeId node) { return !votes(node) && !learns(node); });
@@ -169,8 +172,9 @@ class Planner {
     return step;
   }
 
-  // Returns the unwanted voters that can be removed if `entering` new voters are added, without
-  // falling below the wanted number. Dead voters go first, and the leader never does.
+  // Chooses the voters to remove in a change that adds `entering` new voters. The group must keep
+  // at least its target number of voters. Dead voters are chosen first, and the leader is never
+  // chosen.
   [[nodiscard]] std::vector<NodeId> choose_going(size_t entering) const {
     std::vector<NodeId> going = leaving_;
     std::erase(going, view_.self);
@@ -207,7 +211,8 @@ bool lives(const Map& map, NodeId node) {
   return found != nullptr && found->state != NodeState::kRemoved && !found->dead;
 }
 
-// Returns the nodes that take part in moving this group; none if it need not or cannot move.
+// Returns the nodes that are involved in moving this group's replicas. The result is empty if no
+// move is needed or possible.
 std::vector<NodeId> movers(const Map& map, const Group& group) {
   const std::vector<NodeId> voters = known_voters(group);
   const auto alive =

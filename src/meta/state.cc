@@ -19,7 +19,7 @@ constexpr char kPrincipals = 'p';
 // answer has to fit into a frame.
 constexpr size_t kListMax = 100;
 
-// Returns the prefix that the table keys of all objects or principals of one kind share.
+// Returns the common key prefix of all objects, or all principals, of the given kind.
 template <class Kind>
 std::string prefix_of(char part, Kind kind) {
   return {part, static_cast<char>(kind)};
@@ -66,7 +66,8 @@ Status check_name(std::string_view name) {
 
 Status check_object(const CreateObject& command) {
   RETURN_IF_ERROR(check_name(command.name));
-  // Only kMeta is rejected. kNode is allowed: its objects hold settings that apply to all nodes.
+  // Every service except kMeta may have named objects. That includes kNode, whose objects hold the
+  // settings that apply to all nodes.
   if (command.kind == ServiceId::kMeta) {
     return Status(Code::kInvalidArgument, "this service has no named objects");
   }
@@ -297,7 +298,8 @@ bool State::is_in_use() const {
   return first.valid() && first.key().front() == kObjects;
 }
 
-// An existing user keeps the current password, so that a restore cannot lock out its operator.
+// Copies the missing objects and users from a backup. An existing user keeps the current password,
+// so that the operator who runs the restore is not locked out.
 void State::adopt(const State& restored, bool only_users) {
   for (auto at = restored.table_.first(); at.valid(); at.next()) {
     const bool is_object = at.key().front() == kObjects;
@@ -308,10 +310,10 @@ void State::adopt(const State& restored, bool only_users) {
       ++(is_object ? objects_ : principals_);
     }
   }
-  // A point-in-time restore may stop at slightly different moments in different groups, because
-  // their leaders' clocks differ. So a data group may have keys of an object that is missing from
-  // the restored catalogue. Skip some ids, so that no new object gets that id and inherits the
-  // keys.
+  // A point-in-time restore may stop at slightly different times in different groups, because their
+  // leaders' clocks differ. A data group may thus contain keys of an object (such as a keyspace)
+  // that the restored meta group does not know yet. Skip some object ids, so that no new object
+  // reuses that object's id and inherits its keys.
   constexpr uint64_t kIdsSkipped = 100;
   if (!only_users) {
     object_id_last_ = std::max(object_id_last_, restored.object_id_last_ + kIdsSkipped);
@@ -358,8 +360,8 @@ size_t State::memory_bytes() const {
 
 namespace {
 
-// A sanity limit for the header of a snapshot. Even the largest number of nodes and groups needs
-// much less.
+// A sanity limit on the size of a snapshot's header. Even a cluster with the maximum number of
+// nodes and groups stays far below it.
 constexpr size_t kHeaderBytesMax = 64 * 1024 * 1024;
 
 }  // namespace

@@ -41,9 +41,10 @@ class State {
   [[nodiscard]] Stamp next_due() const { return Stamp::never(); }
   [[nodiscard]] std::string due_command(Stamp) const { return {}; }
 
-  // Starts a snapshot. The topology is encoded at once (tens of microseconds per hundred groups),
-  // and the table piece by piece while it may change. Only one source may exist at a time, and it
-  // must be destroyed before this object or a call of restore_begin().
+  // Starts a snapshot. The topology is encoded immediately, which takes tens of microseconds per
+  // hundred groups. The table is encoded incrementally, and may be modified in the meantime. Only
+  // one SnapshotSource may exist at a time. Destroy it before you destroy this State or call
+  // restore_begin().
   [[nodiscard]] std::unique_ptr<SnapshotSource> freeze();
   void restore_begin();
   [[nodiscard]] Status restore_piece(std::string_view piece);

@@ -33,7 +33,7 @@ void set_state(Node& node, NodeState state, Stamp at) {
   node.evicted = false;
 }
 
-// True if the nodes are strictly ascending.
+// Returns true if the node ids are sorted and have no duplicates.
 bool ascending(const std::vector<NodeId>& nodes) {
   for (size_t i = 1; i < nodes.size(); ++i) {
     if (nodes[i - 1] >= nodes[i]) {
@@ -144,7 +144,7 @@ Answer Topology::apply(const Bootstrap& command, Stamp at) {
   make_groups(command.groups);
   const Placed placed = replan();
   for (Group& group : map_.groups) {
-    // The first placement is the configuration with which each replica begins its log.
+    // The initial placement becomes the Raft configuration with which every replica starts.
     group.birth = group.wanted;
   }
   return Success(Done{placed.generation});
@@ -153,7 +153,7 @@ Answer Topology::apply(const Bootstrap& command, Stamp at) {
 Answer Topology::apply(const AddNode& command, Stamp at) {
   const NodeSpec& spec = command.node;
   RETURN_IF_ERROR(check_spec(spec));
-  // A repeated request gets the id that the first one has assigned.
+  // If this request is a retry, return the node id that the first attempt has assigned.
   if (const Node* known = joining_at(spec.addresses.raft);
       known != nullptr && (spec.id.none() || spec.id == known->id)) {
     return Success(Added{known->id, map_.settings.cluster_id, map_.generation});
@@ -239,9 +239,9 @@ Answer Topology::apply(const DrainNode& command, Stamp at) {
   RETURN_IF_ERROR(found);
   Node& node = **found;
   RETURN_IF_ERROR(may_lose(node));
-  // If the node is already draining as requested, there is nothing to do. An evicted node is in
-  // kDraining too, but would become active again if it returned, so for such a node the command
-  // continues and makes the drain permanent.
+  // If the node is already draining as requested, there is nothing to do. The exception is a node
+  // that is draining because it was dead for too long (`evicted`). That drain would be cancelled if
+  // the node came back, so the code below turns it into a regular drain.
   if (node.state == NodeState::kDraining && !node.evicted &&
       (node.leaving || !command.then_remove)) {
     return Success(Placed{0, 0, map_.generation});
@@ -317,7 +317,8 @@ Answer Topology::apply(const SetNodeDead& command, Stamp at) {
   }
   node.dead = command.dead;
   node.changed_at = at;
-  // Only a dead node is evicted, so this node has just come back to life. Cancel its eviction.
+  // Only dead nodes are evicted. So if this node is marked as evicted, the command reports that it
+  // is alive again, and the eviction is cancelled.
   if (node.evicted) {
     set_state(node, NodeState::kActive, at);
   }
@@ -594,7 +595,8 @@ Status Topology::check_new(const NodeSpec& spec) const {
   return Status::success();
 }
 
-// Drops the oldest removed nodes once the map has more than twice the maximum number of nodes.
+// Removed nodes stay in the cluster map at first. This erases the oldest of them once the map has
+// more than twice as many entries as a cluster may have nodes.
 void Topology::forget_removed() {
   while (map_.nodes.size() > 2 * limits::kNodesMax) {
     const auto oldest = std::find_if(map_.nodes.begin(), map_.nodes.end(), [](const Node& node) {

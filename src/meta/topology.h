@@ -68,9 +68,9 @@ class Topology {
   Map map_;
 };
 
-// Returns true if the node is a current or wanted member of the group, so that it cannot simply be
-// removed. Being a learner of the meta group does not count, because every node that does not vote
-// there is one.
+// Returns true if the node is a member of the group or is planned to become one. Such a node must
+// be drained before it is removed. Learners of the meta group do not count, because every node is
+// at least a learner of that group.
 [[nodiscard]] bool needs(const Group& group, NodeId node);
 // Returns ok if the dead node's replicas may be recreated on other nodes, and otherwise an error
 // that says why not.

@@ -275,7 +275,7 @@ inline constexpr std::array<std::string_view, 3> kNamesOf<meta::PrincipalKind> =
 template <>
 inline constexpr std::array<std::string_view, 8> kNamesOf<ServiceId> = {
     "node", "kv", "lock", "queue", "cache", "task", "stream", "meta"};
-// The names of the services that clients use, and that a grant can name.
+// The names of the client-facing services. An access grant may refer only to these.
 inline constexpr std::span<const std::string_view> kClientServices =
     std::span(kNamesOf<ServiceId>).subspan(1, kNamesOf<ServiceId>.size() - 2);
 }  // namespace quorate::verb
