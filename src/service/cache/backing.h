@@ -2,11 +2,11 @@
 // Backing: the backing store of a cache region whose values are not in the Raft log, but in the
 // memory of their group's leader (their "home").
 //
-// The home gives each access a fencing number that is larger than those of all earlier accesses to
-// the key. Once the store has seen a number, it rejects smaller ones for that key, so a delayed
-// write cannot overwrite what was written or read after it. A store may keep one number for several
-// keys, and may then reject an access because of another key. If the rejected node still has its
-// claim (a short lock on the key at the home), it takes a new number and retries.
+// The leader assigns an increasing fencing number to each access. Once the store has seen a number,
+// it rejects smaller ones for that key, so a delayed write cannot take effect after a newer read or
+// write. A store may track a single number for several keys, so an access to one key can cause a
+// rejection for another. A node whose access was rejected gets a new number and retries, provided
+// that it still holds its lock on the key (its claim).
 #pragma once
 
 #include <cstdint>
@@ -52,9 +52,9 @@ class Backing {
 
 // KeyspaceBacking: the backing store of a write-back region whose values go to a Quorate keyspace.
 //
-// A fence on the keyspace rejects late saves from a previous group leader. The fencing token is the
-// leader's Raft term, which forms the upper bits of all its access numbers. The first load under a
-// new leader raises the fence.
+// The keyspace uses a fencing token to reject delayed saves from a previous group leader. The token
+// is the leader's Raft term, taken from the upper bits of the access's fencing number. The first
+// load under a new leader sends the new token to the keyspace.
 
 class KeyspaceBacking final : public Backing {
  public:

@@ -48,9 +48,9 @@ Entry entry_of(std::string_view key, const kv::Item& item) {
              : Entry{key, item.value, item.modified.value(), item.expires};
 }
 
-// Derives the idempotency key for item `at` of a batch from the key of the whole call. A key also
-// says how long ago its request was first sent. That age is copied, so that each item of a retried
-// call counts as a retry.
+// Derives an idempotency key for item `at` of a batch from the idempotency key of the whole call.
+// An idempotency key also carries an age: the time since the request was first sent. The age is
+// copied, so that the items of a retried call are recognized as retries.
 CommandKey key_of_item(const CommandKey& key, size_t at) {
   if (key.none()) {
     return key;
@@ -67,8 +67,9 @@ Status worse_of(const Status& earlier, const Status& next) {
   return next.ok() || earlier.code() == Code::kUnknownOutcome ? earlier : next;
 }
 
-// Returns the error for a batch in which some parts were written. An unknown outcome keeps its
-// reason, which tells the client whether a retry can help.
+// Returns the error for a batch that was only partly written, which is always an unknown outcome.
+// An error with Reason::kForgotten is passed on unchanged, because that reason tells the client
+// that a retry will not help.
 Status partly_done(const Status& failure) {
   return failure.reason() == Reason::kForgotten
              ? failure
@@ -76,7 +77,8 @@ Status partly_done(const Status& failure) {
                        "some keys were written, and others were not: ");
 }
 
-// Adapts `done` so that it can receive a key-value response, of which it gets the `count`.
+// Returns a callback that takes a response of the key-value store, and passes its `count` (or its
+// error) to `done`.
 template <class T>
 auto counting(Caches::Done<Delete> done) {
   return [done = std::move(done)](const Result<T>& answer, const Origin& origin) mutable {
@@ -246,8 +248,8 @@ struct Caches::Loading {
   HomeRegions::PlaceRef place = {};             // null if the value is in the log
 };
 
-// The region is looked up inside the first attempt, not before it. The call thus has an id at once,
-// with which the client can cancel it.
+// The region lookup is asynchronous, so it is left to the first load attempt. This function can
+// thus return the call's id immediately, and the client can use the id to cancel the call.
 uint64_t Caches::load(const Load& verb, const CallOptions& options, Done<Load> done) {
   if (waiters_.is_full()) {
     done(Result<Loaded>(
@@ -259,8 +261,8 @@ uint64_t Caches::load(const Load& verb, const CallOptions& options, Done<Load> d
       Loading{OwnedVerb<Load>(verb), options.timeout,
               options.caller == nullptr ? nullptr : std::make_unique<Caller>(*options.caller),
               std::move(done)});
-  // No state machine signals that another client has stored the value. A waiting load therefore
-  // polls, and `group` is only given because waiters_.add() requires it.
+  // This node is not notified when another client stores the value, so a waiting load has to poll.
+  // `group` is passed only because waiters_.add() requires it.
   return waiters_.add({.group = keys_.group_of(verb.key),
                        .subject = std::string(verb.key),
                        .until = options.until,
@@ -415,7 +417,8 @@ uint64_t Caches::run(const Store& verb, const Region& region, const CallOptions&
   return 0;
 }
 
-// Deletes all keys with the prefix. Each log entry deletes a limited number, so `step` repeats.
+// Deletes all keys with the prefix. One log entry deletes only a limited number of keys, so `step`
+// is repeated until none are left.
 uint64_t Caches::run(const Invalidate& verb, const Region& region, const CallOptions& options,
                      Done<Invalidate> done) {
   struct Sweep {
@@ -521,7 +524,8 @@ coherence::WriteId write_id_of(const V& verb, const CallOptions& options) {
   }
   std::string bytes;
   write_verb<Command>(verb, bytes);
-  // An idempotency key includes its age, which differs between retries. name() omits the age.
+  // An idempotency key also carries the time since the first attempt, which differs for each retry.
+  // name() returns the key without that time.
   return {.key = CommandKey::of(options.key.name()),
           .fingerprint = hash64(bytes, 0),
           .age = state::age_of(options.key)};

@@ -84,8 +84,9 @@ class KeyNeeds {
 
 class Caches;
 
-// Describes the cache's commands and queries to the generic code, in place of a state machine. They
-// are never logged. The only log commands under ServiceId::kCache are those of coherence::State.
+// Lists the cache's commands and queries for the code that generates routes and commands. Other
+// services declare this list in their state machine. The cache has no such machine, because its
+// requests are never logged; log entries with ServiceId::kCache belong to coherence::State.
 struct Verbs {
   using Command = cache::Command;
   using Query = cache::Query;
@@ -105,7 +106,7 @@ class Caches final : public AnyCalls {
   template <class V>
   using Done = UniqueFunction<void(const Result<typename V::Answer>&, const Origin&)>;
   using Usages = UniqueFunction<void(std::vector<Usage>)>;
-  // Asks every node for its usage of a region.
+  // A function that collects a region's cache statistics from all nodes.
   using Gather = UniqueFunction<void(kv::KeyspaceId region, Usages done)>;
 
   explicit Caches(Proposer& proposer);
@@ -198,8 +199,8 @@ class Caches final : public AnyCalls {
     }
     return Checked<V>::of(verb);
   }
-  // Wraps `done` so that, if a group rejects the request because this node's copy of the region's
-  // settings is stale, regions_ fetches the settings again.
+  // Wraps `done` to detect stale region settings. If a group rejects the request because this node
+  // used outdated settings, the wrapper tells regions_ to fetch them again.
   template <class V, class F>
   Done<V> heeded(const Region& region, F done) {
     return [this, keyspace = region.keyspace, alive = waiters_.alive(), done = std::move(done)](
@@ -267,7 +268,8 @@ class Caches final : public AnyCalls {
   void run_at_home(const Invalidate& verb, const Region& region, const CallOptions& options,
                    Done<Invalidate> done);
 
-  // Each run() returns the call's id for give_up(), or 0 if the call does not block.
+  // Each run() returns an id with which give_up() can cancel the call, or 0 if the call does not
+  // block.
   uint64_t run(const Put& verb, const Region& region, const CallOptions& options, Done<Put> done);
   uint64_t run(const Delete& verb, const Region& region, const CallOptions& options,
                Done<Delete> done);

@@ -18,22 +18,23 @@ using Step = HomeRequest::Verb;
 // another node may access the key, and the store then rejects late requests of the first node.
 constexpr Duration kAccessLease = Duration::seconds(5);
 
-// The maximum number of retries when the backing store rejects a fencing number. The store may keep
-// one number for several keys, so an access to another key can cause that.
+// The maximum number of retries after the backing store has rejected a fencing number as too old.
+// The store may track one number for several keys, so an access to a different key can cause such a
+// rejection.
 constexpr int kOvertakenMax = 10;
 
 bool is_late(const Status& status, int overtaken) {
   return status.code() == Code::kPreconditionFailed && overtaken < kOvertakenMax;
 }
-// Turns the rejection of a load's fencing number into kUnavailable. A load changes nothing, so the
-// client can safely retry.
+// If the backing store has rejected a load because its fencing number was too old, returns
+// kUnavailable instead. A load changes nothing, so the client can safely retry.
 Status outcome_of_load(const Status& status) {
   return status.code() == Code::kPreconditionFailed ? recoded(status, Code::kUnavailable) : status;
 }
 
-// A write first asks the group leader to lock its key. Returns true if the write ends with that
-// response: the request failed, the write's condition did not hold, or the write is a retry that
-// was already applied.
+// A write begins by asking the group leader to lock the key. Given the leader's response, returns
+// true if there is nothing more to do: the request failed, the write's condition was false, or an
+// earlier attempt has already applied the write.
 bool is_over(const Status& status, const HomeAnswer& answer) {
   return !status.ok() || !answer.is_done || answer.state == Known::kRepeated;
 }
@@ -53,7 +54,8 @@ void HomeRegions::ask(const PlaceRef& place, HomeRequest request, Done done) {
   request.key = place->key;
   request.room = {settings.entries_max, settings.bytes_max, settings.eviction};
   if (keys_.proposer().active_level() == 0) {
-    request.once.age = {};  // the leader may run a release that cannot decode it
+    // Omit the age, because the leader may run an older version that cannot decode it.
+    request.once.age = {};
   }
   std::string body;
   coherence::encode(request, body);
@@ -150,10 +152,10 @@ void HomeRegions::load(const PlaceRef& place, int overtaken, Done done) {
       });
 }
 
-// Puts a value into the group leader's memory after it was read from or written to the backing
-// store. This also releases this node's lock (`claim`) on the key. If the leader rejects the value,
-// the call still succeeds, because readers find the value in the store. The exception is a change
-// of the region's settings, after which readers may no longer use this store.
+// Caches a value at the group leader after it was read from or written to the backing store, and
+// releases this node's lock (`claim`) on the key. If the leader rejects the value, the call still
+// succeeds, because readers will find the value in the store. The call fails only if the region's
+// settings have changed, because readers may then use a different store.
 void HomeRegions::keep(const PlaceRef& place, const Write& write, uint64_t claim, Done done) {
   ask(place,
       {.verb = Step::kPut,
@@ -189,7 +191,7 @@ void HomeRegions::write(const PlaceRef& place, const Write& write, Done done) {
   } else if (has_store && settings.write_back == Duration()) {
     save(place, write, std::move(done));
   } else if (has_store && write.removes) {
-    // Read first, because only the backing store may know whether the key has a value.
+    // Read the key first. If it is not cached, only the backing store knows whether it has a value.
     get(place, [this, place, write = write, done = std::move(done)](
                    const Status& status, const HomeAnswer& found, const Origin& origin) mutable {
       // A retry goes to the leader even if the key has no value now, because the first attempt may
@@ -271,8 +273,8 @@ void HomeRegions::create_claimed(const PlaceRef& place, const Write& write, Done
 }
 
 void HomeRegions::save(const PlaceRef& place, const Write& write, Done done) {
-  // Fail early if the store is unreachable. Locking the key below makes all nodes drop their cached
-  // copies, which would be wasted.
+  // Fail early if the backing store is unreachable. Otherwise, locking the key below would make all
+  // nodes drop their cached copies for a write that cannot succeed.
   if (const Status status = backing_of(place->region)->ready(place->region); !status.ok()) {
     done(status, {}, Origin{place->group, {}, {}, {}});
     return;

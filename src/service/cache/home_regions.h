@@ -75,8 +75,9 @@ class HomeRegions {
   // Asks for the exclusive right to load a missing value. It is denied while another client has it.
   void claim(const PlaceRef& place, Duration lease, Done done);
   void release(const PlaceRef& place, uint64_t claim);
-  // Makes every group leader drop the values whose keys begin with `request.key`, by repeating
-  // `request` (kSweep or kDrain) until the leader is done. The backing store keeps its copies.
+  // Makes every group leader drop the cached values whose keys begin with `request.key`. One
+  // request (kSweep or kDrain) drops only a limited number, so it is repeated until none are left.
+  // The values in the backing store are not deleted.
   void sweep(const Region& region, const HomeRequest& request, Duration timeout, Done done);
 
  private:

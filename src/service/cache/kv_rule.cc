@@ -18,8 +18,8 @@ class TouchedKeys {
   explicit TouchedKeys(TouchedLines& out) : out_(out) {}
 
   void operator()(const kv::Put& command) { add(command.keyspace, command.key); }
-  // kv::Run carries Redis commands. Those for other Redis databases count too, because a key may be
-  // moved from there to database 0.
+  // kv::Run is a batch of Redis commands. Of the Redis databases, only database 0 can be cached.
+  // Commands on other databases are examined too, because they may move a key into database 0.
   void operator()(const kv::Run& run) {
     std::vector<std::string_view> words;
     std::string error;

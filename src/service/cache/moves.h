@@ -1,13 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
-// Moves: records in each group of a cache region whether the region's values are in the log or in
-// the memory of the group leaders (coherence/state.h). open() moves them to memory, close() back:
+// Moves: switches a cache region between storing its values in the Raft log and storing them in the
+// memory of the group leaders (the "homes"). Each group logs the current stage (coherence/state.h).
+// open() switches to memory, and close() switches back to the log:
 //
 //   open    every group: open
 //   close   every group: closing --> every home: save, then forget --> every group: closed
 //
-// A group rejects requests that assume another location. So a node with stale settings neither
-// reads an old value nor writes where nobody reads. Every step is idempotent, and any node may
-// repeat it.
+// A group rejects any request that assumes the wrong location. So a node with stale settings cannot
+// read an old value, or write a value that readers would never see. Every step is idempotent, and
+// any node may repeat it.
 #pragma once
 
 #include <memory>
@@ -23,7 +24,8 @@ class Moves {
  public:
   using Done = UniqueFunction<void(const Status&)>;
 
-  // `keys` and `homes` must outlive this object. No `done` is called after its destruction.
+  // `keys` and `homes` must outlive this object. No `done` callback runs after this object has been
+  // destroyed.
   Moves(kv::Api& keys, HomeRegions& homes) : keys_(keys), homes_(homes) {}
   ~Moves() { *alive_ = false; }
   Moves(const Moves&) = delete;

@@ -24,8 +24,9 @@ namespace quorate::service::cache {
 
 // ManyReads: runs the reads of a multi-key call, with only a few in flight at a time.
 //
-// A value may be 8 MiB, and a short request may name it ten thousand times. So no further read
-// starts once the results exceed the size limit of a response, or one has failed.
+// A small request could need a huge amount of memory, for example by listing the key of an 8 MiB
+// value ten thousand times. So no further read starts once the results exceed the size limit of a
+// response, or once a read has failed.
 
 class ManyReads {
  public:

@@ -45,8 +45,9 @@ bool is_same_server(std::string_view left, std::string_view right) {
          (one->host == other->host && one->port == other->port && one->database == other->database);
 }
 
-// Validates a change of settings. The backing store of an existing region must not change: groups
-// detect stale settings only by their id, and an update keeps that id.
+// Validates a change of settings. The backing store of an existing region must not change. An
+// update keeps the id of the settings, and groups compare only that id, so they could not detect a
+// node that still uses the old store.
 Status check_backing(const Configure& wishes, const Settings& before, bool is_new) {
   if (before.is_leaving) {
     return Status(Code::kPreconditionFailed,
@@ -162,8 +163,8 @@ void Regions::find(std::string_view name, Found found) {
     if (!status.ok()) {
       return found(status, {});
     }
-    // The local replica of the meta group may lag. If it has no settings for the region, or they
-    // are being removed, or a group has rejected them, ask the meta group's leader.
+    // The local replica of the meta group may lag. So ask the meta group's leader if the local
+    // settings of the region are missing, are being removed, or were rejected by a group as stale.
     const Region region = here(text, keyspace);
     if (region.object != 0 && !region.settings.is_leaving && !doubted_.contains(keyspace)) {
       keep(region);

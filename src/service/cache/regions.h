@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 // Regions: finds the keyspace and the settings of a region by its name.
 //
-// The settings are an object in the catalogue (the meta group), of which each node has a replica. A
-// region without such an object has the default settings, so every keyspace is a region. When a
-// node uses a region whose settings have changed, it first passes them to its cache.
+// The settings are stored as a named object in the meta group, which is replicated to every node. A
+// keyspace without such an object acts as a region with the default settings. When a region's
+// settings change, each node applies them to its cache the next time it uses the region.
 //
 // The local replica may lag, so each data group checks that a request was routed by the current
 // settings (moves.h). A node whose request is rejected asks the meta group's leader for the
@@ -67,8 +67,8 @@ struct Region {
   uint64_t birth = 0;   // creation time of its settings, in microseconds
   uint64_t object = 0;  // the id of its settings in the catalogue; never reused
 
-  // Returns the number that requests carry so that groups can detect stale settings. It is the id
-  // of the settings, or zero if the values are in the log.
+  // Returns the id of the settings, or zero if the region's values are in the log. Each request
+  // carries this number, so that the group can detect a sender with stale settings.
   [[nodiscard]] uint64_t epoch() const { return settings.is_at_home() ? object : 0; }
   [[nodiscard]] Routing routing() const { return {ServiceId::kCache, keyspace.value(), epoch()}; }
 };

@@ -106,9 +106,9 @@ void Savings::note(const Unsaved& write, const Status& status) {
   front_->store().saved(write, is_refused ? Saving::kRefused : Saving::kFailed, status.message());
 }
 
-// Saves a write-back value of a group that this node no longer leads. This must succeed within one
-// lease period. After that, the new leader may access the backing store, which then rejects this
-// node's older fencing number, and the value is lost.
+// Saves a value that was still dirty when this node lost the leadership of its group. There is only
+// one cache lease period to do so. After that, the new leader may access the backing store. The
+// store then rejects this node's older fencing number, and the value is lost.
 void Savings::save_orphan(const Unsaved& write, int tries_left) {
   regions_.find_since(
       write.region_name, write.epoch,

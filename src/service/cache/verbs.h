@@ -35,10 +35,10 @@ inline constexpr Rule kValue = {
 inline constexpr Rule kTtl = {
     .text = "How long the value is valid. Default: the TTL of the region.", .example = R"("10m")"};
 
-// The rights to a value are those to its key in the region's keyspace, which is known only after
-// the region has been looked up. So a request's need() is called twice. Before the lookup, `needs`
-// has no key() or prefix(), and these functions do nothing. Afterwards `needs` is a KeyNeeds, which
-// checks the rights.
+// Access to a cached value requires the same rights as access to its key in the region's keyspace.
+// That keyspace is known only after the region has been looked up, so a request's need() is called
+// twice. In the call before the lookup, `needs` has no key() or prefix() method, and these helpers
+// do nothing. In the call after it, `needs` is a KeyNeeds, which checks the rights.
 inline void need_key(auto& needs, int wanted, std::string_view key) {
   if constexpr (requires { needs.key(wanted, key); }) {
     needs.key(wanted, key);
@@ -321,9 +321,9 @@ inline constexpr Rule kOwnRegion = {.min = 1,
                                     .example = R"("sessions")",
                                     .resource = Resource::kName};
 
-// Settings decide where the values of a whole keyspace come from, and make nodes connect to other
-// servers. Changing them therefore needs the admin right to all names, not just to a prefix of the
-// region's name. Asking for the empty name checks this, because no narrower right covers it.
+// Region settings are sensitive: they decide where the values of a whole keyspace come from, and
+// can make nodes connect to other servers. Changing them therefore requires an admin right that is
+// not restricted to a name prefix. Only such a right matches the empty name that is checked here.
 inline void need_all_regions(auto& needs) { needs.name(rights::kAdmin, ""); }
 
 struct Configure {

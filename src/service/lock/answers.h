@@ -29,13 +29,14 @@ enum class WaitState : uint8_t {
   kGranted = 2,
   kTimedOut = 3,
   kCancelled = 4,
-  // An operator broke (force-released) a lock that the owner held and was also waiting for.
+  // The owner was waiting for a lock that it already held (for example, to upgrade it), and an
+  // operator force-released that lock.
   kBroken = 5,
   kDeadlock = 6,  // aborted to resolve a deadlock that spans several lock domains (namespaces)
 };
 
-// These rules add a field with the remaining time to each lease expiry and deadline that a client
-// receives, so that the client does not depend on its own wall clock.
+// Responses give each lease expiry and deadline as a timestamp. These rules add a second field with
+// the remaining time, so that the client need not rely on its own wall clock.
 inline constexpr Rule kLeaseEnd = {.left = "lease_left"};
 inline constexpr Rule kDeadline = {.left = "wait_left"};
 inline constexpr Rule kIfAny = {.omit_default = true};
@@ -320,8 +321,8 @@ struct OwnerDetails {  // the result of the query OwnerOf
   bool operator==(const OwnerDetails&) const = default;
 };
 
-// The layout of OwnerDetails in responses to clients. It moves the lease expiry from the wait to
-// the owner, and the names of the awaited locks into the wait.
+// The form of OwnerDetails that clients receive. It differs in two ways: `lease_end` is a top-level
+// field instead of a field of `wait`, and the names of the awaited locks are nested inside `wait`.
 struct OwnerDetails::Shown {
   struct Name {
     std::string_view name = {};
@@ -411,9 +412,10 @@ struct Usage {  // the result of the query Stats
 
 // ---- the wait-for graph, as groups send it to the deadlock detector (detector.h)
 
-// Blocker: an owner that keeps a waiter from getting one of its locks. A blocker with count 0 (a
-// lock holder or an earlier waiter) must be gone before the waiter can continue. A blocker with a
-// count holds semaphore permits, and may stay if enough permits remain for the waiter.
+// Blocker: an owner that prevents a waiter from getting a lock. If `count` is 0, the blocker holds
+// the lock or is ahead in its queue, and the waiter cannot continue until the blocker is gone.
+// Otherwise the blocker holds `count` permits of a semaphore, and the waiter can continue as soon
+// as enough permits are free, no matter who releases them.
 struct Blocker {
   std::string_view owner = {};
   uint64_t count = 0;  // semaphore permits that the blocker holds
@@ -449,7 +451,7 @@ struct WaitEdges {
     io("items", self.items);
   }
   bool operator==(const WaitEdges&) const = default;
-  // The number of edges that this wait counts towards limits::kLockGraphEdgesMax.
+  // Returns the size of this wait in graph edges, for the limit kLockGraphEdgesMax.
   [[nodiscard]] size_t size() const {
     size_t sum = 1;
     for (const Item& item : items) {

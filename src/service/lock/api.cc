@@ -13,22 +13,23 @@ namespace {
 
 // The minimum interval between queries to the leader of a group that has no local replica.
 constexpr Duration kWaitAskPause = Duration::millis(20);
-// All waits are checked at this interval, because they may be overdue, the replica may have been
-// replaced, or a notification may have been lost.
+// The interval of a periodic check of all waiting calls. It catches calls that are overdue, and
+// outcomes that were missed because the local replica was replaced or a notification was lost.
 constexpr Duration kWaitCheckInterval = Duration::seconds(1);
 // The timeout of a heartbeat. It is short because the next batch of heartbeats is not sent until
 // this one has ended, and a lease may be as short as one second.
 constexpr Duration kHeartbeatTimeout = Duration::millis(300);
-// Network round trips that are added to kHeartbeatTimeout: to the leader, from the leader to its
-// quorum, and a margin for late packets.
+// The number of network round trips that are added to kHeartbeatTimeout. They cover the trip to the
+// leader, the leader's trip to its quorum, and a margin for delayed packets.
 constexpr int kHeartbeatTrips = 4;
 
 Status lost() {
   return Status(Code::kLeaseLost, "there is no such owner, or its lease has expired");
 }
 
-// The error for a waiter whose owner no longer exists. The lease may have expired, or the wait may
-// have been cancelled: that also removes an owner that the acquire itself had created.
+// The error for a waiting call whose lock owner no longer exists. Either the owner's lease has
+// expired, or the owner was created implicitly by the acquire and was removed when the wait was
+// cancelled.
 Status lost_while_waiting() { return Status(Reason::kOwnerEnded); }
 
 // The error for a client whose wait is over without a grant.
@@ -122,7 +123,8 @@ void Api::begin(uint64_t id, const Result<Acquired>& answer, const Origin& origi
   groups_[group].ids.emplace(answer->ticket, id);
   groups_[group].unseen.push_back(id);
   wake();
-  // The wait may have ended already, and no further log entry may come to trigger a check.
+  // Check right away. Normally the next log entry triggers the check, but the wait may have ended
+  // already, and there may be no next entry.
   check_waits(group, false);
 }
 
@@ -179,9 +181,9 @@ void Api::leave_ended(const Kept& waiting) {
        });
 }
 
-// A release needs the fencing token of each lock, so the owner's locks are queried first: a lock
-// that the owner already held has kept its older token. A lock whose token is larger than `granted`
-// comes from a later acquire and is not released.
+// Releasing a lock requires its fencing token, so the owner's locks are queried first. The token is
+// not always `granted`: a lock that was acquired re-entrantly keeps its older token. A token larger
+// than `granted` belongs to a later acquire, so that lock is not released.
 void Api::give_back(const Kept& waiting, Token granted, std::string_view after) {
   if (waiting->takes.empty()) {
     return;
@@ -262,9 +264,9 @@ void Api::on_applied(GroupId group) {
   }
 }
 
-// Completes the calls whose waits have ended, by reading the local replica. The outcome of a wait
-// is final, so the replica may lag behind. With `at_all`, every wait is checked, not only new waits
-// and those that the state machine reports as ended.
+// Reads the local replica, and completes the calls whose waits have ended. Reading a lagging
+// replica is safe, because the outcome of a wait never changes. Normally only new waits and those
+// that the state machine reports as ended are checked. With `at_all`, every wait is checked.
 void Api::check_waits(GroupId group, bool at_all) {
   const auto found = groups_.find(group);
   if (found == groups_.end() || found->second.ids.empty()) {
@@ -302,8 +304,8 @@ void Api::check_waits(GroupId group, bool at_all) {
   }
 }
 
-// Normally the leader times a wait out. If the group has no leader, this fails the call instead of
-// blocking the client indefinitely.
+// Fails the calls that are long past their deadline. Normally the group's leader times out a wait,
+// but without a leader the client would be blocked indefinitely.
 void Api::end_overdue(const GroupWaits& waits, Stamp now) {
   std::vector<uint64_t> overdue;
   for (const auto& [ticket, id] : waits.ids) {
@@ -373,8 +375,8 @@ void Api::ask_leader(GroupWaits& waits) {
 void Api::on_leader(uint64_t id, const Result<WaitStatus>& answer, const Origin& origin) {
   waits_.at(id)->asked = false;
   if (answer.ok()) {
-    // A status from the leader is fresh, so there is no need to check whether the lease has expired
-    // since. Passing a zero time skips that check.
+    // This status has just come from the leader, so handle_status() need not check whether the
+    // owner's lease has expired in the meantime. Passing a zero time skips that check.
     handle_status(id, *answer, origin, {});
   } else if (answer.status().code() == Code::kLeaseLost) {
     end(id, lost_while_waiting(), origin);
@@ -403,9 +405,9 @@ void Api::handle_status(uint64_t id, const WaitStatus& status, const Origin& ori
   }
 }
 
-// The grant was noticed only after the lease end, for example because this node was suspended.
-// Unless heartbeats kept the owner alive, another owner may hold the lock by now. So the lease is
-// renewed before the grant is reported.
+// Called if this node learns of a grant only after the owner's lease should have expired, for
+// example because the node was suspended. Unless heartbeats have kept the owner alive, another
+// owner may hold the lock by now. So the grant is reported only if the lease can still be renewed.
 void Api::confirm(uint64_t id, Acquired granted) {
   const Kept waiting = remove(id);
   heartbeat(waiting->who(), [waiting, granted](const Result<Owned>& owned, const Origin& origin) {

@@ -74,8 +74,9 @@ class Api final : public verb::Api<State>, private AppliedListener {
     // Log index at which the request was queued. A replica that has not applied this index yet
     // knows nothing about the wait.
     Index index = {};
-    // For each lock name, the count to release if the client disconnects after the grant. Empty if
-    // the call has an idempotency key, because a retry must find the locks still held.
+    // For each lock name, how many holds or permits to release if the client disconnects after the
+    // grant. Empty if the call has an idempotency key, because a retry must find the locks still
+    // held.
     std::map<std::string, uint64_t, std::less<>> takes;
     Duration timeout = {};  // wait time plus call timeout
     // The call fails after this time. The first periodic check sets it to now + `timeout`.
@@ -150,7 +151,8 @@ class Api final : public verb::Api<State>, private AppliedListener {
   std::map<GroupId, GroupWaits> groups_;
   std::map<GroupId, Beats> beats_;
   std::shared_ptr<bool> alive_ = std::make_shared<bool>(true);
-  // The id of the newest wait; zero means that the AppliedListener is not registered yet.
+  // The id of the newest wait. It is zero until the first wait, which also registers the
+  // AppliedListener.
   uint64_t last_id_ = 0;
   Instant now_ = {};       // time of the last poll
   Instant check_at_ = {};  // time of the next periodic check of all waits

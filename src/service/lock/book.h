@@ -32,8 +32,9 @@ namespace quorate::service::lock {
 struct Lock;
 struct Owner;
 
-// The sort key of a waiter in a lock's queue. An upgrade sorts first: its owner still holds the
-// lock shared, so a writer ahead of it could never be granted.
+// The sort key of a waiter in a lock's queue. Upgrades sort first, to avoid a deadlock: the
+// upgrading owner still holds the lock in shared mode, so an exclusive request ahead of it could
+// never be granted.
 struct QueueKey {
   uint8_t rank = 1;    // 0 for an upgrade, 1 for any other request
   Ticket ticket = {};  // Wait::place, the ticket of the owner's first request
@@ -76,8 +77,8 @@ struct Wait {
   WaitState state = WaitState::kNone;
   bool is_upgrade = false;
   Ticket ticket = {};  // ticket of the most recent request
-  // Ticket of the first request. It determines the position in the queue, so a client that repeats
-  // its request does not lose its place.
+  // The sequence number (ticket) of the request that began this wait. The queue is sorted by it, so
+  // a client that repeats its request keeps its position.
   Ticket place = {};
   Token token = {};
   Stamp since = {};
@@ -99,9 +100,9 @@ struct Owner {
   Wait wait = {};
   std::map<std::string_view, Lock*> held = {};
 
-  // The deadlock search (WaitGraph) marks owners with its sequence number, so that no visited set
-  // has to be cleared. `seen_in` is the last search that visited this owner, and `finished_in` the
-  // last search that found it not to be deadlocked.
+  // Each deadlock search (WaitGraph) has a sequence number, and marks the owners with that number
+  // instead of keeping a visited set. `seen_in` is the last search that visited this owner.
+  // `finished_in` is the last search that proved that this owner is not deadlocked.
   mutable uint64_t seen_in = 0;
   mutable uint64_t finished_in = 0;
 };

@@ -143,7 +143,7 @@ struct Renew {
   bool operator==(const Renew&) const = default;
 };
 
-// Releases all locks of the owner and ends its wait; an owner that does not exist is no error.
+// Releases all locks of the owner and cancels its wait. Succeeds even if the owner does not exist.
 struct Close {
   using Answer = lock::Closed;
   static constexpr Verb kVerb = {.name = "close",
@@ -251,9 +251,10 @@ struct Acquire {
   OwnerRef who = {};
   std::vector<Item> items = {};
   Duration wait = {};  // zero: do not wait
-  // If the owner does not exist, it is created with this lease and removed when it releases its
-  // last lock. With zero, a missing owner is a lease_lost error. If an earlier Acquire created the
-  // owner, this field can lengthen its lease but not shorten it.
+  // If the owner does not exist, it is created implicitly with this lease, and is removed when it
+  // releases its last lock. If the lease is zero, the owner must exist, or the command fails with
+  // lease_lost. A later Acquire can lengthen the lease of an implicitly created owner, but cannot
+  // shorten it.
   Duration lease = {};
   bool background = false;
   // Set by a client that repeats its request after a lost connection: the ticket of its earlier
@@ -367,8 +368,9 @@ struct Release {
   OwnerRef who = {};
   std::string_view name = {};
   uint64_t count = 1;  // how many re-entrant holds, or permits, to release; 0: all
-  // If set, the release fails unless this token has been issued and is at least as new as the token
-  // of the hold. A delayed release thus cannot end a later hold.
+  // The fencing token that the acquire returned. If it is set, the release fails if the lock is now
+  // held with a newer token, or if this token was never issued. So a delayed request cannot release
+  // a lock that the owner has acquired again since.
   Token token = {};
   static constexpr void fields(auto& self, auto& io) {
     io("", self.who);
@@ -434,8 +436,9 @@ struct ExpireDue {
   bool operator==(const ExpireDue&) const = default;
 };
 
-// Ends a wait as the victim of a deadlock across several domains; does nothing if the wait is over.
-// Proposed by the node that has found the cycle and confirmed it (detector.h).
+// Aborts a wait to resolve a deadlock that spans several domains. Does nothing if the wait has
+// already ended. The node that has found and confirmed the cycle proposes this command
+// (detector.h).
 struct Resolve {
   using Answer = lock::Cancelled;
   static constexpr Rule kCycle = {.max = limits::kLockCycleBytesMax};

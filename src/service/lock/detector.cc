@@ -199,8 +199,9 @@ namespace {
 // The maximum number of waits that one deadlock search starts from. Further waits are left for the
 // next search.
 constexpr size_t kOriginsMax = 256;
-// The maximum number of owners that one search queries. The confirming query may name all of these
-// plus the owners that started the search, and must stay within kLockGraphOwnersMax.
+// The maximum number of owners whose waits one search looks up. To confirm a deadlock, the search
+// sends a single query for these owners plus up to kOriginsMax starting owners, and a query may
+// list at most kLockGraphOwnersMax.
 constexpr size_t kAskedMax = limits::kLockGraphOwnersMax - kOriginsMax;
 // The maximum number of query rounds between two polls. If this node leads all groups, queries
 // complete synchronously, and following a long chain of waiters would block the event loop.
@@ -220,8 +221,9 @@ Detector::~Detector() {
   proposer_.remove_listener(*this);
 }
 
-// Requests a poll if a wait has begun or ended in a group that this node leads. A new leader always
-// applies an entry of its own, so this also finds the waits that began under the previous leader.
+// Requests a poll if a wait has begun or ended in a group that this node leads. This function also
+// runs after each election, because a new leader always applies an entry of its own. So waits that
+// began under the previous leader are found too.
 void Detector::on_applied(GroupId group) {
   if (has_changes_) {
     return;
@@ -262,8 +264,8 @@ Instant Detector::next_poll() const {
   return std::max(next, now_ + kDetectorStep);
 }
 
-// A search may start from stale local data: before it aborts a wait, it reads all waits of the
-// cycle again.
+// It is safe to start a deadlock search from stale local data, because the search reads all waits
+// of a cycle again before it aborts one.
 void Detector::poll(Instant now) {
   now_ = now;
   has_changes_ = false;
@@ -350,8 +352,8 @@ void Detector::begin(std::unique_ptr<Search> search) {
   follow();
 }
 
-// Queries the waits of all blockers that have not been queried yet. If there are none, proceeds to
-// the confirmation or ends the search.
+// Follows the wait-for graph one step further, by asking what the newly found blockers are waiting
+// for. If there are no new blockers, the search confirms a suspected deadlock, or ends.
 void Detector::follow() {
   Search& search = *search_;
   std::set<std::string> names = search.first.blockers();
@@ -381,8 +383,8 @@ void Detector::note_cut() {
   search_->is_cut = true;
 }
 
-// Every group is asked for all names, because an owner may wait in any of them. The last response
-// may arrive synchronously and end the search before this function returns.
+// Asks every group for the waits of the owners in `names`, because an owner may wait in any group.
+// The last response may arrive synchronously, and end the search before this function returns.
 void Detector::ask(const std::set<std::string>& names) {
   Edges edges;
   for (const std::string& name : names) {
@@ -445,7 +447,8 @@ bool Detector::hear(uint64_t number, GroupId group, bool is_answered) {
   if (is_answered) {
     pace.took = now_ - pace.asked;
   }
-  // Searches that skipped this group may have missed a cycle, so they are due again now.
+  // Deadlock searches have skipped this group while it was slow, and may have missed a cycle.
+  // Repeat them now.
   if (std::exchange(pace.is_passed_over, false)) {
     for (auto& [id, watched] : watched_) {
       for (auto& [due, ticket] : watched.old) {
@@ -524,10 +527,10 @@ void Detector::resolve() {
       stuck = knot.stuck();
       cycle = knot.cycle_through(origin.owner, stuck);
     }
-    // The owner looked deadlocked, but reading the waits again confirmed no cycle through it. A
-    // change between the two reads may have hidden the cycle, or the owner may wait behind a cycle
-    // that another search resolves. Search again at once, unless this search was incomplete,
-    // because the next search would be incomplete too.
+    // The owner looked deadlocked in the first read of the graph, but the second read confirmed no
+    // cycle through it. Either the graph changed between the reads, or the owner is only blocked by
+    // a cycle of other owners. Search again at once. Do not do so after an incomplete search
+    // (`is_cut`), because the next one would be incomplete too.
     if (!search->is_cut && counts_.found == found_before && seemed.contains(origin.owner)) {
       search_again(origin);
     }
@@ -543,8 +546,9 @@ void Detector::search_again(const Begun& origin) {
   }
 }
 
-// Aborts the youngest wait of the cycle, and then searches again from `origin`. A wait lists only
-// its nearest blockers, so removing the victim may reveal further blockers and another cycle.
+// Aborts the youngest wait of the cycle, and then searches again from `origin`. The graph has edges
+// only to a waiter's nearest blockers in the queue. Once the victim has left the queue, new edges
+// may appear and form another cycle.
 void Detector::refuse(const std::vector<Knot::Link>& cycle, const Begun& origin) {
   ++counts_.found;
   const KnotWait& victim = victim_of(cycle);

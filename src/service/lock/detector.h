@@ -21,16 +21,16 @@
 // cancel, lease expiry or break) can end it. In that case the victim may be aborted needlessly, up
 // to one round trip later.
 //
-// No deadlock is missed. The last wait to begin closes the cycle and starts a search, which finds
-// all other waits in place. A search that fails is repeated. A wait in the middle of a chain may
-// end during a search and hide that the cycle persists without it. So whenever a wait ends, the
-// other waits of its group are searched again.
+// No deadlock is missed. The wait that closes a cycle starts a search, and by then all other waits
+// of the cycle exist. A search that fails is repeated. A search can also be misled if a wait on its
+// path ends while the remaining waits still form a cycle. So whenever a wait ends, the other waits
+// of its group are searched again.
 //
-// A search decides on partial data if a group does not respond, if it reaches the limit of owners
-// or edges, or if it takes too long. Owners that were not read count as free (see Knot), so every
-// reported deadlock is real, and a lock with thousands of waiters does not hide other cycles. A
-// group that responds unusually slowly, for example because it has no leader, is skipped by all
-// searches until the pending query returns. The searches are then repeated.
+// A search works with an incomplete graph if a group does not respond, if there are too many owners
+// or edges, or if time runs out. Owners that were not read are assumed not to be deadlocked (see
+// Knot), so every reported deadlock is real. A lock with thousands of waiters thus does not prevent
+// the detection of other cycles. If a group is unusually slow, for example because it has no
+// leader, all searches skip it until its pending query returns, and are then repeated.
 //
 // The detector reads and proposes through the Proposer and has no clock of its own. It requests a
 // poll when a wait begins or ends, when a wait is due for a search, and while a search is running.
@@ -60,10 +60,11 @@ namespace quorate::service::lock {
 // Knot: a partial copy of the wait-for graph, collected from several domains and groups, from which
 // the deadlocked owners are computed. It performs no I/O.
 //
-// It does across domains what wait_graph.h does within one. Owners with the same name count as one
-// client in all domains. An owner that does not wait is free. A waiting owner is free if all its
-// waits can be granted after the free owners have released their locks. All other owners are stuck.
-// An owner without data counts as free, so an incomplete knot never reports a false deadlock.
+// The algorithm is that of wait_graph.h, extended to several domains. Owners with the same name in
+// different domains count as one client. An owner is "free" if it does not wait, or if all its
+// requests can be granted once the free owners have released their locks. All other owners are
+// "stuck". An owner that is missing from the copy counts as free, so an incomplete graph never
+// yields a false deadlock.
 
 // A copy of WaitEdges that owns its strings, plus the group from which it was read.
 struct KnotWait {
@@ -104,8 +105,9 @@ class Knot {
   void remove(const KnotWait& wait);
   // Returns the names of all owners that block one of the waits.
   [[nodiscard]] std::set<std::string> blockers() const;
-  // Chooses at most `max` of `names` for the search to follow. It prefers owners that block a lock
-  // with few other blockers, so that one lock with thousands of holders does not use up the limit.
+  // Chooses at most `max` of the owners in `names` for the deadlock search to follow. Owners of
+  // locks with few blockers are preferred, so that one lock with thousands of holders cannot crowd
+  // out all others.
   [[nodiscard]] std::set<std::string> nearest(const std::set<std::string>& names, size_t max) const;
   [[nodiscard]] size_t edges() const { return edges_; }
 
@@ -146,10 +148,11 @@ class Detector final : public Companion, private AppliedListener {
     Duration quick_recheck = Duration::millis(40);
     // The timeout of a query to a group.
     Duration answer = Duration::millis(250);
-    // A search stops waiting for a slow group after twice the group's last response time (at least
-    // question_time()) plus this margin.
+    // A safety margin. A search waits for a group for twice the group's last response time, but at
+    // least question_time(), plus this margin. After that it skips the group.
     Duration prompt = Duration::millis(25);
-    // After this time, a search stops following edges and decides on the data that it has.
+    // After this time, a search stops following edges, and looks for deadlocks in the part of the
+    // graph that it has read.
     Duration asking = Duration::millis(400);
     // After this time, a search is abandoned.
     Duration search_timeout = Duration::seconds(1);
@@ -188,8 +191,9 @@ class Detector final : public Companion, private AppliedListener {
   [[nodiscard]] const Counts& counts() const { return counts_; }
 
  private:
-  // The waits of a group that this node leads. `young` (not searched yet) and `old` list the ticket
-  // of each wait with the time at which its next search is due.
+  // The schedule of deadlock searches for one group that this node leads. `young` lists the waits
+  // that have not been searched yet, and `old` lists the others. Each entry has the time of the
+  // next search and the id (ticket) of the wait.
   struct Watched {
     Ticket seen = {};
     uint64_t wake_count = 0;  // State::wake_count(), as of the last poll

@@ -45,7 +45,8 @@ class TableKey {
   }
 
   [[nodiscard]] std::string_view view() const { return {bytes_ + 1, size_ - 1}; }
-  // Returns the key prefixed with `kind` (lease or wait), which names a timer in the Due queue.
+  // Returns the name of the owner's timer in the timer queue (Due). The name is this key, prefixed
+  // with the byte `kind`, which tells a lease expiry from a wait deadline.
   [[nodiscard]] std::string_view due_item(char kind) {
     bytes_[0] = kind;
     return {bytes_, size_};

@@ -140,9 +140,9 @@ Answer State::run(const Acquire& command, const ApplyContext& context) {
   return begin_wait(*owner, std::move(wait), command.lease);
 }
 
-// Returns true if the command repeats a wait (same ticket) that has been granted, and the owner
-// still has the locks from that grant. A lock that was released and acquired again has a larger
-// token.
+// Returns true if the command is a retry of a queued request (it has the same ticket), that request
+// has been granted, and the owner still holds the locks from that grant. The fencing tokens show
+// the latter: a lock that was released and acquired again has a larger token.
 bool State::is_granted_since(const Acquire& command, const Owner& owner) const {
   return owner.wait.state == WaitState::kGranted && !command.ticket.none() &&
          owner.wait.ticket == command.ticket &&
@@ -268,9 +268,9 @@ Answer State::begin_wait(Owner& owner, Wait wait, Duration lease) {
   return go_on_waiting(owner, lease, owner.wait.since);
 }
 
-// Handles a request that a waiting owner sends again, for example after reconnecting. The wait
-// keeps its place but gets a new ticket, so it now belongs to the new call. The earlier call fails,
-// and a cancel with the old ticket has no effect.
+// Handles a request that a waiting owner sends again, for example after reconnecting. The owner
+// keeps its position in the queue, but the wait gets a new id (ticket), which ties it to the new
+// call. The earlier call fails, and a cancel with the old ticket has no effect.
 Answer State::ask_again(Owner& owner, Duration wait, Duration lease, Stamp at) {
   if (wait == Duration()) {
     return not_free();
@@ -372,8 +372,9 @@ Answer State::run(const Release& command, const ApplyContext& context) {
   if (held == nullptr) {
     return not_held();
   }
-  // An acquire of several locks reports only the largest token, so a newer token is accepted, too.
-  // An older token belongs to an earlier hold and must not release this one.
+  // The client's token may be newer than this lock's token, because an acquire of several locks
+  // returns only the largest of their tokens. An older token is rejected: it dates from an earlier
+  // acquire, and must not release the lock now.
   const bool is_meant = held->token <= command.token && command.token <= numbers_.last_token;
   if (!command.token.none() && !is_meant) {
     return Status(Code::kPreconditionFailed, "this owner holds the lock with another token");
@@ -590,8 +591,9 @@ void State::note_ended(const Owner& owner) {
   }
 }
 
-// A transient owner (one that an acquire created) had its lease extended beyond the deadline of the
-// wait. The lease restarts now; otherwise a dead client would keep its locks until that deadline.
+// Ends the owner's wait. If the owner was created implicitly by Acquire (it is "transient"), its
+// lease was extended to outlast the wait's deadline. That lease is now reset to its normal length,
+// because a dead client would otherwise keep its locks until the deadline.
 void State::end_wait(Owner& owner, WaitState state, Stamp at) {
   ASSERT(owner.wait.is_waiting());
   dequeue(owner);
@@ -609,8 +611,9 @@ void State::end_wait(Owner& owner, WaitState state, Stamp at) {
   save(owner);
 }
 
-// Returns true if this lock of the wait can be granted now. Queues are strictly fair: a conflicting
-// earlier waiter blocks the request, even if that waiter is only held up by a different lock.
+// Returns true if `item`, one of the locks that the owner waits for, can be granted now. Queues are
+// strictly fair: a conflicting earlier waiter blocks the request, even if that waiter is itself
+// only waiting for a different lock.
 bool State::is_served(const Owner& owner, const WaitItem& item) {
   const Lock& lock = *item.lock;
   if (owner.wait.is_upgrade) {
@@ -686,8 +689,9 @@ void State::grant_waiters(Lock& lock, Stamp at) {
     if (is_granted) {
       grant_wait(owner, at);
     } else if (!is_shared) {
-      // If a request for an exclusive lock or for permits must wait, so must all requests behind
-      // it. This does not hold for a shared request, which may only be waiting for another lock.
+      // A waiting request for an exclusive lock or for permits blocks all requests behind it, so
+      // stop here. After a waiting shared request the loop continues: that request may just be
+      // waiting for another lock, and does not conflict with later shared requests.
       return;
     }
   }
@@ -744,9 +748,10 @@ HoldTimes::Typical HoldTimes::typical(DomainId domain, std::string_view name) co
 // ---- owners and their leases
 namespace {
 
-// A lease always lasts at least 20% longer than requested, because log timestamps may advance 12.5%
-// faster than real time, and the leader's clock may be fast as well. A restarted lease gets 25%.
-// The spare 5% let renew() skip updating the timer in due_ for most commands of a busy owner.
+// A lease must not expire early in real time, although log timestamps may advance 12.5% too fast
+// and the leader's clock may drift. So the stored lease is always at least 20% longer than
+// requested. A renewal makes it 25% longer. Until the extra 5% have passed, renew() has nothing to
+// do, which saves a timer update on most commands of a busy owner.
 Duration lease_at_least(const Owner& owner) { return owner.lease + owner.lease / 5; }
 Duration lease_with_slack(const Owner& owner) { return owner.lease + owner.lease / 4; }
 Stamp end_with_slack(const Owner& owner, Stamp at) { return at + lease_with_slack(owner); }
@@ -824,9 +829,9 @@ void State::renew(Owner& owner, Stamp at) {
   }
 }
 
-// Restarts the lease at `at`, even if it then expires earlier than before. An owner that was opened
-// again with a shorter lease, or whose client died while it waited, must not block others for the
-// rest of the old lease.
+// Restarts the lease at `at`, even if that shortens it. Shortening is needed when an owner is
+// reopened with a shorter lease, and after a wait for which the lease was extended. Otherwise a
+// dead client would block others until the old expiry time.
 void State::begin_lease(Owner& owner, Stamp at) {
   move_lease_end(owner, end_with_slack(owner, at));
 }
@@ -857,11 +862,14 @@ std::string State::due_command(Stamp now) const {
   return bytes;
 }
 
-// Called on the leader to decide whether to propose ExpireDue. Heartbeats are not logged, so the
-// stored lease of a live owner may look expired. The command lists such owners to extend their
-// leases. To save log entries, they alone cause a command only once there are kHeardPerStep.
-// `through` must not pass the last timer examined here, because the command would then expire live
-// owners that it does not list.
+// Called on the leader to decide whether to propose ExpireDue.
+//
+// Heartbeats are not logged, so the stored lease of a live owner may look expired. The command
+// lists such owners in `heard`, which extends their leases. If nothing has really expired, the
+// command is proposed only once kHeardPerStep such owners have accumulated, to save log entries.
+//
+// If the scan stops early, `through` is set to the time of the last timer that it has examined.
+// With a later time, the command would expire live owners that are missing from `heard`.
 DueStep State::due_step(Stamp now, const Heard& heard) const {
   constexpr size_t kHeardPerStep = 64;
   ExpireDue command{.through = now, .limit = limits::kExpireItemsMax};
@@ -959,7 +967,7 @@ WaitStatus status_of(const Owner& owner, uint64_t ahead) {
           .cycle = owner.wait.cycle};
 }
 
-// Bounds the cost of listing a lock that has many holders.
+// The maximum number of holders that a listing examines to find a lock's largest fencing token.
 constexpr size_t kTokensScannedMax = 64;
 
 LockSummary summary_of(const Lock& lock) {
@@ -983,7 +991,8 @@ LockSummary summary_of(const Lock& lock) {
 
 }  // namespace
 
-// Finding a position takes a walk over the queue, so the count stops at limits::kLockShownMax.
+// Returns the number of waiters ahead of the owner. Counting them takes linear time, so the count
+// is capped at limits::kLockShownMax.
 uint64_t State::ahead_of(const Owner& owner) {
   uint64_t ahead = 0;
   if (owner.wait.is_waiting()) {
@@ -1159,7 +1168,8 @@ bool State::edges_of(Ticket ticket, WaitEdges& edges) const {
   return true;
 }
 
-// A wait that exceeds the edge limit is omitted; smaller ones after it may still fit.
+// Returns wait-for edges for the deadlock detector. The number of edges in the response is limited.
+// A wait whose edges do not fit is skipped, but later waits with fewer edges may still be included.
 Answer State::answer(const Edges& query) const {
   Graph graph;
   size_t edges = 0;

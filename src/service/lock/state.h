@@ -60,9 +60,9 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   // A counter that increases whenever a wait ends. Callers need not call wait_of() while it is
   // unchanged. It is local to this process and not replicated.
   [[nodiscard]] uint64_t wake_count() const { return wake_count_; }
-  // Fills `tickets` with the waits that have ended since wake_count() had the given value, oldest
-  // first. Returns false if they are no longer all remembered; the caller must then check every
-  // wait.
+  // Fills `tickets` with the ids of the waits that have ended since wake_count() returned
+  // `wake_count`, oldest first. Only a limited history is kept. Returns false if it does not reach
+  // back that far; the caller must then check every wait.
   [[nodiscard]] bool ended_since(uint64_t wake_count, std::vector<Ticket>& tickets) const;
 
   // Describes the most recent deadlock, for diagnostics. It is not replicated.
@@ -70,7 +70,8 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
 
   // ---- for the deadlock detector (detector.h)
   [[nodiscard]] bool has_waits() const { return !waiting_.empty(); }
-  // Appends the tickets of all current waits that are larger than `ticket`, in ascending order.
+  // Appends to `tickets` the id (ticket) of each pending wait whose id is larger than `ticket`, in
+  // ascending order.
   void tickets_after(Ticket ticket, std::vector<Ticket>& tickets) const;
   // Fills `edges` with the owners that block the wait with this ticket. Returns false if the wait
   // has ended.
@@ -215,7 +216,8 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   HoldTimes hold_times_;
   std::deque<Ticket> ended_;    // tickets of the most recently ended waits
   std::vector<Lock*> touched_;  // locks whose waiters the current command may have unblocked
-  // The lock of each item of the acquire being applied; null if that lock does not exist yet.
+  // While an Acquire is applied, this has one pointer for each requested lock. The pointer is null
+  // if the lock does not exist yet.
   std::vector<Lock*> asked_;
   std::string record_;  // scratch buffer for encoding
   mutable WaitGraph graph_;

@@ -123,8 +123,8 @@ std::vector<const Owner*> WaitGraph::blockers_of(const Owner& owner) {
   return blockers;
 }
 
-// All holders of a semaphore are listed, including this owner, which keeps its permits while it
-// waits.
+// For a semaphore, all holders are listed as blockers. That includes `owner` itself, because it
+// keeps its current permits while it waits for more.
 WaitEdges::Item WaitGraph::edges_of(const Owner& owner, const WaitItem& item) {
   WaitEdges::Item edges{.name = item.lock->name};
   if (item.mode != Mode::kPermits) {

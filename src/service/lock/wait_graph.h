@@ -52,7 +52,7 @@ class WaitGraph {
   // Returns the owners that keep `owner` from getting one of its requested locks, in the form that
   // is sent to the deadlock detector.
   [[nodiscard]] static WaitEdges::Item edges_of(const Owner& owner, const WaitItem& item);
-  // Returns the lock on which `blocker` blocks `owner`. REQUIRES: there is such a lock.
+  // Returns the lock that `owner` cannot get because of `blocker`. REQUIRES: there is such a lock.
   [[nodiscard]] static const Lock& lock_between(const Owner& owner, const Owner& blocker);
 
  private:

@@ -215,8 +215,8 @@ struct Settled {
 struct Moved {
   uint64_t count = 0;
   bool more = false;
-  // The largest message id that the operation covers; the next batch of the Purge or Redrive must
-  // pass it on.
+  // A Purge or Redrive affects only the messages up to this id. It runs in several batches, and the
+  // caller must pass this id to the next batch.
   MessageId through = {};
   static void fields(auto& self, auto& io) {
     io("count", self.count);
@@ -323,7 +323,8 @@ struct Copied {
   };
   std::vector<Message> messages = {};
   std::vector<Id> ids = {};
-  // Zero while more messages follow. After the last page of messages, the newest id in the queue.
+  // The id of the newest message in the queue. It is zero until the last page of messages has been
+  // read.
   MessageId through = {};
   bool more = false;
   static void fields(auto& self, auto& io) {
@@ -335,8 +336,9 @@ struct Copied {
   bool operator==(const Copied&) const = default;
 };
 
-// The result of a command that was rejected, without any effect, because its sender assumed the
-// wrong number of partitions. It carries the actual number, so that the sender can route again.
+// The result of a command whose sender assumed the wrong number of partitions. The command had no
+// effect. The result carries the actual number, so that the sender can retry with the right
+// partition.
 struct Repartitioned {
   std::string_view queue = {};
   uint64_t partitions = 0;  // 0 if the queue does not exist in this group

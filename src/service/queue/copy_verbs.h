@@ -2,10 +2,11 @@
 // The verbs for backups. Copy reads a queue page by page while it is in use, and Restore writes the
 // pages back.
 //
-// A copy ends at a message id, `through`: the newest id at the time when the last page of messages
-// was read. It contains every message up to that id, except those that were acknowledged before
-// their page was read. A backup keeps only the deduplication ids of these messages. Otherwise a
-// producer that resends a later message after a restore would have it dropped as a duplicate.
+// A backup covers the messages up to the id `through`, which was the newest id when the last page
+// of messages was read. Messages that were acknowledged before their page was read are left out.
+//
+// The backup must not contain the deduplication ids of messages after `through`. Those messages are
+// missing after a restore, and would be dropped as duplicates if their producer sent them again.
 #pragma once
 
 #include <cstdint>

@@ -182,9 +182,9 @@ struct Append {
   bool operator==(const Append&) const = default;
 };
 
-// Returns the key under which a blocked consumer waits (see Waiters): the number of partitions that
-// the consumer assumes, and the name of the queue. If the number is wrong, State::ready() wakes the
-// consumer. Its command is then rejected, and the rejection carries the right number.
+// Returns the key that identifies what a blocked consumer waits for (see Waiters). It consists of
+// the partition count that the consumer assumes, and the queue's name. If the count is outdated,
+// State::ready() wakes the consumer, whose next Consume is then rejected with the correct count.
 [[nodiscard]] inline std::string awaited(std::string_view queue, uint64_t partitions) {
   std::string subject;
   Writer(subject).varint(partitions);

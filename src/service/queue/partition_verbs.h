@@ -89,8 +89,9 @@ struct Share {
   std::vector<size_t> places = {};
 };
 
-// Splits a batch command into one Share per partition; `choose(item)` returns the partition of an
-// item. `rest` is the command without its items, and `list` is the member that receives them.
+// Splits a batch command into one smaller command (Share) per partition. `choose(item)` returns an
+// item's partition. Each new command starts as a copy of `rest`, the original command without its
+// items. The partition's items are then added to the member that `list` points to.
 template <class V, class Item, class Choose>
 [[nodiscard]] std::vector<Share<V>> split(const V& rest, std::vector<Item> V::*list,
                                           const std::vector<Item>& items, Choose choose) {

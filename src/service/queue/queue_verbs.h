@@ -155,8 +155,9 @@ struct Drop {
   static constexpr Rule kPrepares = {.internal = true};
 
   std::string_view queue = {};
-  // Set in the first of the two phases that drop a partitioned queue. The partition then still
-  // exists, but rejects all commands until a second Drop removes it or a Configure reopens it.
+  // A partitioned queue is dropped in two phases, and this flag marks the first. After that phase,
+  // the partition still exists but rejects all commands, until a second Drop removes it or a
+  // Configure reopens it.
   bool prepares = false;
   static constexpr void fields(auto& self, auto& io) {
     io("queue", self.queue, kQueueName);
@@ -165,8 +166,8 @@ struct Drop {
   bool operator==(const Drop&) const = default;
 };
 
-// Ends the delays, leases and TTLs that are due at or before `through`, at most `limit` of them.
-// The leader proposes this command.
+// Processes up to `limit` timers (message delays, delivery leases and TTLs) that are due at or
+// before `through`. The leader proposes this command.
 struct RunDue {
   using Answer = Ran;
   Stamp through = {};

@@ -15,9 +15,9 @@
 //   fence mark      6, queue varint, name (fence.h)    -> mark (fence.h)
 //   writer mark     7, queue varint, name of writer    -> last sequence number, as a mark (fence.h)
 //
-// A long body is "spilled": it is stored outside the table (spill.h). The record then has address
-// varint, size varint and crc32c u32 in place of the body. The produced stamp is stored in the
-// spill, in front of the body.
+// A long body is "spilled": it is stored outside the table (spill.h), preceded by the time at which
+// the message was produced. In place of the body, the record then holds a reference: the address
+// (varint), the size (varint) and a CRC32C (u32).
 //
 // A message record is written once. Its delivery state is a separate record, the course, which
 // exists only after the message has been delayed or delivered. The messages of a queue are adjacent
@@ -49,8 +49,8 @@ enum class Kind : char {
   kWriter = 7,
 };
 
-// Returns true for records that only remember something for a while (a deduplication id, a fencing
-// token, a writer's sequence number). They expire by their own timer, not with a message.
+// Returns true for the kinds of record that expire by their own timer instead of being removed with
+// a message: deduplication ids, fencing tokens, and the sequence numbers of writers.
 [[nodiscard]] constexpr bool is_memory(Kind kind) {
   return kind == Kind::kDedup || kind == Kind::kMark || kind == Kind::kWriter;
 }
@@ -74,8 +74,8 @@ struct KeyParts {
 // Returns false if the key is malformed.
 [[nodiscard]] bool parse_key(std::string_view key, KeyParts& parts);
 
-// A longer body is stored outside the table, in the Spill, which can move it to disk. The record
-// then holds a reference of about 15 bytes.
+// The maximum size of a message body that is stored in the table itself. A longer body goes to the
+// Spill, which can move it to disk, and the record holds only a reference of about 15 bytes.
 inline constexpr size_t kInlineBytesMax = 64;
 
 // The immutable part of a message.
@@ -101,7 +101,8 @@ struct Course {
   uint64_t deliveries = 0;
   DeliveryNumber delivery = {};
   Stamp until = {};
-  // Returns true for a message that was never delayed or delivered. No record stores this state.
+  // Returns true if the message was never delayed or delivered. This is the default state, so it is
+  // not written to the table.
   [[nodiscard]] bool is_fresh() const { return *this == Course(); }
   static void fields(auto& self, auto& io) {
     io("state", self.state);
@@ -143,8 +144,8 @@ struct DedupRecord {
   Stamp end = {};
   Duration leapt = {};  // total of the clock jumps (ApplyContext::leapt) when `end` was set
 
-  // Returns the end of the deduplication window. Clock jumps since the record was written postpone
-  // it, so that the id is remembered for the whole window in real time.
+  // Returns the end of the deduplication window. If the clock has jumped forward since the record
+  // was written, the end moves by the same amount, so that a jump cannot shorten the window.
   [[nodiscard]] Stamp end_at(const ApplyContext& context) const {
     return end + (context.leapt - leapt);
   }

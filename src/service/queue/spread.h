@@ -62,9 +62,10 @@ class Spread {
  public:
   Spread(Api& api, Proposer& proposer) : api_(api), proposer_(proposer) {}
 
-  // Sends the call to the right partitions, and takes over `done`. If the call blocks, `waiting`
-  // receives the id for give_up(). Returns false, leaving `done` alone, if the caller must send the
-  // call to the queue's own group as usual, for example because the queue is not partitioned.
+  // If the call needs routing to partitions, sends it, moves from `done` and returns true. For a
+  // blocking call, `waiting` receives the id with which give_up() can cancel it. Otherwise, for
+  // example if the queue is not partitioned, returns false and leaves `done` untouched; the caller
+  // must then send the call to the queue's own group.
   template <class V>
   [[nodiscard]] bool try_route(Checked<V> checked, const CallOptions& options, DoneOf<V>& done,
                                uint64_t& waiting);
@@ -188,15 +189,15 @@ bool Spread<Api>::try_route(Checked<V> checked, const CallOptions& options, Done
     }
     const std::optional<uint64_t> partitions =
         may_spread ? known_partitions(verb.queue) : std::optional<uint64_t>(1);
-    // Groups check the assumed number of partitions only for commands. So a query always asks for
-    // the number first. If it trusted the local replica, which may lag, it could report one
-    // partition as the whole queue.
+    // A group rejects a command that assumes the wrong partition count, but does not check queries.
+    // So before a query, the count is always fetched from the queue's group. With an outdated count
+    // from the local replica, the query could report one partition as if it were the whole queue.
     const bool asks_first =
         Api::template kIsQuery<V> && may_spread && !MUTANT(queue_queries_trust_the_copy);
     if (!partitions.has_value() || asks_first) {
-      // ask() looks up the number of partitions, but cannot be cancelled, which a blocking consume
-      // requires. So the call is sent as if the queue had one partition. If it has more, the group
-      // rejects the call, and change() moves the wait to all partitions.
+      // A blocking consume must be cancellable, so it cannot use ask() to look up the partition
+      // count. Instead it is sent as if the queue had one partition. If the queue has more, the
+      // group rejects the call, and change() makes the consumer wait on all partitions.
       if constexpr (std::same_as<V, Consume>) {
         return false;
       } else {
@@ -323,9 +324,9 @@ void Spread<Api>::configure(const V& verb, uint64_t partitions, const CallOption
   go_round(std::make_shared<Round<V>>(verb, wanted, options, std::move(done)));
 }
 
-// Checks first that the queue is empty, so that a drop rarely has to be undone. The drop then has
-// two phases: no partition is removed until all of them have stopped accepting messages. If one has
-// received a message in the meantime, the others are reopened with their deduplication ids intact.
+// Drops a partitioned queue in two phases: first all partitions stop accepting messages, and then
+// they are removed. If a partition turns out to have a message, the others are reopened, with their
+// deduplication ids intact. To make that rare, the queue is first checked to be empty.
 template <class Api>
 void Spread<Api>::remove(const Drop& verb, uint64_t partitions, const CallOptions& options,
                          DoneOf<Drop> done) {
@@ -444,9 +445,9 @@ inline void join(const Places& part, const Origin& origin, Places& total) {
   }
 }
 
-// Sorts the merged messages by id and applies the limit. If a partition has more messages than it
-// returned, the page ends at its last returned id. Otherwise the next page, which starts after the
-// last id of this one, would skip messages of that partition.
+// Sorts the merged messages by id and applies the limit. If a partition returned only some of its
+// messages, the merged page is cut off after the last of them. Without this cut, the client would
+// continue after a larger id, and skip some messages of that partition.
 inline void finish(const Peek& verb, const auto& parts, MessagePage& total) {
   MessageId last(UINT64_MAX);
   for (const auto& part : parts) {
@@ -526,8 +527,9 @@ template <class V>
 std::vector<Share<V>> Spread<Api>::shares_of(const V& verb, uint64_t partitions,
                                              const CallOptions& options) {
   if constexpr (std::same_as<V, Produce>) {
-    // A retry must reach the same partition, so the choice depends on the idempotency key of the
-    // request or the deduplication id of the message, if there is one.
+    // Choose a partition for messages without an ordering key. A retry must reach the same
+    // partition, so the choice is derived from the request's idempotency key or the message's
+    // deduplication id, if there is one.
     const uint64_t any = options.key.none() ? turns_of(verb.queue).sent++
                                             : partition_of(options.key.name(), partitions);
     const V rest = {.queue = verb.queue};

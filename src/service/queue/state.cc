@@ -41,8 +41,8 @@ void set_if(const std::optional<T>& from, T& to) {
 
 }  // namespace
 
-// Returns the name of the queue for a command that assumes an unpartitioned queue. Returns an empty
-// name for Partitioned and RunDue, which make no such assumption.
+// Returns the name of the queue that a command addresses, if the command assumes that the queue is
+// not partitioned. Partitioned and RunDue make no such assumption, so their result is empty.
 template <class Fields>
 std::string_view undivided(const Fields& fields) {
   if constexpr (std::same_as<Fields, Fenced>) {
@@ -182,8 +182,9 @@ Status State::become_partition(Queue& queue, const Partitioned& command) {
   Settings& settings = queue.record.settings;
   const bool is_same =
       settings.partitions == command.partitions && queue.record.partition == command.partition;
-  // If two clients choose different partition counts, partition 0 rejects the second. A mismatch in
-  // any other partition is left over from an incomplete drop, and is overwritten.
+  // Partition 0 is authoritative for the partition count: if two clients choose different counts,
+  // it rejects the second client. If any other partition has a different count, that partition is
+  // left over from an incomplete drop, and its count is overwritten.
   if (!is_same && command.partition == 0 && settings.partitions != 1) {
     return has_partitions(settings.partitions);
   }
@@ -375,7 +376,8 @@ Answer State::run(const Consume& command, const ApplyContext& context) {
          expired < limits::kExpireItemsMax) {
     const MessageId id = queue->turns.first().id;
     const Stored message = message_of(*queue, id);
-    // The leader's RunDue may be late, and an expired message must never be delivered.
+    // Check the TTL here too. The command that removes expired messages (RunDue) may be late, and
+    // an expired message must never be delivered.
     if (message.expires_at <= context.at) {
       ++expired;
       remove(*queue, id);
@@ -474,9 +476,9 @@ Answer State::run(const Extend& command, const ApplyContext& context) {
   return answer;
 }
 
-// Runs a command that carries a fencing token. The queue records the token first, because the
-// sender is the newest lock holder even if its command fails. To store the token, the queue is
-// created if necessary.
+// Runs a command that carries a fencing token. The token is recorded before the command runs, so
+// that older lock holders are fenced off even if the command fails. If the queue does not exist, it
+// is created to store the token.
 Answer State::run(const Fenced& command, const ApplyContext& context) {
   const std::string_view name =
       std::visit([](const auto& fields) { return fields.queue; }, command.op);
@@ -541,7 +543,8 @@ Answer State::run(const Redrive& command, const ApplyContext& context) {
     return no_such_queue();
   }
   Moved moved{.through = command.through};
-  size_t bytes = 0;  // limits the disk reads, which would stall all replicas at the same time
+  // The bytes per command are limited, because long disk reads would stall all replicas at once.
+  size_t bytes = 0;
   for (const MessageId id : first_of(*queue, Kind::kDead, moved.through, moved.more)) {
     if (bytes >= limits::kScanBytesMax) {
       moved.more = true;
@@ -637,8 +640,8 @@ MessageId State::add(Queue& queue, Stored message, const Course& course) {
   return id;
 }
 
-// enter() and leave() add a message to the counts and indexes and remove it from them. They do not
-// write to the table, so views into it stay valid.
+// enter() adds a message to the queue's counts and indexes, and leave() removes it. Neither writes
+// to the table, so views into the table stay valid.
 void State::enter(Queue& queue, MessageId id, const Stored& message, const Course& course) {
   const QueueNumber number = queue.record.number;
   if (course.state == MessageState::kWaiting) {
@@ -825,9 +828,9 @@ std::optional<Course> State::course_by(const Queue* queue, const Receipt& receip
 
 // ---- fencing tokens of locks, and sequence numbers of writers -----------------------------------
 
-// Checks that there is room to store a lock's largest fencing token (a "mark"). For marks, the
-// table may exceed its size limit by an eighth, so that consumers with a new lock can still drain a
-// full queue. Beyond that, only an ack may add a mark, because it frees a message.
+// Checks that there is room to store the command's fencing token (a "mark"). Consumers that use a
+// new lock must be able to drain a full queue, so tokens may exceed the table's size limit by an
+// eighth. Beyond that, a token for a new lock is accepted only with an ack, which frees space.
 Status State::check_mark(const Queue* queue, const Fenced& command) const {
   if (table_.bytes() <= bytes_max_ + bytes_max_ / 8) {
     return Status::success();
@@ -1063,8 +1066,8 @@ Answer State::answer(const Copy& query) const {
   return page;
 }
 
-// Merges live and dead messages by id. A message keeps its id when it dies, so it is copied exactly
-// once even if it dies between two pages.
+// Copies live and dead messages together, in the order of their ids. A message keeps its id when it
+// becomes a dead letter, so it is copied exactly once even if that happens between two pages.
 bool State::copy_messages(const Queue& queue, MessageId after, Copied& page) const {
   Walk living(table_, Kind::kMessage, queue.record.number, after);
   Walk dead(table_, Kind::kDead, queue.record.number, after);
@@ -1168,8 +1171,8 @@ void State::put_back(Queue& queue, const Restore::Message& message, Stamp at) {
 
 // Snapshot and invariants of the queue machine.
 //
-// The snapshot is that of the table (table.h), except that each spilled message is followed by its
-// bytes from the spill.
+// The snapshot has the format of a table snapshot (table.h), with one addition: if a message's body
+// is stored outside the table (in the Spill), the body follows the message's record.
 
 namespace {
 
@@ -1209,8 +1212,9 @@ ImageEntry first_entry(std::string_view image) {
                      : ImageEntry();
 }
 
-// Adds the long message bodies, which are stored in the Spill, to a snapshot of the table. It pins
-// the Spill, because the body of a message that is deleted meanwhile may still have to be written.
+// Wraps a snapshot of the table, and inserts the long message bodies, which are stored separately
+// in the Spill. The Spill is pinned meanwhile, because the snapshot still needs the bodies of
+// messages that are deleted after it began.
 class WithBodies final : public SnapshotSource {
  public:
   WithBodies(Spill& spill, std::unique_ptr<SnapshotSource> table)

@@ -74,13 +74,13 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   // Returns the number of partitions of the queue, as known to this group; 1 if there is no such
   // queue.
   [[nodiscard]] uint64_t partitions_of(std::string_view queue) const;
-  // Returns how many messages can be delivered now to the consumers that wait for `subject`, which
-  // encodes the queue and its number of partitions (see awaited()).
+  // Returns how many messages are available to blocked consumers. `subject` comes from awaited(),
+  // and encodes the queue's name and the partition count that the consumers assume.
   [[nodiscard]] uint64_t ready(std::string_view subject) const;
 
-  // A counter that tells blocked consumers when to check again. It increases when a queue without
-  // deliverable messages gets one, or when the partitions of a queue change. It is local to this
-  // process and not replicated.
+  // A counter that tells blocked consumers when to check again. It increases when a message becomes
+  // deliverable in a queue that had nothing to deliver, and when a queue's partitions change. It is
+  // local to this process and not replicated.
   [[nodiscard]] uint64_t wake_count() const { return wake_count_; }
 
   [[nodiscard]] Stamp next_due() const { return due_.next(); }
@@ -192,8 +192,9 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   // Both functions add items to a page of a backup, and return false if not all of them fit.
   [[nodiscard]] bool copy_messages(const Queue& queue, MessageId after, Copied& page) const;
   [[nodiscard]] bool copy_ids(const Queue& queue, std::string_view after, Copied& page) const;
-  // Returns the next batch for Purge or Redrive: up to kExpireItemsMax ids of live or dead messages
-  // (by `kind`) that are at most `through`. If `through` is unset, it is set to the newest id.
+  // Returns the ids of the next batch of messages for Purge or Redrive. `kind` selects live or dead
+  // messages. The batch has at most kExpireItemsMax ids, none of them larger than `through`. If
+  // `through` is unset, it is first set to the newest id.
   [[nodiscard]] std::vector<MessageId> first_of(const Queue& queue, Kind kind, MessageId& through,
                                                 bool& more) const;
 

@@ -219,8 +219,9 @@ struct Checkpoint {
   uint64_t number = 0;  // 0: there is none
   std::string_view place = {};
   std::string_view state = {};
-  // If this job was started from the state of another job, the name of the job that wrote the file
-  // and will delete it. Empty if the file belongs to this job.
+  // The name of the job that wrote the state file and is responsible for deleting it. It is set
+  // only if this job was started from another job's state; it is empty if the file is this job's
+  // own.
   std::string_view owner = {};
   static void fields(auto& self, auto& io) {
     io("number", self.number);
@@ -275,8 +276,9 @@ struct Left {
   bool operator==(const Left&) const = default;
 };
 
-// The result of a heartbeat: the jobs that are assigned to the worker. The worker must stop all
-// other jobs. If a listed job is not running, the worker must hand it back with End (kReturned).
+// The response to a heartbeat, which lists the jobs that are assigned to the worker. The worker
+// must stop any job that is not listed. If it is not running a listed job, it must hand that job
+// back by sending End with the outcome kReturned.
 struct Beaten {
   struct Job {
     std::string_view name = {};

@@ -1,6 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The limits of the stream service, each with its unit in its name and its reason above it. They
-// extend base/limits.h.
+// The limits of the stream service. Limits that several folders share are in base/limits.h.
 #pragma once
 
 #include <cstddef>
@@ -27,8 +26,8 @@ inline constexpr size_t kStreamParallelMax = 256;
 // The maximum number of tables that one job reads. No real job reaches it, because a script that
 // declares so many tables would exceed kStreamScriptBytesMax.
 inline constexpr size_t kStreamSourcesMax = 10'000;
-// The maximum length of the name of an operator, a partition or a hot key in the metrics that a
-// worker reports.
+// The maximum length of a string in a job's metrics: an operator name, a partition name or a hot
+// key.
 inline constexpr size_t kStreamMetricBytesMax = 4 * 1024;
 // The maximum length of each list in the metrics of a job: its operators, its partitions, and the
 // inputs or threads of one operator.

@@ -13,12 +13,12 @@ namespace {
 // The backoff doubles with each consecutive failure.
 constexpr Duration kFirstPause = Duration::millis(250);
 constexpr uint64_t kDoublingsMax = 8;  // caps the backoff at 64 s
-// A job may lose its worker this many times between checkpoints before it backs off as after a
-// failure.
+// A job whose worker is lost normally restarts at once. If that happens more than this many times
+// without a checkpoint in between, the job restarts with a backoff, as if it had failed.
 constexpr uint64_t kInterruptionsFree = 2;
 // The retry interval for a job whose sink is full.
 constexpr Duration kPauseWhileFull = Duration::seconds(5);
-// An attempt that ran this long before it failed resets the count of consecutive failures.
+// If a job runs for this long before it fails, its count of consecutive failures starts over.
 constexpr Duration kRanWell = Duration::seconds(60);
 
 // Returns rows per second. For huge counts it divides first, to avoid an overflow.
@@ -79,7 +79,8 @@ Status State::find_running(const V& command, JobRecord& job) const {
                       "the job was given to another worker since, or it has ended");
 }
 
-// Adds the job to the derived index for its state (held_, waiting_ or due_), or removes it.
+// Adds the job to the in-memory index that matches its state (held_, waiting_ or due_). If `add` is
+// false, removes it from that index.
 void State::index(std::string_view key, const JobRecord& job, bool add) {
   KeyParts parts;
   const bool is_key = parse_key(key, parts);
@@ -272,8 +273,8 @@ Answer State::run(const Rescale& command, const ApplyContext& context) {
   spec.parallel = command.parallel;
   table_.put(key_of(Kind::kSpec, address), encoded(spec));
   (void)find(Kind::kJob, address, job);  // read again: put() invalidated the views in `job`
-  // Requeueing revokes the token. The worker stops the job at its next heartbeat, and the next
-  // attempt uses the new number of threads.
+  // Requeue a running job, which invalidates its fencing token. The worker stops the job after its
+  // next heartbeat, and the next attempt uses the new number of threads.
   if (job.course.state == JobState::kRunning) {
     wait_in_front(command.pool, job, context);
     save(address, job);
@@ -408,8 +409,9 @@ Answer State::run(const Complete& command, const ApplyContext& context) {
       rate_of(command.rows - std::min(command.rows, progress.rows), context.at - since);
   progress.load = command.load;
   job.interruptions = 0;
-  // Clear old failures once the attempt has run for a while. If `failures` is zero, any stored
-  // error is about a full sink. Clear it too: this checkpoint shows that the sink has room again.
+  // Forget earlier failures once the job has run for a while. An error with a failure count of zero
+  // can only mean "a sink is full". That error is cleared immediately, because this checkpoint
+  // shows that the sink has room again.
   if (job.course.failures == 0 || context.at - job.course.started_at > kRanWell) {
     job.course.failures = 0;
     job.course.error = {};
@@ -480,9 +482,9 @@ void State::wait_in_front(std::string_view pool, JobRecord& job,
   }
 }
 
-// Requeues a job whose worker was lost or has returned it. Usually the job is not the cause. But if
-// this happens repeatedly without a checkpoint in between, the job may be crashing its workers, and
-// their other jobs with them, so it backs off.
+// Requeues a job after its worker was lost or has handed it back. Usually the job is not to blame.
+// But if this happens repeatedly without a checkpoint in between, the job may be crashing its
+// workers, which also interrupts their other jobs. It is then restarted with a backoff.
 void State::interrupt(std::string_view pool, JobRecord& job, const ApplyContext& context) const {
   ++job.interruptions;
   if (job.interruptions <= kInterruptionsFree) {
@@ -639,8 +641,9 @@ std::vector<std::string_view> State::needed_places(const Address& job) const {
   return places;
 }
 
-// A job that was submitted with the state of another job needs that job's file until it has its own
-// checkpoint, and for as long as it keeps a savepoint from before then.
+// If job B was started from the state of job A, B refers to A's state file. B needs that file until
+// it completes a checkpoint of its own. A savepoint of B that was taken before that checkpoint
+// needs the file too.
 Status State::check_unused(const Address& owner, std::string_view place) const {
   for (const Kind kind : {Kind::kCheckpoint, Kind::kSavepoint}) {
     const std::string prefix = key_of(kind, {owner.pool, {}});

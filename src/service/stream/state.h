@@ -98,8 +98,9 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   // Reads a record; returns false if there is none. Its views are valid until the table changes.
   template <class Record>
   [[nodiscard]] bool find(Kind kind, const Address& address, Record& record) const;
-  // Reads the job, if the command comes from its current attempt; otherwise returns lease_lost. The
-  // token is a log index, and one entry can hold several commands, so the worker is compared too.
+  // Reads the job's record. Fails with lease_lost unless the command has the fencing token and the
+  // worker name of the job's current attempt. The token alone is not unique: it is a log index, and
+  // one log entry can hold several commands.
   template <class V>
   [[nodiscard]] Status find_running(const V& command, JobRecord& job) const;
   // Writes the record and updates the derived indexes. `job` may contain views into the old record.
@@ -135,7 +136,8 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   Due due_;
   size_t jobs_ = 0;
   size_t workers_ = 0;
-  // The waiting jobs of each pool, as pairs of JobRecord::turn and name.
+  // The jobs of each pool that wait for a worker, as pairs of queue position (JobRecord::turn) and
+  // job name.
   std::map<std::string, std::set<std::pair<uint64_t, std::string>>, std::less<>> waiting_;
   // The names of the running jobs, by the table key of their worker.
   std::map<std::string, std::set<std::string>, std::less<>> held_;

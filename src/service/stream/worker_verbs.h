@@ -6,8 +6,9 @@
 //   complete  commits a checkpoint. Once this entry is in the log, a restart begins from that
 //             checkpoint, and the worker emits the output rows that the checkpoint contains
 //
-// A worker that sends no heartbeat for its lease is lost, and others continue its jobs. Its later
-// requests about them are refused, because the new attempts have new tokens.
+// If a worker's lease expires without a heartbeat, the worker is considered lost, and other workers
+// take over its jobs with new fencing tokens. Any later request of the old worker about these jobs
+// is rejected.
 #pragma once
 
 #include <cstdint>
@@ -150,9 +151,9 @@ struct Complete {
     io("partitions", self.partitions, kPartitions);
     io("changes", self.changes, kChanges);
   }
-  // Returns the size of the metrics in this command, which are stored besides the checkpoint. In
-  // the encoding, a percentage takes one byte, a step index up to two, and any other number up to
-  // ten.
+  // Estimates the encoded size of the metrics in this command, which are stored in addition to the
+  // checkpoint. A percentage takes one byte, a step index up to two bytes, and any other number up
+  // to ten.
   [[nodiscard]] size_t report_bytes() const {
     size_t size = load.slowest.size();
     for (const SourceRows& source : load.sources) {

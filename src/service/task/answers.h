@@ -78,8 +78,8 @@ struct Taken {
   };
   std::vector<Lease> tasks = {};
   std::vector<Run> runs = {};  // the runs that these tasks belong to, without duplicates
-  // Set if the cluster assigns tasks without being polled (Take::push): the number of the worker's
-  // newest lease. The worker passes it as the cursor of the query Next, to fetch only later leases.
+  // The sequence number of the worker's newest task lease. It is set only in push mode
+  // (Take::push). The worker passes it to the query Next as a cursor, to fetch only newer leases.
   Sequence last = {};
   static void fields(auto& self, auto& io) {
     io("tasks", self.tasks);
@@ -193,7 +193,7 @@ struct Beaten {
 
 // ---- results about runs and their tasks
 
-// The number of tasks by state and verdict, of a run or of a whole group.
+// Task counts by state and by verdict (final result), for one run or for a whole group.
 struct Counts {
   static constexpr Rule kBlocked = {.text = "Tasks that wait for others to end.",
                                     .metric = "blocked_tasks"};
@@ -303,7 +303,8 @@ struct RunView {
   Stamp ended_at = {};
   // Workers that have refused the tasks of this run, with their reasons: "build-4: no /src".
   std::vector<std::string_view> unfit = {};
-  // Why tasks are waiting. Reasons that waiting will not resolve come first.
+  // The reasons why tasks have not started. Those that need the user's action, such as a pool
+  // without workers, come first.
   std::vector<Holdup> waits = {};
   static void fields(auto& self, auto& io) {
     io("name", self.name);
@@ -377,8 +378,8 @@ struct TaskView {
   std::string_view worker = {};   // the worker of the newest attempt
   std::string_view address = {};  // where that worker serves the task's full output, if anywhere
   Stamp started_at = {};          // when the newest attempt was leased
-  // The result of the newest attempt; for a finished task, the one that counts. Output and value
-  // are only included on request.
+  // The result of the newest attempt. For a finished task, this is its final result. The output and
+  // the return value are included only if the query asks for them.
   TaskResult result = {};
   std::vector<AttemptView> others = {};  // earlier attempts; only if the query asks for details
   std::string_view arguments = {};
@@ -516,8 +517,9 @@ struct WorkerPage {
   bool operator==(const WorkerPage&) const = default;
 };
 
-// One row of an audit, which shows that a task's result was counted exactly once. It names the log
-// entry that leased the deciding attempt and the entry that recorded its verdict.
+// One task in the response to Audit, which lets a client verify that each result was counted
+// exactly once. It gives two log indexes: where the task's final attempt was leased to a worker,
+// and where the verdict was recorded.
 struct Proof {
   TaskNumber task = {};
   Verdict verdict = Verdict::kNone;

@@ -154,8 +154,8 @@ void Run::vacate(TaskNumber task, const Try& attempt) {
   worker.batches.erase(batch);
 }
 
-// The record is replaced as a whole, because only then does OwnedVerb copy `reason`. Assigning just
-// the field would leave a dangling view.
+// `record` owns its strings, and copies them only when it is constructed. So it is rebuilt as a
+// whole here. Assigning only the field `reason` would store a view that later dangles.
 void Run::stop(RunOutcome outcome, std::string_view reason) {
   if (record->outcome != RunOutcome::kNone) {
     return;
@@ -167,8 +167,8 @@ void Run::stop(RunOutcome outcome, std::string_view reason) {
   record = OwnedVerb<RunRecord>(next);
 }
 
-// Uses the index of the current log entry, or the next larger number if the run has used that one.
-// The numbers thus always increase, even if one entry needs several.
+// Returns the index of the current log entry, or the run's previous sequence number plus one,
+// whichever is larger. The numbers thus increase strictly, even if one log entry needs several.
 Sequence Run::next_sequence(const ApplyContext& context) {
   Sequence& last = record->last;
   last = std::max(last.next(), Sequence(context.index.value()));

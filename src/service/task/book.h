@@ -83,14 +83,14 @@ struct Turn {
   auto operator<=>(const Turn&) const = default;
 };
 
-// The waiting tasks of one run that have the same needs. They are grouped by the name of the worker
-// that ran their last attempt, because a retry should avoid that worker. Tasks that have not run
-// yet are under "".
+// The waiting tasks that belong to the same run and have the same requirements (Needs). The key is
+// the name of the worker that last ran the task, because a retry should avoid that worker. Tasks
+// that have not run yet have the empty key.
 using Line = std::map<std::string, std::set<Turn>, std::less<>>;
 
-// Follower: a task that depends on another task. `needs_success` is copied here so that the
-// dependent task need not be decoded each time one of its dependencies ends. With a thousand
-// dependencies per task, that would take minutes.
+// Follower: a task that depends on another task. `needs_success` is cached here. Otherwise the
+// dependent task would have to be decoded each time one of its dependencies ends, which would take
+// minutes in a run with a thousand dependencies per task.
 struct Follower {
   TaskNumber task = {};
   bool needs_success = false;
@@ -108,7 +108,7 @@ struct Run {
   std::set<TaskNumber> delayed = {};
   // For each blocked task, the number of its dependencies that have not ended.
   std::map<TaskNumber, uint64_t> blocked = {};
-  // For each unfinished task, the tasks that depend on it, including any cancelled since.
+  // For each unfinished task, the tasks that depend on it. Cancelled dependents stay in the list.
   std::map<TaskNumber, std::vector<Follower>> followers = {};
   // Tasks that will not run, because a required dependency has failed.
   std::set<TaskNumber> doomed = {};
@@ -118,11 +118,11 @@ struct Run {
   // Attempts (task and token) that were cancelled or timed out, but whose processes may still be
   // running. They keep their resources and locks until the worker confirms the exit.
   std::set<std::pair<TaskNumber, Sequence>> stopping = {};
-  // The workers that have reported that they cannot execute this run's tasks. Maps the worker's
-  // name to the id of the process that reported it.
+  // The workers that have declared themselves unable to execute this run's tasks. The key is the
+  // worker's name, and the value is the id of the worker process that said so.
   std::map<std::string, Sequence, std::less<>> unfit = {};
-  // The run's two entries in the timer queue (Due), kept here so that Runs::schedule() can remove
-  // them: its next deadline, and whether cleanup work is pending.
+  // A run has up to two timers in the timer queue (Due): one at `deadline`, and one for pending
+  // cleanup if `has_work` is set. Runs::schedule() needs these fields to remove the old timers.
   Stamp deadline = Stamp::never();
   bool has_work = false;
   bool stands = false;  // true while the run is in the scheduling queue (Pool::order)
@@ -133,7 +133,8 @@ struct Run {
   void stand_in_line(const Task& task, Shape& shape);
   void leave_line(const Task& task, Shape& shape);
   // stand() adds the run to the scheduling queue (Pool::order), and stand_down() removes it. The
-  // run must be removed while its priority or `served` changes, because they are its sort key.
+  // queue is sorted by priority and by used worker time (`served`), so remove the run before
+  // changing either.
   void stand();
   void stand_down();
   // Adds `worked` to the worker time that the run has used (RunRecord::served), which determines
@@ -147,8 +148,8 @@ struct Run {
   void stop(RunOutcome outcome, std::string_view reason = {});
   // Returns the run's next sequence number, to be used as an attempt token or as an event id.
   [[nodiscard]] Sequence next_sequence(const ApplyContext& context);
-  // Returns the next task to end without a result, if there is one: a task whose required
-  // dependency has failed, or any unfinished task after stop().
+  // Returns the next task that must be ended without a result, if any. That is a task whose
+  // required dependency has failed or, once the run has been stopped, any unfinished task.
   [[nodiscard]] std::optional<TaskNumber> next_to_end() const;
   // The sort key for the priority: a higher priority has a smaller rank.
   [[nodiscard]] uint64_t rank() const { return Plan::kPriority.max - record->settings.priority; }
@@ -171,8 +172,8 @@ struct Batch {
   std::set<TaskNumber> tasks = {};
 };
 
-// Room: the order in which tasks are pushed to workers. The worker with the most free processors
-// comes first.
+// Room: the sort key that decides which worker in push mode gets tasks first. It is the worker with
+// the most free processors.
 struct Room {
   // Bitwise NOT of the number of free processors, so that the idlest worker sorts first.
   uint64_t busy = 0;
@@ -225,8 +226,8 @@ struct Worker {
   }
 };
 
-// The sort key by which the runs of a pool get workers: the highest priority first, and then the
-// run that has used the least worker time for its weight.
+// The sort key that decides which run of a pool gets the next free worker. Runs are ordered by
+// priority, highest first, and then by used worker time divided by weight, lowest first.
 struct RunTurn {
   uint64_t rank = 0;  // Run::rank()
   uint64_t served = 0;
@@ -243,8 +244,8 @@ struct Pool {
   std::set<std::string, std::less<>> locks = {};  // the locks that running tasks hold
   std::set<RunTurn> order = {};                   // runs with waiting tasks, in scheduling order
   std::set<Room> rooms = {};  // workers in push mode (Take::push), the least busy first
-  // Incremented whenever an idle worker may have become able to get a task. This invalidates the
-  // cached results of has_work().
+  // Incremented on every change that could make a task available to an idle worker. This
+  // invalidates the cached results of has_work().
   uint64_t changes = 1;
   uint64_t runs = 0;  // includes dropped runs that are not yet purged
   uint64_t cpu = 0;   // processors of all workers together
@@ -291,8 +292,8 @@ class Book {
     totals_touched_ = true;
     return totals_;
   }
-  // Writes the records that the current command has changed to the table. `hand` is the position of
-  // the eviction scan over test histories (Suites::hand()), which is stored in the Totals record.
+  // Writes all dirty records to the table. `hand` is the cursor for evicting old test histories
+  // (Suites::hand()); it is saved in the Totals record.
   void save(std::string_view hand);
   void bump_wake_count() { ++wake_count_; }
 
@@ -309,8 +310,9 @@ class Book {
   [[nodiscard]] bool has_run(std::string_view pool, RunNumber number) const;
   [[nodiscard]] Worker* find_worker(std::string_view pool, std::string_view name);
   [[nodiscard]] const Worker* find_worker(std::string_view pool, std::string_view name) const;
-  // Finds a worker. Fails with lease_lost if another process has registered under this name since
-  // the registration `instance`. An unset `instance` matches any process.
+  // Finds a worker. `instance` is the id that the worker process received when it registered. Fails
+  // with lease_lost if another process has registered under the same name since. An unset
+  // `instance` matches any process.
   [[nodiscard]] Result<const Worker*> find_instance(std::string_view pool, std::string_view name,
                                                     Sequence instance) const;
   [[nodiscard]] const Pool* find_pool(std::string_view name) const;

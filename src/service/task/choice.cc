@@ -15,20 +15,23 @@ namespace {
 // The maximum expected duration of a batch of tasks. With longer batches, one worker could still be
 // busy long after the others have finished the run.
 constexpr Duration kBatchDurationMax = Duration::seconds(1);
-// The duration limit of a batch is at least this long, to amortize the start of its process.
+// The lower bound for a batch's target duration. Each batch starts a process, and this bound
+// amortizes that cost.
 constexpr Duration kBatchLeast = Duration::millis(20);
-// The target number of batches per processor for the remaining work of a run. Batches thus get
-// shorter towards the end of the run.
+// Batches are sized so that the remaining work of a run yields this many batches per processor.
+// They thus get shorter towards the end of the run.
 constexpr uint64_t kShares = 4;
 // The maximum number of tasks of unknown duration in one batch. It is low because they may be slow.
 constexpr uint64_t kUnknownMax = 64;
 // A random 64-bit number is below this threshold with probability 1/16. In that case the scheduler
 // picks a random run, regardless of priority, so that no run starves.
 constexpr uint64_t kRandomPickThreshold = UINT64_MAX / 16;
-// A batch is filled from at most this many tasks that follow its first task in the run.
+// The maximum number of tasks that are examined to fill a batch. The candidates are the tasks that
+// directly follow the batch's first task in the run.
 constexpr uint64_t kNeighboursMax = 256;
-// The maximum size of the tasks of one batch. A response ends with the batch that exceeds
-// kScanBytesMax, and must still fit into a frame between two nodes.
+// The maximum total size of the tasks in one batch. Batches are added to a response until it
+// exceeds kScanBytesMax, so it can overshoot by one batch, and must then still fit into a network
+// frame.
 constexpr size_t kBatchBytesMax = limits::kScanBytesMax / 2;
 
 bool others_could_run(const Pool& pool, const Run& run, const Worker& worker, const Needs& needs) {
@@ -51,8 +54,8 @@ std::optional<Choice> choose(const Book& book, const Worker& worker) {
   if (worker.record->draining || pool.order.empty()) {
     return std::nullopt;
   }
-  // First find the sets of needs (shapes) that fit the worker, so that each is checked only once
-  // and not once per run.
+  // Many runs share the same task requirements (shapes). Find the shapes that this worker satisfies
+  // first, so that each is checked once instead of once per run.
   std::vector<const Shape*> fitting;
   for (const auto& [key, shape] : pool.shapes) {
     if (shape.waiting > 0 && could_fit(worker, shape.needs) &&

@@ -39,8 +39,8 @@ struct NewLeases {
 // share is sent once per run; `runs` tracks the runs whose data has been counted already.
 [[nodiscard]] size_t leased_bytes(const Book& book, const Attempt& attempt,
                                   std::set<RunNumber>& runs);
-// Returns the attempts that were leased to the worker after its lease number `after`, as many as
-// fit into one response. Cancelled attempts are left out.
+// Returns the worker's attempts whose lease number is larger than `after`, as many as fit into one
+// response. Cancelled attempts are left out.
 [[nodiscard]] NewLeases leased_after(const Book& book, const Worker& worker, Sequence after);
 // Builds the response that hands these leases to the worker. It contains views into the table.
 [[nodiscard]] Taken taken_of(const Book& book, const NewLeases& leases);

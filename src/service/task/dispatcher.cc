@@ -136,9 +136,9 @@ void Dispatcher::push(std::string_view pool_name, const ApplyContext& context) {
   }
 }
 
-// Compares the attempts that are recorded for the worker with those that it says it holds. If the
-// worker does not hold an attempt, the response was lost, and the task is requeued. If it holds an
-// attempt that was given up as lost, that attempt is resumed.
+// Reconciles the worker's recorded attempts with the list that the worker has sent. If a recorded
+// attempt is missing from the list, the worker never received it, and the task is requeued. If the
+// list has an attempt that the cluster had declared lost, that attempt is resumed.
 void Dispatcher::compare_held(const Take& command, Worker& worker, const ApplyContext& context) {
   const std::set<Attempt> held(command.held.begin(), command.held.end());
   for (const Attempt& attempt : worker.attempts()) {
@@ -252,9 +252,9 @@ void Dispatcher::run_due(Worker& worker, const RenewedLeases& renewed,
   remove(worker, context);
 }
 
-// Removes the worker, requeues its tasks and returns their number. Losing one attempt may fail its
-// run, which cancels the run's other attempts. So each attempt is first checked for being
-// cancelled.
+// Removes the worker, requeues its tasks, and returns how many tasks it had. An attempt may be
+// cancelled during the loop, because losing one attempt can fail its whole run. So each iteration
+// first calls end_stopping(), which handles an attempt that is already cancelled.
 uint64_t Dispatcher::remove(Worker& worker, const ApplyContext& context) {
   const std::vector<Attempt> lost = worker.attempts();
   for (const Attempt& attempt : lost) {

@@ -60,8 +60,8 @@ class Dispatcher {
   void compare_held(const Take& command, Worker& worker, const ApplyContext& context);
   [[nodiscard]] Fate report(std::string_view pool, const TaskResult& result,
                             const ApplyContext& context);
-  // Releases the resources of a cancelled or timed-out attempt whose process has now exited. If it
-  // was the last such attempt of a dropped run, this may delete the Run object.
+  // Releases the resources of a cancelled or timed-out attempt whose process has now exited. This
+  // may delete the Run object, if a client has dropped the run and only this attempt kept it alive.
   void end_stopping(const Attempt& attempt, const ApplyContext& context);
   uint64_t remove(Worker& worker, const ApplyContext& context);
 

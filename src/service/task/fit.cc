@@ -9,8 +9,8 @@
 namespace quorate::service::task {
 namespace {
 
-// Label prefixes. A worker with such a label runs only functions of its own program, not shell
-// commands, so it gets only tasks that ask for such a label.
+// These label prefixes mark a worker that runs functions instead of shell commands. Such a worker
+// gets only tasks that require a label with one of these prefixes.
 constexpr std::string_view kFunctionLabel = "task:";
 constexpr std::string_view kPickleLabel = "pickle:";
 
@@ -82,8 +82,8 @@ std::string size_text(const Needs& needs) {
   return text;
 }
 
-// Explains why no worker has the labels of a task. `missing` lists the labels that no worker has at
-// all.
+// Builds the message for a task whose required labels match no worker. `missing` lists the labels
+// that are absent from every worker. It may be empty, if only the combination is unavailable.
 std::string labels_text(const Needs& needs, const std::vector<std::string_view>& missing) {
   if (!missing.empty()) {
     const std::string_view label = missing.front();
@@ -153,7 +153,7 @@ std::string readable(std::string_view name) {
 }
 
 std::vector<Holdup> Holdups::of(const Run& run) {
-  // The key is (!is_stuck, text), so that reasons that waiting cannot resolve sort first.
+  // The key is (!is_stuck, text), so that permanent obstacles sort before temporary ones.
   std::map<std::pair<bool, std::string>, uint64_t> counts;
   for (auto at = run.lines.begin(); at != run.lines.end() && seen_ < limits::kTaskWhySeenMax;
        ++at) {

@@ -1,6 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The limits of the task service, each with its unit in its name and its reason above it. They
-// extend base/limits.h.
+// The limits of the task service. Limits that several folders share are in base/limits.h.
 #pragma once
 
 #include <cstddef>
@@ -19,15 +18,15 @@ inline constexpr size_t kTaskSharedBytesMax = 256 * 1024;
 inline constexpr size_t kTaskNameBytesMax = 1024;
 // The maximum length of the arguments that are displayed next to a task's name, on one line.
 inline constexpr size_t kTaskArgumentsBytesMax = 256;
-// The maximum number of locks, of labels and of named resources of one task, and (kTaskAfterMax) of
-// its dependencies. They are limited because scheduling the task checks all of them.
+// A task may require at most kTaskNeedsMax locks, as many labels, and as many named resources. It
+// may have at most kTaskAfterMax dependencies. The scheduler checks all of these for each task.
 inline constexpr size_t kTaskNeedsMax = 64;
 inline constexpr size_t kTaskAfterMax = 1'000;
 // The maximum size of the stored output of a task: its beginning and its end, compressed by the
 // worker. The full output stays on the worker.
 inline constexpr size_t kTaskOutputBytesMax = 64 * 1024;
-// The return value of a task may be the argument of another task, so it may be as large as a
-// payload.
+// The maximum size of a task's return value. It equals the payload limit, because the value may
+// become the argument of another task.
 inline constexpr size_t kTaskValueBytesMax = kTaskPayloadBytesMax;
 // The maximum length of the message that says why a task failed.
 inline constexpr size_t kTaskMessageBytesMax = 4 * 1024;
@@ -51,22 +50,23 @@ inline constexpr size_t kTaskHeldMax = 4'096;
 // The maximum number of distinct resource requirements (Shape) among the unfinished tasks of a
 // pool. Each scheduling decision checks all of them.
 inline constexpr size_t kTaskShapesMax = 1'024;
-// The maximum number of tests whose durations a group remembers. Beyond it, a test that has not run
-// for long is evicted (approximate LRU).
+// The maximum number of tests whose durations a group stores. When the limit is exceeded, a test
+// that has not run recently is evicted (approximate LRU).
 inline constexpr size_t kTaskHistoryMax = 1'000'000;
 // The maximum number of retries of one task. A test that needs more should be fixed.
 inline constexpr size_t kTaskRetriesMax = 100;
 // The maximum total number of dependencies in one Submit command. Each costs a table lookup.
 inline constexpr size_t kTaskAfterOfBatchMax = 100'000;
-// A task is given up after it has lost this many workers, because it may be what crashes them.
+// The maximum number of times that a task's worker may be lost while running it. The task is then
+// no longer retried, because it may be the cause of the crashes.
 inline constexpr uint64_t kTaskLossesMax = 10;
 // The maximum number of tasks that depend on one task. All of them are updated when that task ends.
 inline constexpr size_t kTaskFollowersMax = 20'000;
 // The maximum number of tasks that one command cancels, erases or requeues as follow-up work, so
 // that it does not block the event loop. Later commands do the rest.
 inline constexpr uint64_t kTaskStepMax = 1'000;
-// The maximum number of resource requirements (Shape) that one command compares with workers. When
-// it is reached, the worker gets further tasks with its next Take.
+// The maximum number of times that one command checks task requirements (a Shape) against a worker.
+// At the limit the command stops assigning tasks, and the worker gets more with its next Take.
 inline constexpr uint64_t kTaskShapesSeenMax = 20'000;
 // A failed task is retried on another worker if possible. This is the maximum number of workers
 // that are examined to find one.
@@ -77,7 +77,7 @@ inline constexpr uint64_t kTaskWhySeenMax = 100'000;
 // The maximum number of distinct reasons for waiting that are shown for one run.
 inline constexpr size_t kTaskWhyMax = 8;
 // The maximum number of tasks that a filtered query examines for one page. A page may therefore be
-// empty although more tasks match; it then says where to continue.
+// empty even though later tasks match. The response then has a cursor from which to continue.
 inline constexpr uint64_t kTaskScannedMax = 20'000;
 
 }  // namespace quorate::limits

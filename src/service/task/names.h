@@ -22,8 +22,9 @@ using TaskNumber = Strong<struct TaskNumberTag, uint32_t>;
 // of the current log entry, or the next unused number if one entry needs several.
 using Sequence = Strong<struct SequenceTag>;
 
-// One attempt to run a task: a lease that was granted to a worker by the log entry `token`. A
-// result counts only while its attempt is the newest one of its task. Written as "3-17-4711".
+// Identifies one attempt to run a task on a worker. `token` is its fencing token, derived from the
+// index of the log entry that leased the task. Only the result of a task's newest attempt counts.
+// The text form is run-task-token, such as "3-17-4711".
 //
 // Attempts with the same run and token were leased as one batch (see `family` of a task).
 struct Attempt {
@@ -86,7 +87,7 @@ inline constexpr size_t kVerdicts = 11;
   return verdict >= Verdict::kFailed && verdict <= Verdict::kTimedOut;
 }
 
-// The effect of a reported result.
+// Says what the cluster did with a result that a worker has reported.
 enum class Fate : uint8_t {
   kCounted = 0,     // the result became the verdict of the task
   kRepeated = 1,    // the result was stored, and the task will be retried

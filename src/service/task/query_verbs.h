@@ -181,8 +181,9 @@ struct Events {
   bool operator==(const Events&) const = default;
 };
 
-// Several pools may have a worker of the same name. The next page begins after a name, so a page
-// exceeds its limit rather than end between such workers.
+// Lists the workers by name. The cursor for the next page is a name, but workers in different pools
+// may share a name. Such workers are never split across pages, even if a page then exceeds the
+// limit.
 struct Workers {
   using Answer = WorkerPage;
   static constexpr Verb kVerb = {.name = "workers",

@@ -71,7 +71,7 @@ struct Totals {
   uint64_t attempts = 0;
   uint64_t attempts_lost = 0;
   uint64_t superseded = 0;
-  // The position at which the next eviction of a test history starts; see Suites::hand().
+  // The table key at which the next search for a test history to evict starts; see Suites::hand().
   std::string_view hand = {};
   static void fields(auto& self, auto& io) {
     io("last_run", self.last_run);
@@ -236,7 +236,8 @@ struct Course {
   uint64_t failures = 0;
   uint64_t losses = 0;
   Sequence changed = {};
-  // End of the backoff before a retry, or the time at which a running attempt times out; else zero.
+  // For a task that waits for a retry, the end of its backoff. For a running task, the time at
+  // which it times out. Otherwise zero.
   Stamp until = {};
   Try last = {};
   static void fields(auto& self, auto& io) {

@@ -28,9 +28,9 @@ inline constexpr Rule kRunName = {.min = 1,
                                   .text = "Name of the run, which the client chooses.",
                                   .example = R"("nightly-17")",
                                   .resource = Resource::kName};
-// A client needs rights on the pool as well as on the run's name. Rights on the name alone would
-// not be enough: many users share name prefixes such as "exec-", and a run decides what the workers
-// of its pool execute.
+// A client needs rights on the pool as well as on the run's name, because submitting a run executes
+// code on the pool's workers. Rights on the name alone would be too weak a check, since many users
+// share name prefixes such as "exec-".
 inline constexpr Rule kPool = {.min = 1,
                                .max = limits::kNameBytesMax,
                                .text = "Name of the worker pool (default).",
@@ -38,8 +38,8 @@ inline constexpr Rule kPool = {.min = 1,
                                .resource = Resource::kName};
 inline constexpr Rule kPosition = {.min = 1, .max = limits::kTasksOfRunMax};
 
-// Plan: changes to the settings of a run. A field without a value keeps the current setting, which
-// for a new run is the default shown in parentheses.
+// Plan: changes to the settings of a run. An unset field keeps the current setting or, for a new
+// run, selects the default.
 struct Plan {
   static constexpr Rule kPriority = {
       .max = 9, .text = "0 to 9; runs with a higher priority go first (5).", .example = "5"};
@@ -97,9 +97,10 @@ struct Plan {
   bool operator==(const Plan&) const = default;
 };
 
-// Adds tasks to a run, and creates the run if necessary. Safe to repeat: `first` is the position of
-// the first of these tasks in the run, and a task whose position is taken is not added again.
-// Without `first` the tasks are added at the end; repeat such a call with its idempotency key.
+// Adds tasks to a run, and creates the run if necessary. `first` is the position that the first
+// task should get in the run. With `first`, the command is idempotent, because tasks whose
+// positions are already taken are skipped. Without it, the tasks are appended, and a safe retry
+// needs an idempotency key.
 struct Submit {
   using Answer = Submitted;
   static constexpr bool kMayGrow = true;

@@ -31,8 +31,9 @@ size_t size_of_task(const Submit::Task& task) {
   return kRest + task.name.size() + task.payload.size() + task.arguments.size();
 }
 
-// Returns the name of the timer that says "this run has follow-up work". Timers are named by table
-// keys, so it borrows the key of the run's shared data, which has no timer of its own.
+// Returns the name of the timer that triggers a run's pending cleanup. Each timer is named by a
+// table key, and the run's own key already names its deadline timer. So this timer uses the key of
+// the run's shared data.
 std::string work_item(RunNumber run) { return run_key(Kind::kShared, run); }
 
 Stamp end_of_time(const RunRecord& run) {
@@ -97,9 +98,9 @@ Answer Runs::run(const Submit& command, const ApplyContext& context) {
   Run& run = **made;
   configure(run, command.plan);
   if (!run.stands) {
-    // Fair share: a run must not save up credit while it has no waiting tasks. So its usage is
-    // raised to the lowest usage among the runs of its priority. Otherwise it would starve them
-    // until it caught up.
+    // Fair scheduling prefers the run that has used the least worker time. A run that had no
+    // waiting tasks has fallen behind, and would starve the other runs until it caught up. So its
+    // usage is raised to the lowest usage among the runs of the same priority.
     const uint64_t rank = run.rank();
     const auto turn = run.pool->order.lower_bound({.rank = rank});
     if (turn != run.pool->order.end() && turn->rank == rank) {
@@ -172,7 +173,8 @@ Status Runs::check_tasks(const Run* run, const Submit& command, uint64_t first,
   return book_.has_room(bytes) ? Status::success() : full_of("bytes of tasks");
 }
 
-// Checks that there is room for the shared data of the run. Only growth needs room.
+// Checks that the table has room for the run's new shared data. The check always passes if the data
+// does not grow.
 Status Runs::check_shared(const Run* run, const Plan& plan) const {
   const size_t size = plan.shared.value_or("").size();
   const auto before =
@@ -259,7 +261,7 @@ Answer Runs::run(const Rerun& command, const ApplyContext& context) {
     if (others > limits::kTaskAfterOfBatchMax) {
       return Status(Code::kTooLarge, "these tasks wait for too many others: retry fewer at a time");
     }
-    // The dependencies have ended, and their positions mean nothing in the new run.
+    // Drop the dependencies. They have all ended, and their task numbers refer to the old run.
     task->after = task->after_success = {};
     submit.tasks.push_back(std::move(*task));
   }

@@ -3,8 +3,8 @@
 // work after each change.
 //
 // Long operations, such as cancelling or erasing a run, are incremental: one command handles at
-// most kTaskStepMax tasks. A run with work left gets a timer in Due, so that the leader proposes a
-// command that continues. No task that is about to be cancelled is leased in the meantime.
+// most kTaskStepMax tasks. If work is left, the run sets a timer, which makes the leader propose
+// another command. In the meantime, tasks that await cancellation are not given to workers.
 #pragma once
 
 #include <algorithm>
@@ -48,7 +48,8 @@ class Runs {
   [[nodiscard]] Status check_tasks(const Run* run, const Submit& command, uint64_t first,
                                    size_t known) const;
   [[nodiscard]] Status check_shared(const Run* run, const Plan& plan) const;
-  // Fails if the task has not ended, or if its dependencies would not allow it to start now.
+  // Returns the definition of a task, so that it can be run again. Fails if the task has not ended,
+  // or if its dependencies are not satisfied.
   [[nodiscard]] Result<Submit::Task> task_to_retry(const Run& run, TaskNumber number) const;
   void drop(Run& run, const ApplyContext& context);
   // Erases the tasks of a dropped run, up to the limit per command that begin() has set. Returns

@@ -174,8 +174,8 @@ size_t State::memory_bytes() const {
 // ---- queries ------------------------------------------------------------------------------------
 namespace {
 
-// Returns why a run was stopped. Reasons that the cluster gives are derived here instead of being
-// stored, so that their wording can change without changing the replicated state.
+// Returns why a run was stopped. If the cluster itself stopped the run, the text is generated here
+// instead of being stored, so that its wording can change without affecting the replicated state.
 std::string_view reason_of(const RunRecord& run) {
   if (run.outcome == RunOutcome::kTimedOut) {
     return "its time limit was exceeded";
@@ -273,8 +273,9 @@ Answer answer(const Book& book, const Wait& query) {
   return record.state == RunState::kEnded ? Ended{true, record.outcome, record.counts} : Ended();
 }
 
-// The next page continues strictly before the creation time of this page's last run. A page
-// therefore includes all runs of that millisecond, even beyond the limit, or some would be skipped.
+// Runs are listed newest first, and the cursor for the next page is a creation time in
+// milliseconds. So a page includes all runs that were created in the same millisecond as its last
+// run, even beyond the limit. Otherwise the next page would skip them.
 Answer answer(const Book& book, const List& query) {
   RunPage page;
   Holdups holdups;
@@ -379,7 +380,7 @@ Answer answer(const Book& book, const Results& query) {
   Holdups holdups;
   size_t bytes = 0;
   uint64_t scanned = 0;
-  // `at > query.after` guards against an overflow of the client's cursor.
+  // `query.after` comes from the client, so adding 1 may overflow. `at > query.after` detects that.
   for (uint64_t at = query.after + 1; at > query.after && at <= run->record->tasks; ++at) {
     if (page.tasks.size() == page_of(query.limit) || bytes > limits::kScanBytesMax ||
         scanned++ == limits::kTaskScannedMax) {
@@ -423,8 +424,8 @@ Answer answer(const Book& book, const Events& query) {
   return page;
 }
 
-// The listed tasks come only from the task records, so clients can use them to verify the run's
-// counters.
+// The list is built from the task records, independently of the run's counters, so that clients can
+// use it to verify those counters.
 Answer answer(const Book& book, const Audit& query) {
   const Run* const run = book.find_run(query.pool, query.run);
   if (run == nullptr) {
@@ -498,9 +499,9 @@ Answer answer(const Book& book, const Workers& query) {
   return page;
 }
 
-// Tells the worker which attempts to stop. That includes cancelled attempts that the worker does
-// not list, for example because it has not received them yet. They keep their resources and locks
-// until the worker confirms that they are not running.
+// Tells the worker which attempts to stop. Cancelled attempts are included even if the heartbeat
+// does not mention them, for example because the worker has not received them yet. Their resources
+// and locks stay reserved until the worker confirms that they are not running.
 Answer answer(const Book& book, const Beat& query) {
   const Result<const Worker*> found = book.find_instance(query.pool, query.worker, query.instance);
   RETURN_IF_ERROR(found);

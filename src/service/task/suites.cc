@@ -14,7 +14,8 @@ constexpr int kForgetAmong = 16;
 
 }  // namespace
 
-// A failure may have stopped the test early, so its duration does not change a known mean.
+// A failed test may have ended early, so its duration is ignored if the test already has an
+// average.
 void Suites::remember(const std::string& key, const Outcome& outcome, Stamp at) {
   const auto before = table_.find(key);
   TestRecord test = before.has_value() ? parsed<TestRecord>(*before) : TestRecord();
@@ -39,8 +40,8 @@ void Suites::remember(const std::string& key, const Outcome& outcome, Stamp at) 
   table_.put(key, bytes);
 }
 
-// Approximate LRU: if there are too many tests, examines the next kForgetAmong from hand_ on, and
-// evicts the one that ran longest ago.
+// Evicts one test if too many are stored. To approximate LRU, it examines kForgetAmong tests,
+// starting at the cursor hand_, and evicts the least recently run.
 void Suites::forget_a_test() {
   if (tests_ <= tests_max_) {
     return;

@@ -12,12 +12,12 @@
 namespace quorate::service::task {
 namespace {
 
-// The assumed duration of a task if it is unknown.
+// The duration that is assumed for a task without an estimate.
 constexpr Duration kUnknownTime = Duration::millis(100);
 // The backoff before a retry doubles up to this limit. A longer initial backoff is used as it is.
 constexpr Duration kPauseMax = Duration::seconds(3'600);
-// One command may cancel only kTaskStepMax tasks. Dependencies take time to decode, so this many of
-// them count as one additional task.
+// One command may cancel at most kTaskStepMax tasks. A task with many dependencies takes longer to
+// decode, so every kOthersPerStep dependencies count as one more task towards that limit.
 constexpr size_t kOthersPerStep = 50;
 
 Duration time_of(const Submit::Task& task) {
@@ -46,9 +46,9 @@ uint64_t& place_of(Counts& counts, Verdict verdict) {
   }
 }
 
-// Returns the time at which the cluster times the attempt out, or zero if the task has no time
-// limit. Normally the worker enforces the limit; this covers a worker that is alive but fails to do
-// so.
+// Returns the time at which the cluster declares the attempt timed out, or zero if the task has no
+// time limit. Normally the worker enforces the limit. This deadline is a fallback for a worker that
+// still sends heartbeats but does not stop the task.
 Stamp result_deadline(const Submit::Task& task, Stamp started_at) {
   constexpr Duration kResultGrace = Duration::seconds(60);
   return task.time_limit == Duration() ? Stamp() : started_at + task.time_limit + kResultGrace;
@@ -152,9 +152,10 @@ void Tasks::wait_or_block(Run& run, const Task& task, Shape& shape) {
     return;
   }
   ++run.record->counts.blocked;
-  // Register the task with its unfinished dependencies even if another dependency has failed and
-  // the task can never run. Dependents count towards a limit, so a replica that restores a snapshot
-  // must count as many as a replica that registered the task before the failure.
+  // Add the task to `followers` even if one of its dependencies has failed and it can never run.
+  // The length of these lists is checked against a limit, so it must be equal on all replicas. A
+  // replica that added the task before the failure still lists it, so a replica that restores a
+  // snapshot after the failure must list it too.
   for (const auto& [other, needs_success] : others) {
     run.followers[other].push_back({task.number, needs_success});
   }
@@ -416,8 +417,9 @@ bool Tasks::resume(Run& run, const Attempt& attempt, const Worker& worker,
   return true;
 }
 
-// An attempt whose worker was considered lost can still deliver the result that counts, if no other
-// attempt has begun. Any other late result is stored, but marked as superseded.
+// Handles a result from a worker. If the worker had been declared lost, its result still counts,
+// provided that no new attempt of the task has begun. Any other late result is stored, but marked
+// as superseded.
 Fate Tasks::report(Run& run, const TaskResult& result, const ApplyContext& context) {
   const Attempt& attempt = result.attempt;
   const Task task = book_.task_of(run, attempt.task);
@@ -474,8 +476,8 @@ void Tasks::begin_stopping(Run& run, TaskNumber number) {
   enter_stopping(run, task, task.course.last);
 }
 
-// The `stopping` flag is cleared where the attempt is stored: in the task's state (Course), or in
-// its own record if a newer attempt has begun.
+// Clears the attempt's `stopping` flag. The newest attempt of a task is stored in the task's state
+// (Course), while an older attempt has a record of its own.
 bool Tasks::end_stopping(Run& run, const Attempt& attempt) {
   if (run.stopping.erase({attempt.task, attempt.token}) == 0) {
     return false;

@@ -43,9 +43,9 @@ class Tasks {
   // no longer possible, for example because another attempt has begun.
   [[nodiscard]] bool resume(Run& run, const Attempt& attempt, const Worker& worker,
                             const ApplyContext& context);
-  // Ends a task without a result, for example because it was cancelled. Returns a cost that grows
-  // with the task's dependencies. The caller counts it against the work limit of the current
-  // command (Runs::spend()).
+  // Ends a task without a result, for example because it was cancelled. Returns the cost of doing
+  // so, which grows with the number of dependencies. The caller must charge this cost to the
+  // current command's work limit (Runs::spend()).
   [[nodiscard]] uint64_t end_unrun(Run& run, TaskNumber number, Verdict verdict,
                                    const ApplyContext& context);
   // Releases the resources and locks that a cancelled or timed-out attempt kept until its process

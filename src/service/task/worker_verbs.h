@@ -13,10 +13,10 @@
 // A cancelled task keeps its resources and locks until its process has exited. The worker confirms
 // this by reporting any result for the attempt, or by a take that does not list it as held.
 //
-// A worker that sends no heartbeat for its lease is lost, and its tasks run elsewhere. If it comes
-// back, it registers again; its old results are accepted as long as no other attempt has begun.
-// Reporting needs only the id of the attempt, not a registration, so a worker that was killed can
-// report finished tasks after its restart.
+// If a worker's lease expires without a heartbeat, the worker is considered lost, and its tasks are
+// reassigned. If it comes back, it registers again. Its old results are still accepted for tasks
+// that have not been started again. Reporting a result needs only the attempt's id, not a
+// registration, so a worker that was killed can report finished tasks after its restart.
 #pragma once
 
 #include <cstdint>
@@ -151,8 +151,8 @@ struct Take {
     io("held", self.held, kHeld);
     io("push", self.push, kPush);
   }
-  // A blocked Take waits under the worker's name, not the pool's, because a task that fits one
-  // worker need not fit another.
+  // Blocked Take calls are woken per worker, not per pool, because a task that fits one worker may
+  // not fit another.
   [[nodiscard]] std::string subject() const { return subject_of(kTakes, pool, worker); }
   [[nodiscard]] uint64_t demand() const { return limit; }
   [[nodiscard]] static bool is_empty(const Taken& answer) {

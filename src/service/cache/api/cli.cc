@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// quorate cache: the commands that print values or tables. The others are generic
-// (verb_commands.h).
+// The subcommands of "quorate cache" that print values or tables. The other subcommands are
+// generated from the service's request types (verb_commands.h).
 #include "service/cache/api/cli.h"
 
 #include <boost/json/serialize.hpp>
@@ -182,7 +182,8 @@ std::vector<std::string> summary_of(const std::string& name, const cache::Region
   return row;
 }
 
-// Lists all keyspaces except Redis databases, because each of them can be used as a cache region.
+// Lists the cache regions. Every keyspace can be used as a region, so this lists all keyspaces
+// except the Redis databases.
 Exit list(Session& session) {
   std::vector<std::string> names;
   const Status status = each_keyspace(session, [&names](const json::object& keyspace) {

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// quorate cache: values that every node returns from its own memory.
+// The subcommands of "quorate cache", the command-line client of the cache service.
 #pragma once
 
 #include <span>

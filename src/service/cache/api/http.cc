@@ -72,8 +72,8 @@ Status remove(RouteContext& context, const Request& request, const Responder& re
   return Status::success();
 }
 
-// Returns the value of the field at `position`, as it is written. REQUIRES: `object` is a valid
-// JSON object with more than `position` fields.
+// Returns the unparsed JSON text of the value of field number `position`. REQUIRES: `object` is a
+// valid JSON object with more than `position` fields.
 std::string_view raw_json_field(std::string_view object, size_t position) {
   constexpr std::string_view kSpace = " \t\r\n";
   size_t begin = 0;
@@ -96,8 +96,9 @@ std::string_view raw_json_field(std::string_view object, size_t position) {
   }
 }
 
-// If the field "value" is not a string, replaces it with a string of its JSON text. That text is
-// copied from the body, because parsing and serializing it would round large numbers.
+// Returns the body with its field "value" converted to a string: {"value": 12} becomes {"value":
+// "12"}. The original text is copied from the body, because parsing and serializing it would round
+// large numbers.
 Result<std::string> with_string_value(std::string_view body) {
   Result<boost::json::object> object = parse_object(body);
   RETURN_IF_ERROR(object);

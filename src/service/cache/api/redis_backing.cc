@@ -16,8 +16,8 @@ using service::cache::Backing;
 using service::cache::Region;
 
 // KEYS[2] holds the largest fencing token so far, and ARGV[1] is the token of this access. They are
-// compared as zero-padded strings, because Lua's numbers have only 53 bits. The fence is kept for a
-// week, so that it outlives any paused process that could still send an old write.
+// compared as zero-padded strings, because Lua's numbers have only 53 bits. KEYS[2] has a TTL of
+// one week, so that it still exists if a paused process resumes and sends an old write.
 constexpr std::string_view kLoadScript = R"(
 local seen = redis.call('GET', KEYS[2])
 if seen and seen > ARGV[1] then return {'late'} end

@@ -68,7 +68,8 @@ Taken take_reply(std::string_view& bytes, RedisReply& reply) {
       if (!read_whole(line->substr(1), left) || left > kReplyItemsMax) {
         return Taken::kWrong;
       }
-      ++left;  // the loop's --left also counts this header line
+      // The array header is not an item, so compensate for the --left at the end of this iteration.
+      ++left;
     } else {
       reply.is_error = is_first && line->front() == '-';
       const Taken taken = take_item(line->front(), line->substr(1), rest, reply);
@@ -143,8 +144,8 @@ void RedisLink::connect() {
   const auto is_old = [self = shared_from_this(), connection = ++connection_] {
     return self->connection_ != connection;
   };
-  // Limit the time for connecting; the kernel alone would keep trying for minutes. The timeouts of
-  // calls do not cover this, because calls are rejected during a reconnect.
+  // Time out the connection attempt, because the kernel would keep trying for minutes. The per-call
+  // timeout does not help here: during a reconnect, calls are rejected, so no call is pending.
   world_.timer.start(world_.clock.now() + kCallTimeout, [weak = weak_from_this(),
                                                          connection = connection_] {
     const auto self = weak.lock();
@@ -200,8 +201,8 @@ void RedisLink::log_in() {
   read();
 }
 
-// Registers `then` for the reply to a command of log_in(), ahead of all queued calls. An error
-// reply closes the connection.
+// Registers `then` as the handler for the reply to a login command (AUTH or SELECT). That reply
+// arrives before the replies to all queued calls. An error reply closes the connection.
 void RedisLink::expect(void (*then)(RedisLink&)) {
   calls_.push_front(
       {[weak = weak_from_this(), then](const Status& status, const RedisReply& reply) {
@@ -324,8 +325,9 @@ void RedisLink::fail(const std::string& why) {
     return;
   }
   const bool was_up = state_ == State::kUp;
-  // Reconnect at once only if the connection has worked for a while. A server that rejects the
-  // password or has too many clients fails right away, which would cause a busy loop.
+  // Reconnect immediately only if the connection had worked for a while. If the server rejects the
+  // password or has too many clients, every new connection fails at once, and reconnecting without
+  // a pause would be a busy loop.
   const bool was_good = was_up && world_.clock.now() - up_since_ >= kConnectPause;
   ++connection_;
   state_ = State::kIdle;

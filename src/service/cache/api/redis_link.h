@@ -26,7 +26,8 @@
 
 namespace quorate::server {
 
-// RedisReply: a reply of a Redis server without nesting: the items of an array, or one string.
+// RedisReply: a reply from a Redis server, as a flat list of strings. An array has one string per
+// element, and any other reply has a single string.
 
 struct RedisReply {
   bool is_error = false;

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// The CACHE commands on keys. They declare their keys to the session, so that they are pipelined
-// like Redis commands. The generated commands of verb_rows.h would block the session.
+// The Redis commands CACHE.* that read and write keys. They are written by hand so that they can
+// tell the connection which keys they use, and can thus be pipelined like ordinary Redis commands.
+// A generated command (verb_rows.h) would block the connection until it completes.
 #include "service/cache/api/protocols.h"
 
 #include <concepts>
@@ -111,8 +112,9 @@ Taken write(Client& client, const V& verb, const std::vector<std::string_view>& 
 // CACHE.STORE region key value load [TTL ms]
 template <class V>
 Taken write_one(Client& client, Arguments arguments) {
-  // The value may be empty, so it is declared as an optional, named field. Clients pass it as the
-  // third argument, so the name "value" is inserted here.
+  // Clients pass the value as the third positional argument. But the request declares it as an
+  // optional field, since it may be empty, and read_words() expects optional fields as "name value"
+  // pairs. So the word "value" is inserted before it.
   constexpr bool kHasLoad = std::same_as<V, cache::Store>;
   std::vector<std::string_view> words = {arguments[1], arguments[2]};
   if (kHasLoad) {

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// quorate lock: the table of commands, and those that acquire, release and inspect locks. The
-// others are generated (verb_commands.h).
+// The subcommand table of "quorate lock", and the subcommands that acquire, release and inspect
+// locks. The other subcommands are generated (verb_commands.h).
 #include "service/lock/api/cli.h"
 
 #include <unistd.h>
@@ -129,7 +129,7 @@ constexpr std::string_view kIntro =
     "  quorate lock A B -- COMMAND           Runs a command while it holds both locks.\n"
     "  quorate lock run ls -- COMMAND        For a lock with the name of a command, such as ls.";
 
-// "lock NAME -- CMD" is "lock run NAME -- CMD", recognised by its "--".
+// "lock NAME -- CMD" is short for "lock run NAME -- CMD". The short form is recognised by the "--".
 Exit lock_main(const std::vector<std::string>& words, Io& io) {
   std::vector<std::string> all = words;
   const bool has_command = std::find(words.begin(), words.end(), "--") != words.end();
@@ -137,7 +137,8 @@ Exit lock_main(const std::vector<std::string>& words, Io& io) {
     all.insert(all.begin(), "run");
   }
   const Exit exit = run_command("lock", kIntro, lock_commands(), all, io);
-  // The user has chosen a lock name that is also a command, or has forgotten the "--".
+  // After a usage error, print a hint. The user may have meant to run a command under a lock, but
+  // forgot the "--" or chose a lock name that is also a subcommand.
   const bool is_name = !all.empty() && !all[0].starts_with('-') && all[0] != "run" &&
                        has_command == is_command(all[0]);
   if (exit == Exit::kUsage && is_name) {
@@ -308,7 +309,7 @@ std::string seconds_of(Duration span) {
          " s";
 }
 
-// Uses this machine's clock; the cluster's may be a little ahead.
+// Returns the time since `stamp` by the local clock, which may be slightly behind the cluster's.
 Duration time_since(Stamp stamp) {
   const auto now = std::chrono::duration_cast<std::chrono::milliseconds>(
       std::chrono::system_clock::now().time_since_epoch());

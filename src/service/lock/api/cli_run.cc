@@ -1,11 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
 // quorate lock NAME... -- CMD: runs a command only while it holds one or more locks.
 //
-// The command gets its own owner, which a thread keeps alive (Keeper) and which is always closed at
-// the end. If the lease expires, or another client breaks the lock, the command gets SIGTERM, and
-// SIGKILL after a grace period. An owner that the user has named may be shared with another
-// process, such as an enclosing `quorate lock`. In that case only the locks acquired here are
-// released.
+// By default, the locks are held by a new lock owner. A background thread (Keeper) renews the
+// owner's lease, and the owner is closed at the end. If the lease expires, or another client
+// force-releases a lock, the command gets SIGTERM, and SIGKILL after a grace period.
+//
+// An owner given with --owner may be shared with another process, such as an enclosing `quorate
+// lock`. Such an owner is not closed; only the locks acquired here are released.
 #include <dirent.h>
 #include <sys/prctl.h>
 #include <sys/types.h>
@@ -44,10 +45,10 @@ namespace quorate::cli {
 
 // Child: the command that runs under a lock, with all of its descendants.
 //
-// The children of a script survive when the script is terminated, and would continue the work that
-// the lock protects. So this process becomes a subreaper, which adopts orphans, and finds all
-// descendants by walking the process tree. This leaves process groups and terminals unchanged, and
-// also finds a command that starts its own session. A process may have only one Child.
+// Terminating a script does not terminate its children, which would keep working without the lock.
+// So this process becomes a subreaper (it adopts orphaned descendants), and finds all descendants
+// by walking the process tree. This approach leaves process groups and terminals unchanged, and
+// works even if the command starts its own session. A process may have only one Child.
 
 class Child {
  public:
@@ -81,8 +82,9 @@ constexpr int kNotFound = 127;
 constexpr int kBySignal = 128;
 constexpr auto kChildPollInterval = std::chrono::milliseconds(20);
 
-// Returns the parent of a process, or zero if it has ended or is a zombie. The file has the form
-// "pid (name) state parent ...", and the name may contain any character.
+// Returns the parent pid of a process, or zero if the process has ended or is a zombie. It reads
+// /proc/PID/stat, which has the form "pid (name) state parent ...". The name may contain any
+// character.
 pid_t parent_of(const std::string& number) {
   std::ifstream file("/proc/" + number + "/stat");
   std::string line;
@@ -186,8 +188,9 @@ void Child::signal_all(int number) const {
 // request may wait for a day, so it must survive lost connections, stopped nodes and the expiry of
 // its idempotency key.
 //
-// If another process uses the same owner, the owner cannot simply be closed. An abandoned claim
-// must then cancel its own wait, and release locks that were granted without its knowledge.
+// Closing the lock owner is the simplest way to abandon the request, but is not possible if another
+// process shares the owner. The Claim must then cancel its wait, and release any locks that were
+// granted in the meantime.
 
 class Claim {
  public:
@@ -225,8 +228,9 @@ class Claim {
                                          client::Call how = client::with_key()) const {
     return client::ask(http, verb, std::move(how), domain_of(session_));
   }
-  // Finds out whether the locks were granted, after the cluster has forgotten the request's
-  // idempotency key. It compares the locks that the owner holds now with those it held before.
+  // Finds out whether the locks were granted, by comparing the locks that the owner holds now with
+  // those it held before. This is needed once the cluster has forgotten the request's idempotency
+  // key.
   [[nodiscard]] Result<Fate> fate_of(client::HttpClient& http, const IsOver& is_over) const;
   // Repeats a request with its idempotency key to learn its outcome, without waiting for the grant.
   // A queued request stays queued.
@@ -290,8 +294,8 @@ Result<uint64_t> Claim::acquire(Duration wait, const IsOver& is_over) {
       }
       guard.lock();
       if (!is_withdrawn_) {
-        // The wait may be granted before the next request arrives. With the ticket, that request
-        // reports the grant instead of acquiring the locks a second time.
+        // The request may still be queued, and may be granted before the retry arrives. Pass its id
+        // (ticket), so that the retry returns that grant instead of acquiring the locks again.
         request_.verb.ticket = lock::Ticket(fate->ticket);
       }
       guard.unlock();
@@ -390,9 +394,10 @@ class Keeper {
   Keeper(const Keeper&) = delete;
   Keeper& operator=(const Keeper&) = delete;
 
-  // After watch(), the lock also counts as lost if `holds` returns false. The renewing thread calls
-  // `holds` when a renewal reports that some lock of the owner was broken. If the call fails, it is
-  // repeated after the next renewal.
+  // watch() registers a callback that checks whether the command's locks are still held. The
+  // renewing thread calls it whenever a renewal reports that one of the owner's locks was
+  // force-released. If the callback returns false, the lock counts as lost. If it returns an error,
+  // it is called again after the next renewal.
   using Holds = std::function<Result<bool>(client::HttpClient& http)>;
   void watch(Holds holds);
   [[nodiscard]] bool lost() const;
@@ -488,8 +493,8 @@ using Clock = Keeper::Clock;
 constexpr int kLost = 5;
 // The lock service rejects longer waits.
 constexpr Duration kWaitMax = Duration::seconds(86'400);
-// Limits each cleanup request after a signal, so that the process exits soon even if no node
-// responds.
+// The timeout of each cleanup request after a signal. It is short, so that the process exits soon
+// even if no node responds.
 constexpr Duration kReleaseTimeout = Duration::seconds(1);
 
 Result<Duration> duration_of(const Arguments& arguments, std::string_view flag,
@@ -644,8 +649,8 @@ Taken acquire_locks(Session& session, const Signals& signals, Plan& plan) {
   return {std::move(keeper), std::move(answer)};
 }
 
-// Warns if this process was started by a "quorate lock" that holds the same lock, because it would
-// wait for its own parent. The cluster cannot detect this deadlock: they are different owners.
+// Warns if this process runs under a parent "quorate lock" that holds the same lock. The two would
+// wait for each other. The cluster cannot detect this deadlock, because they use different owners.
 void warn_of_itself(Session& session, const Plan& plan) {
   const char* const name = std::getenv("QUORATE_LOCK_NAME");
   const char* const owner = std::getenv("QUORATE_LOCK_OWNER");
@@ -722,9 +727,9 @@ Exit run_command_under(Session& session, const Signals& signals, const Plan& pla
   return static_cast<Exit>(child.code());
 }
 
-// Handles a failed acquire. An owner named with --owner may outlive this process, because other
-// processes can use the same name. If the acquire may still be waiting, it is cancelled, so that
-// this owner does not get the lock later with no command to release it.
+// Handles a failed acquire. If the request may still be queued, it is cancelled. This matters for
+// an owner given with --owner, which other processes may keep alive: the owner could get the lock
+// after this process has exited, and nobody would release it.
 Exit end_without(Session& session, const Plan& plan, const Taken& taken) {
   const Code code = taken.answer.status().code();
   if (plan.is_named && (code == Code::kUnavailable || code == Code::kUnknownOutcome)) {

@@ -40,7 +40,8 @@ class LockGroup final : public state::NotifyingProposer {
     done(weather.ok() ? said.status : weather, said.answer,
          {query.group, machines_.index(), {}, NodeId(7)});
   }
-  // Records the heartbeats and responds, like a leader that was elected long ago.
+  // Records the heartbeats and responds. It simulates an established leader, not a newly elected
+  // one.
   void heartbeat(const state::Query& beat, state::Done done) override {
     std::vector<std::string> subjects;
     machines_.of(kGroup).subjects(beat.service, beat.body, subjects);

@@ -25,7 +25,8 @@ class LockWatches {
   LockWatches(service::lock::Api& api, const env::Clock& clock, env::Timer& timer,
               size_t bytes_max = limits::kLockWatchBytesMax);
 
-  // Watches the lock of the query parameter "name", or all locks with the "prefix".
+  // Starts watching one lock (query parameter "name"), or all locks whose names begin with a prefix
+  // (query parameter "prefix").
   [[nodiscard]] Status watch(const Request& request, const Responder& responder);
 
  private:
@@ -33,7 +34,7 @@ class LockWatches {
 
   service::lock::Api& api_;
   const env::Clock& clock_;
-  // Limits the memory that all watches together use to remember the locks that they have reported.
+  // Each watch remembers which locks it has reported. This budget limits the total memory for that.
   const std::shared_ptr<listener::ByteBudget> memory_;
   verb::WatchLoop loop_;
   listener::WaitTimer timer_;

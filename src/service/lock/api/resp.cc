@@ -64,8 +64,9 @@ struct AcquireOptions : OwnerOptions {
 
 // Parses SHARED, EXCLUSIVE or PERMITS into `mode`. Returns false for any other word.
 [[nodiscard]] bool read_mode(std::string_view word, service::lock::Mode& mode);
-// Parses one lock of several: "name SHARED", "name EXCLUSIVE" or "name PERMITS [COUNT n] LIMIT n",
-// and removes its words from the front. Returns false for anything else.
+// Parses the next lock in a list, and removes its words from the front of `words`. The syntax is
+// "name SHARED", "name EXCLUSIVE" or "name PERMITS [COUNT n] LIMIT n". Returns false on a syntax
+// error.
 [[nodiscard]] bool take_item(Arguments& words, service::lock::Acquire::Item& item);
 
 void write_owner(const service::lock::OwnerDetails& details, Reply& reply);

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// quorate queue: the commands that read files or print tables. The others are generic
-// (verb_commands.h).
+// The subcommands of "quorate queue" that read files or print tables. The other subcommands are
+// generated from the service's request types (verb_commands.h).
 #include "service/queue/api/cli.h"
 
 #include <boost/json/array.hpp>
@@ -168,7 +168,8 @@ Exit queue_produce(Session& session) {
   if (!body.ok()) {
     return session.fail_input(body.status());
   }
-  // This route takes the body as it is, and the other fields of the message in its query string.
+  // This route takes the message as the raw HTTP body, and the message's options in the query
+  // string.
   Target target =
       target_of(session, "/v1/queues/" + percent_encode(arguments.words[0]) + "/messages");
   for (const std::string_view flag : {"--key", "--priority", "--delay", "--ttl", "--id"}) {
@@ -256,7 +257,7 @@ std::vector<std::string> setting_row(std::string name, const json::value& value)
                                 : text};
 }
 
-// Appends the columns from WAITING to BYTES.
+// Appends the message counts to a table row: the columns WAITING through BYTES.
 std::vector<std::string> with_counts(std::vector<std::string> row, const queue::Counts& counts) {
   for (const uint64_t count :
        {counts.waiting, counts.delayed, counts.in_flight, counts.dead, counts.bytes}) {

@@ -22,7 +22,7 @@ struct RouteContext {
   verb::AnyApi any;
 };
 
-// The body is the message, byte for byte. Its other fields are in the query string.
+// Produces one message. The HTTP body is the message body, and the options are in the query string.
 Status send(RouteContext& context, const Request& request, const Responder& responder) {
   const Result<CallOptions> call = read_call_options(request);
   const Result<verb::Fence> fence = read_fence(request);

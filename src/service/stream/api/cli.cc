@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// quorate stream: manages jobs of the cluster by the generic commands (verb_commands.h), and runs
-// SQL on this machine. For SQL it starts quorate-stream, a separate program, so that the server
-// does not need the library that runs SQL.
+// The subcommands of "quorate stream". They manage the cluster's jobs, partly through generated
+// commands (verb_commands.h), and run SQL on the local machine. SQL is run by a separate program,
+// quorate-stream, so that the server need not link the SQL engine.
 #include "service/stream/api/cli.h"
 
 #include <spawn.h>
@@ -242,7 +242,7 @@ Exit stream_main(const std::vector<std::string>& words, Io& io) {
     return word == "help" || word == "--help" || word == "-h";
   };
   const bool asks_help = std::any_of(words.begin(), words.end(), is_help);
-  // The index of the subcommand, which is the second word in "help run".
+  // The index of the subcommand in `words`: normally 0, but 1 after "help", as in "help run".
   const size_t command = !words.empty() && is_help(words.front()) ? 1 : 0;
   const bool is_for_engine =
       words.size() > command && std::find(std::begin(kEngineCommands), std::end(kEngineCommands),

@@ -81,8 +81,8 @@ void report_jobs(const Led& led, Metrics& metrics) {
   }
 }
 
-// A submission reads before it writes, so it must not overlap with other commands of a Redis
-// pipeline. The flag makes it run alone.
+// Submitting a job takes several steps: GuardedApi reads the existing job, and then writes. Other
+// commands of a Redis pipeline must not run in between, so Submit is flagged to run alone.
 std::span<const verb::VerbInfo> guarded_verbs() {
   static const std::vector<verb::VerbInfo> kVerbs = [] {
     std::vector<verb::VerbInfo> rows;

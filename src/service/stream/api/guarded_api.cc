@@ -29,7 +29,8 @@ void GuardedApi::submit(const Submit& request, const verb::CallOptions& options,
     return send(kept);
   }
   look_up(kept, Info{request.job, request.pool}, [this, kept](const Result<JobDetails>& job) {
-    // The state machine never replaces an active job, and Flink keeps the state of its own jobs.
+    // No checkpoint is at risk if the job does not exist, if it is still active (the state machine
+    // does not replace it then), or if it runs in Flink (which stores the state itself).
     if (!job.ok() || is_active(job->course.state) || !job->runner.empty()) {
       return send(kept);
     }

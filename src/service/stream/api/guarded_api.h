@@ -2,8 +2,10 @@
 // GuardedApi: the Api through which all protocols call the stream service. It refuses a submission
 // that would discard the only copy of a job's checkpoint.
 //
-// A worker may still refuse the new job, and the user then needs the old state. The check precedes
-// the command, because the effect of a replicated command cannot change within a format level.
+// Submitting a job replaces an ended job of the same name, including its checkpoint. If a worker
+// then rejects the new job, the user needs the old state back. The check is made here, before the
+// command is proposed, and not in the state machine: all releases with the same format level must
+// apply a log entry in the same way.
 #pragma once
 
 #include <concepts>
@@ -43,11 +45,13 @@ class GuardedApi final : public verb::Api<State> {
   using Submission = std::shared_ptr<Kept<Submit>>;
 
   void submit(const Submit& request, const verb::CallOptions& options, verb::DoneOf<Submit> done);
-  // Sends the submission if one of the savepoints equals the encoded checkpoint.
+  // Submits the job if one of the `savepoints` is a copy of `checkpoint`, the encoded checkpoint of
+  // the job that is being replaced. Otherwise fails the submission.
   void send_if_saved(const Submission& kept, const std::string& checkpoint,
                      std::vector<uint64_t> savepoints);
   void send(const Submission& kept);
-  // Passes the result or not_found to `next`. Any other error fails the submission.
+  // Runs a query, and passes its result to `next`. A not_found error is passed on too; any other
+  // error fails the submission.
   template <class V, class Next>
   void look_up(const Submission& kept, const V& query, Next next);
 };

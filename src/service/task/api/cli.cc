@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// quorate runs and quorate workers.
+// The subcommands of "quorate runs" and "quorate workers".
 #include "service/task/api/cli.h"
 
 #include <boost/json/array.hpp>

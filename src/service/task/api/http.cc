@@ -23,9 +23,9 @@
 
 namespace quorate::http {
 
-// The event stream of a run consists of server-sent events or lines of JSON. The id of an event is
-// the sequence number of the change. A client that reconnects to any node with the last id that it
-// has seen gets the end of each task exactly once.
+// The events of a run are streamed as server-sent events or as JSON lines. Each event's id is the
+// sequence number of the change. A client can reconnect to any node and pass the last id that it
+// has seen. It then receives each task's completion exactly once.
 
 using TaskApi = verb::Api<service::task::State>;
 
@@ -46,9 +46,10 @@ namespace {
 
 constexpr uint64_t kPage = 500;
 constexpr Duration kWait = Duration::seconds(20);
-// The pause after a failure, or while the server has no memory for responses.
+// The delay before the stream tries again, after a failure or when the server has no memory for
+// responses.
 constexpr Duration kPause = Duration::millis(50);
-// No further changes are read for a client that has this many unsent bytes.
+// Backpressure: the stream pauses while this many bytes are waiting to be sent to the client.
 constexpr size_t kRoomBytes = 256 * 1024;
 
 // A connection that follows one run.
@@ -202,9 +203,9 @@ namespace {
 
 // ---- paths of older coordinators ----------------------------------------------------------------
 //
-// Clients written for older test coordinators send fields that we do not interpret. The fields of a
-// task are kept in its payload, and others are ignored. All tasks of these clients go into one
-// never-ending run of the default pool.
+// Clients written for older test coordinators send fields that Quorate does not interpret. In a
+// submitted task, these fields are kept in the payload; in other requests they are ignored. All
+// tasks of these clients go into this one run of the default pool, which never ends.
 constexpr std::string_view kRun = "tasks";
 constexpr Duration kOldLease = Duration::seconds(60);
 
@@ -238,7 +239,8 @@ Result<std::string> read_id(const json::object& body, std::string_view name) {
   return **id;
 }
 
-// Returns the strings in a JSON array. Other elements are skipped, and a non-array gives none.
+// Returns the strings in a JSON array, and skips its other elements. The result is empty if `list`
+// is not an array.
 std::vector<std::string_view> texts_of(const json::value* list) {
   std::vector<std::string_view> texts;
   if (list != nullptr && list->is_array()) {

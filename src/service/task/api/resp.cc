@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// The TASK commands whose verbs have lists of structs. A Redis client sends one task or one result
-// in each command, and pipelines many of them.
+// The Redis commands TASK.* that cannot be generated, because their requests contain lists of
+// structs. Each command carries a single task or result; a client uses pipelining to send many.
 #include "service/task/api/protocols.h"
 
 #include <string_view>
