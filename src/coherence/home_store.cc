@@ -304,7 +304,8 @@ Status HomeStore::refusal(GroupId group, const HomeRequest& request, Place place
   }
   if (request.is_dirty() && check(group, request, now) == Readiness::kUnsavable) {
     return Status(Code::kPreconditionFailed,
-                  "the region accepts no new values while it cannot save its unsaved ones: " +
+                  "the region accepts no new values while it cannot save earlier ones to its "
+                  "backing store: " +
                       rooms_.at(request.region).refusal);
   }
   return Status::success();
