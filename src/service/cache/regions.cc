@@ -13,7 +13,7 @@
 namespace quorate::service::cache {
 namespace {
 
-constexpr char kNoRegion[] = "db1 to db15 are databases of Redis, which cannot be cache regions";
+constexpr char kNoRegion[] = "db1 to db15 are Redis databases, which cannot be cache regions";
 
 constexpr char kSettingsVersion = 2;
 

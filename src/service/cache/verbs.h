@@ -56,7 +56,7 @@ struct Put {
   using Answer = Written;
   static constexpr Verb kVerb = {
       .name = "put",
-      .text = "Store a value. When this returns, no node returns the old value any more.",
+      .text = "Store a value. Once the request has succeeded, no node serves the old value.",
       .http = "POST /v1/caches/{region}/put",
       .reply = "ok",
       .said = "stored"};
@@ -104,7 +104,8 @@ struct Cas {
       .reply = "swapped",
       .said = "{swapped?stored:not stored, the key has another version}"};
   static constexpr Rule kVersion = {
-      .text = "The version that was read; 0: the key must have no value and no load in progress.",
+      .text =
+          "The expected version. 0 means that the key must have no value and no load in progress.",
       .example = "1"};
   std::string_view region = {};
   std::string_view key = {};
@@ -205,10 +206,11 @@ struct Load {
           "Return the value. On a miss, return a load token, with which only the caller may store "
           "a value. Other callers wait until the value is stored or the token's lease has expired.",
       .http = "POST /v1/caches/{region}/load"};
-  static constexpr Rule kLease = {.min = 1,
-                                  .max = limits::kSessionTtlMillisMax,
-                                  .text = "How long the caller has to store a value (10s).",
-                                  .example = R"("10s")"};
+  static constexpr Rule kLease = {
+      .min = 1,
+      .max = limits::kSessionTtlMillisMax,
+      .text = "How long the caller has to store a value (default: 10s).",
+      .example = R"("10s")"};
   std::string_view region = {};
   std::string_view key = {};
   Duration lease = Duration::seconds(10);
@@ -338,21 +340,22 @@ struct Configure {
       .said = "{created?created:changed}"};
   static constexpr Rule kEntries = {
       .min = 1,
-      .text = "Maximum number of values that each node caches (100000).",
+      .text = "Maximum number of values that each node caches (default: 100000).",
       .example = "1000",
       .word = "entries"};
-  static constexpr Rule kBytes = {.min = 1,
-                                  .text = "Maximum number of bytes that each node caches (64 MiB).",
-                                  .example = "67108864",
-                                  .word = "bytes"};
+  static constexpr Rule kBytes = {
+      .min = 1,
+      .text = "Maximum number of bytes that each node caches (default: 64 MiB).",
+      .example = "67108864",
+      .word = "bytes"};
   static constexpr Rule kEviction = {.text = "Eviction policy: s3-fifo or lru.",
                                      .example = R"("s3-fifo")"};
   static constexpr Rule kTtlOfRegion = {
-      .text = "TTL of values that are stored without one; 0 means no expiry (0).",
+      .text = "TTL for values that are stored without their own TTL (default: 0, no expiry).",
       .example = R"("10m")"};
   static constexpr Rule kBacking = {
       .text =
-          "Where the values are: keyspace (in the log), none (only in the memory of the "
+          "Where the values are stored: keyspace (in the log), none (only in the memory of the "
           "nodes), or redis. Cannot change once the region has settings.",
       .example = R"("redis")"};
   static constexpr Rule kRedis = {
@@ -362,8 +365,8 @@ struct Configure {
   static constexpr Rule kWriteBack = {
       .max = 3'600'000,
       .text =
-          "Acknowledge writes first and save them after this delay; a crash loses unsaved writes. "
-          "0: save before acknowledging (0).",
+          "Acknowledge writes at once, and save them to the backing store after this delay. A "
+          "crash loses unsaved writes. The default, 0, saves each write before acknowledging it.",
       .example = R"("1s")",
       .word = "writeback"};
   std::string_view region = {};

@@ -361,7 +361,7 @@ inline OwnerDetails::Shown OwnerDetails::shown() const {
 
 struct Usage {  // the result of the query Stats
   static constexpr Rule kLocks = {.text = "Locks in use.", .metric = "locks"};
-  static constexpr Rule kHolds = {.text = "Lock holds, one for each lock and holder.",
+  static constexpr Rule kHolds = {.text = "Locks currently held, counted once for each holder.",
                                   .metric = "holds"};
   static constexpr Rule kWaits = {.text = "Owners that wait.", .metric = "waits"};
   static constexpr Rule kOwners = {.text = "Owners of locks.", .metric = "owners"};
@@ -373,14 +373,15 @@ struct Usage {  // the result of the query Stats
   static constexpr Rule kLeasesLost = {
       .text = "Owners whose lease expired.", .metric = "leases_lost", .counter = true};
   static constexpr Rule kBroken = {
-      .text = "Lock holds that were force-released with the command break.",
+      .text = "Locks that were force-released with 'break', counted once for each holder.",
       .metric = "broken",
       .counter = true};
   static constexpr Rule kDetected = {
       .text = "Deadlocks.", .metric = "deadlocks_detected", .counter = true};
-  static constexpr Rule kResolved = {.text = "Deadlocks ended by refusing a wait.",
-                                     .metric = "deadlocks_resolved",
-                                     .counter = true};
+  static constexpr Rule kResolved = {
+      .text = "Deadlocks that were resolved by rejecting a lock request.",
+      .metric = "deadlocks_resolved",
+      .counter = true};
 
   uint64_t locks = 0;
   uint64_t holds = 0;

@@ -41,7 +41,8 @@ Status failure_of(const WaitStatus& status) {
     case WaitState::kCancelled: return Status(Reason::kWaitCancelled);
     case WaitState::kBroken:
       return Status(Code::kLeaseLost,
-                    "a lock that the owner held and waited for was revoked by break");
+                    "the owner was waiting for a lock that it already held, and that lock was "
+                    "force-released with 'break'");
     case WaitState::kNone:
     case WaitState::kWaiting:
     case WaitState::kGranted: break;

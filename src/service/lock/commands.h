@@ -57,7 +57,7 @@ enum class Mode : uint8_t {
 
 inline constexpr Rule kDomain = {
     .max = limits::kKeyspacesMax,
-    .text = "Number of the domain. Each domain has its own lock and owner names (0).",
+    .text = "The lock domain, a numbered namespace for locks and owners (default: 0).",
     .resource = Resource::kScope};
 inline constexpr Rule kOwner = {.min = 1,
                                 .max = limits::kNameBytesMax,
@@ -74,16 +74,17 @@ inline constexpr uint64_t kLeasePresetMillis = 30'000;
 inline constexpr Rule kOwnerLease = {
     .min = limits::kSessionTtlMillisMin,
     .max = limits::kSessionTtlMillisMax,
-    .text = "Lease of the owner: it expires after this time without a renewal (30s).",
+    .text = "Lease of the owner: it expires after this time without a renewal (default: 30s).",
     .example = R"("30s")",
     .preset = kLeasePresetMillis};
-inline constexpr Rule kLeaseIfMade = {
-    .min = limits::kSessionTtlMillisMin,
-    .max = limits::kSessionTtlMillisMax,
-    .text = "Lease of the owner, if this request creates it (30s); 0: the owner must exist.",
-    .example = R"("30s")",
-    .or_zero = true,
-    .preset = kLeasePresetMillis};
+inline constexpr Rule kLeaseIfMade = {.min = limits::kSessionTtlMillisMin,
+                                      .max = limits::kSessionTtlMillisMax,
+                                      .text =
+                                          "Lease of the owner, if this request creates the owner "
+                                          "(default: 30s). With 0, the owner must already exist.",
+                                      .example = R"("30s")",
+                                      .or_zero = true,
+                                      .preset = kLeasePresetMillis};
 inline constexpr Rule kWaitLimit = {
     .max = limits::kSessionTtlMillisMax,
     .text = "How long to wait until the lock is free (default: do not wait).",
@@ -166,7 +167,8 @@ struct Cancel {
                                  .http = "POST /v1/lock-owners/{owner...}/cancel",
                                  .reply = "cancelled",
                                  .said = "{cancelled?cancelled:it was not waiting}"};
-  static constexpr Rule kTicket = {.text = "Only the wait with this ticket.", .example = "18"};
+  static constexpr Rule kTicket = {.text = "Cancel the wait only if it has this ticket.",
+                                   .example = "18"};
   OwnerRef who = {};
   Ticket ticket = {};  // none: cancel the current wait, whatever its ticket
   static constexpr void fields(auto& self, auto& io) {
@@ -217,7 +219,7 @@ struct Acquire {
     static constexpr Rule kMode = {
         .text = "exclusive (default), shared, or permits of a semaphore.",
         .example = R"("exclusive")"};
-    static constexpr Rule kPermits = {.text = "Number of semaphore permits to take (1).",
+    static constexpr Rule kPermits = {.text = "Number of semaphore permits to take (default: 1).",
                                       .word = "count"};
     static constexpr Rule kLimit = {.text = "Total number of permits of the semaphore."};
     struct Input;
@@ -362,9 +364,12 @@ struct Release {
       .reply = "left",
       .details = "`left` is the number of re-entrant holds or permits that the owner still has."};
   static constexpr Rule kCount = {
-      .text = "Number of re-entrant holds or permits to release (1); 0: all.", .example = "1"};
+      .text = "Number of re-entrant holds or permits to release (default: 1). 0 releases all.",
+      .example = "1"};
   static constexpr Rule kToken = {
-      .text = "Only if the lock is held with this token.", .example = "17", .no_zero = kNoToken};
+      .text = "Release the lock only if it is held with this fencing token.",
+      .example = "17",
+      .no_zero = kNoToken};
   OwnerRef who = {};
   std::string_view name = {};
   uint64_t count = 1;  // how many re-entrant holds, or permits, to release; 0: all
@@ -387,14 +392,14 @@ struct Break {
   using Answer = lock::Broken;
   static constexpr Verb kVerb = {
       .name = "break",
-      .text = "Take a lock from its holders without asking them.",
+      .text = "Force-release a lock, whoever holds it.",
       .rights = rights::kAdmin,
       .http = "POST /v1/locks/{name...}/break",
       .said = "taken from {count} holder(s)",
       .details =
           "Use this only if you know that the holders are gone. A holder that still runs may "
-          "continue to write: only fencing tokens prevent that. Needs the right to administer the "
-          "name."};
+          "continue to write: only fencing tokens prevent that. Requires the admin right for the "
+          "lock's name."};
   static constexpr Rule kAnyOwner = {.max = limits::kNameBytesMax,
                                      .text = "Revoke the lock only from this holder.",
                                      .example = R"("worker-7")"};

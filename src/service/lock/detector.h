@@ -158,9 +158,10 @@ class Detector final : public Companion, private AppliedListener {
     Duration search_timeout = Duration::seconds(1);
   };
   struct Counts {
-    static constexpr Rule kSearches = {.text = "Searches for deadlocks through several domains.",
-                                       .metric = "probes",
-                                       .counter = true};
+    static constexpr Rule kSearches = {
+        .text = "Searches for deadlocks that span several lock domains.",
+        .metric = "probes",
+        .counter = true};
     static constexpr Rule kGivenUp = {
         .text = "Incomplete searches: a group did not respond, or a size limit was reached.",
         .metric = "probes_given_up",

@@ -23,8 +23,8 @@ struct WaitOf {
       .rights = rights::kRead,
       .http = "GET /v1/lock-owners/{owner...}/wait",
       .details =
-          "state is none, waiting, granted, timed_out, cancelled, broken, or deadlock with its "
-          "cycle."};
+          "`state` is none, waiting, granted, timed_out, cancelled, broken or deadlock. For a "
+          "deadlock, `cycle` describes which owners wait for each other."};
   OwnerRef who = {};
   static constexpr void fields(auto& self, auto& io) { io("", self.who); }
   bool operator==(const WaitOf&) const = default;
@@ -33,11 +33,12 @@ struct WaitOf {
 // Lists the holders of a lock and the owners that wait for it; not_found if there are none.
 struct Info {
   using Answer = lock::LockDetails;
-  static constexpr Verb kVerb = {.name = "info",
-                                 .text = "Show the holders and waiters of a lock.",
-                                 .rights = rights::kRead,
-                                 .http = "GET /v1/locks/{name...}",
-                                 .details = "The response is not_found if there are none."};
+  static constexpr Verb kVerb = {
+      .name = "info",
+      .text = "Show the holders and waiters of a lock.",
+      .rights = rights::kRead,
+      .http = "GET /v1/locks/{name...}",
+      .details = "Fails with not_found if the lock has no holders or waiters."};
   DomainId domain = {};
   std::string_view name = {};
   static constexpr void fields(auto& self, auto& io) {
@@ -60,7 +61,7 @@ struct List {
                                    .resource = Resource::kName};
   static constexpr Rule kAfter = {.max = limits::kLockNameBytesMax,
                                   .text = "Continue after this name."};
-  static constexpr Rule kLimit = {.text = "Maximum number of locks to return (1000).",
+  static constexpr Rule kLimit = {.text = "Maximum number of locks to return (default: 1000).",
                                   .word = "count"};
   DomainId domain = {};
   std::string_view prefix = {};

@@ -28,8 +28,8 @@ struct Copy {
       .name = "copy",
       .text =
           "Read one page of a queue for a backup: first the live and dead messages in order, then "
-          "the deduplication ids. While `more` is set, repeat with the last message, the last id "
-          "and `through`.",
+          "the deduplication ids. While `more` is set, request the next page by passing the last "
+          "message number, the last deduplication id and `through` from the response.",
       .rights = rights::kRead,
       .word = "-"};
   static constexpr Rule kAfter = {.text = "Continue after this message."};
@@ -38,8 +38,8 @@ struct Copy {
   static constexpr Rule kThrough = {
       .text =
           "The field `through` of the previous page. It is 0 until all messages have been read."};
-  static constexpr Rule kPartition = {.text =
-                                          "The partition to read. Each is copied separately (0)."};
+  static constexpr Rule kPartition = {
+      .text = "The partition to read (default: 0). Each partition is copied separately."};
 
   std::string_view queue = {};
   MessageId after = {};
@@ -105,10 +105,11 @@ struct Restore {
   struct Id {
     static constexpr Rule kId = {
         .min = 1, .max = limits::kNameBytesMax, .text = "The id.", .example = R"("upload-4711")"};
-    static constexpr Rule kLeft = {.min = 1,
-                                   .max = limits::kQueueDedupMillisMax,
-                                   .text = "How much longer the id is remembered.",
-                                   .example = R"("4m")"};
+    static constexpr Rule kLeft = {
+        .min = 1,
+        .max = limits::kQueueDedupMillisMax,
+        .text = "The remaining time in the deduplication window of this id.",
+        .example = R"("4m")"};
     std::string_view id = {};
     MessageId number = {};
     Duration left = {};
@@ -118,7 +119,10 @@ struct Restore {
       io("left", self.left, kLeft);
     }
     static constexpr Rule kOfMessage = {
-        .min = 1, .max = INT64_MAX, .text = "Number of the message with this id.", .example = "17"};
+        .min = 1,
+        .max = INT64_MAX,
+        .text = "Number of the message that has this deduplication id.",
+        .example = "17"};
     bool operator==(const Id&) const = default;
   };
   static constexpr Rule kMessages = {.max = limits::kBatchItemsMax,

@@ -28,7 +28,7 @@ inline constexpr Rule kQueueName = {.min = 1,
 inline constexpr Rule kLease = {
     .min = 1,
     .max = limits::kSessionTtlMillisMax,
-    .text = "How long the messages are leased to the consumer; 0: the default of the queue.",
+    .text = "How long the messages are leased to the consumer; 0 uses the queue's default.",
     .example = R"("30s")",
     .or_zero = true};
 inline constexpr Rule kReceipt = {.example = R"("1-17-42")"};
@@ -80,18 +80,19 @@ struct Produce {
                                    .example = R"("resize 4711")"};
     static constexpr Rule kKey = {
         .max = limits::kNameBytesMax,
-        .text = "Messages of one key are delivered in order, one at a time.",
+        .text = "Messages with the same key are delivered in order, one at a time.",
         .example = R"("user-7")"};
     static constexpr Rule kHeaders = {.max = limits::kQueueHeadersMax,
                                       .text = "Names and values that are delivered with the body.",
                                       .example = R"({"type":"image"})",
                                       .word = "header"};
-    static constexpr Rule kPriority = {.max = limits::kQueuePriorityMax,
-                                       .text = "0 (default) to 9; larger ones are delivered first.",
-                                       .example = "0"};
+    static constexpr Rule kPriority = {
+        .max = limits::kQueuePriorityMax,
+        .text = "Priority, from 0 (default) to 9. Higher priorities are delivered first.",
+        .example = "0"};
     static constexpr Rule kDelay = {.text = "Deliver the message only after this delay.",
                                     .example = R"("5s")"};
-    static constexpr Rule kTtl = {.text = "TTL of the message; 0: the default of the queue.",
+    static constexpr Rule kTtl = {.text = "TTL of the message; 0 uses the queue's default.",
                                   .example = R"("1h")"};
     static constexpr Rule kId = {
         .max = limits::kNameBytesMax,
@@ -208,7 +209,7 @@ struct Consume {
       .reply = "messages"};
   static constexpr Rule kLimit = {.min = 1,
                                   .max = limits::kBatchItemsMax,
-                                  .text = "Maximum number of messages to return (1).",
+                                  .text = "Maximum number of messages to return (default: 1).",
                                   .example = "10",
                                   .word = "count"};
 
@@ -253,13 +254,14 @@ struct Nack {
   using Answer = Settled;
   static constexpr Verb kVerb = {
       .name = "nack",
-      .text = "Return messages, to be delivered again now or after a delay.",
+      .text = "Return messages to the queue, to be redelivered now or after a delay.",
       .rights = kToConsume,
       .reply = "done",
       .said = "returned {done}",
       .undone = "stale"};
-  static constexpr Rule kDelay = {.text = "Deliver the messages again after this delay (at once).",
-                                  .example = R"("10s")"};
+  static constexpr Rule kDelay = {
+      .text = "Deliver the messages again after this delay (default: no delay).",
+      .example = R"("10s")"};
   static constexpr Rule kUnheard = {.internal = true};
 
   std::string_view queue = {};

@@ -33,36 +33,41 @@ struct Configure {
       .said = "{created?created:changed}"};
   static constexpr Rule kOwnLease = {.min = 1,
                                      .max = limits::kSessionTtlMillisMax,
-                                     .text = "Default lease of a delivery (30s).",
+                                     .text = "Default lease of a delivery (default: 30s).",
                                      .example = R"("1m")"};
-  static constexpr Rule kDeliveries = {
-      .text = "A message is dead after this many deliveries; 0: never (20).",
-      .example = "5",
-      .word = "deliveries"};
-  static constexpr Rule kTtl = {.text = "Default TTL of messages; 0: no expiry (0).",
+  static constexpr Rule kDeliveries = {.text =
+                                           "Maximum number of deliveries before a message becomes "
+                                           "a dead letter (default: 20). 0 means no limit.",
+                                       .example = "5",
+                                       .word = "deliveries"};
+  static constexpr Rule kTtl = {.text = "Default TTL of messages (default: 0, no expiry).",
                                 .example = R"("1d")"};
-  static constexpr Rule kWindow = {.max = limits::kQueueDedupMillisMax,
-                                   .text = "How long deduplication ids are remembered (5m).",
-                                   .example = R"("10m")",
-                                   .word = "remember"};
-  static constexpr Rule kMessages = {.text = "Maximum number of messages; 0: no limit (0).",
+  static constexpr Rule kWindow = {
+      .max = limits::kQueueDedupMillisMax,
+      .text = "How long deduplication ids are remembered (default: 5m).",
+      .example = R"("10m")",
+      .word = "remember"};
+  static constexpr Rule kMessages = {.text = "Maximum number of messages (default: 0, no limit).",
                                      .example = "1000000",
                                      .word = "messages"};
-  static constexpr Rule kBytes = {
-      .text = "Maximum size in bytes; 0: no limit (0).", .example = "1000000000", .word = "bytes"};
+  static constexpr Rule kBytes = {.text = "Maximum size in bytes (default: 0, no limit).",
+                                  .example = "1000000000",
+                                  .word = "bytes"};
   static constexpr Rule kDrops = {
-      .text = "A full queue drops its oldest messages, instead of refusing new ones (no).",
+      .text =
+          "A full queue drops its oldest messages, instead of refusing new ones (default: false).",
       .example = "false",
       .word = "full",
       .choice = "refuse|drop"};
-  static constexpr Rule kPaused = {.text = "Pause the delivery of messages (no).",
+  static constexpr Rule kPaused = {.text = "Pause the delivery of messages (default: false).",
                                    .example = "false"};
-  static constexpr Rule kPartitions = {.min = 1,
-                                       .max = limits::kPartitionsMax,
-                                       .text =
-                                           "Number of partitions, at most the number of groups. It "
-                                           "can be set only while the queue is empty (1).",
-                                       .example = "4"};
+  static constexpr Rule kPartitions = {
+      .min = 1,
+      .max = limits::kPartitionsMax,
+      .text =
+          "Number of partitions (default: 1). It must not exceed the number of Raft groups, and "
+          "can be set only while the queue is empty.",
+      .example = "4"};
 
   std::string_view queue = {};
   std::optional<Duration> lease = {};
@@ -203,7 +208,7 @@ struct List {
                                    .resource = Resource::kName};
   static constexpr Rule kAfter = {.max = limits::kNameBytesMax,
                                   .text = "Continue after this name."};
-  static constexpr Rule kLimit = {.text = "Maximum number of queues to return (10000).",
+  static constexpr Rule kLimit = {.text = "Maximum number of queues to return (default: 10000).",
                                   .word = "count"};
 
   std::string_view prefix = {};
@@ -251,7 +256,7 @@ struct Peek {
       .http = "GET /v1/queues/{queue...}/messages",
       .reply = "messages"};
   static constexpr Rule kAfter = {.text = "Continue after this id."};
-  static constexpr Rule kLimit = {.text = "Maximum number of messages to return (10).",
+  static constexpr Rule kLimit = {.text = "Maximum number of messages to return (default: 10).",
                                   .word = "count"};
 
   std::string_view queue = {};

@@ -71,10 +71,11 @@ struct SourceRows {
 
 // The metrics that a worker reports about a job with each checkpoint.
 struct Load {
-  static constexpr Rule kLag = {.text = "Rows that the sources hold and the job has not read.",
+  static constexpr Rule kLag = {.text = "Rows in the job's sources that have not been read yet.",
                                 .example = "0"};
-  static constexpr Rule kBusy = {
-      .max = 100, .text = "Processor time, in percent of the job's threads.", .example = "40"};
+  static constexpr Rule kBusy = {.max = 100,
+                                 .text = "CPU usage in percent, averaged over the job's threads.",
+                                 .example = "40"};
   static constexpr Rule kBlocked = {
       .max = 100,
       .text = "Percent of the time in which the job waited for its sinks and checkpoints.",
@@ -87,13 +88,12 @@ struct Load {
                                         "back the watermark, and so delays the closing of windows.",
                                     .example = R"("visits")",
                                     .omit_default = true};
-  static constexpr Rule kSources = {.max = limits::kStreamSourcesMax,
-                                    .text =
-                                        "The tables that the job reads, and how many rows of "
-                                        "each so far.",
-                                    .example = R"([{"name":"visits","rows":1000}])",
-                                    .word = "source",
-                                    .omit_default = true};
+  static constexpr Rule kSources = {
+      .max = limits::kStreamSourcesMax,
+      .text = "The job's source tables, with the number of rows read from each.",
+      .example = R"([{"name":"visits","rows":1000}])",
+      .word = "source",
+      .omit_default = true};
   static constexpr Rule kLate = {
       .text = "Rows that arrived after their window had closed, or whose event time is NULL.",
       .example = "0"};
@@ -388,10 +388,12 @@ struct Usage {
   static constexpr Rule kRunning = {.text = "Jobs that run.", .metric = "running_jobs"};
   static constexpr Rule kFailed = {.text = "Jobs that failed and are not restarted.",
                                    .metric = "failed_jobs"};
-  static constexpr Rule kSlots = {.text = "Jobs that the workers can run.", .metric = "slots"};
-  static constexpr Rule kSlow = {
-      .text = "Running jobs that are busy all the time and still behind, or wait for their sinks.",
-      .metric = "slow_jobs"};
+  static constexpr Rule kSlots = {.text = "Total number of job slots of all workers.",
+                                  .metric = "slots"};
+  static constexpr Rule kSlow = {.text =
+                                     "Running jobs that cannot keep up with their sources, because "
+                                     "of CPU load or backpressure from their sinks.",
+                                 .metric = "slow_jobs"};
   uint64_t waiting = 0;
   uint64_t running = 0;
   uint64_t failed = 0;

@@ -25,13 +25,14 @@ inline constexpr Rule kJobName = {.min = 1,
                                   .resource = Resource::kName};
 inline constexpr Rule kPool = {.min = 1,
                                .max = limits::kNameBytesMax,
-                               .text = "The worker pool that runs the job (default).",
+                               .text = "The worker pool that runs the job (default: 'default').",
                                .example = R"("default")"};
 
-inline constexpr Rule kParallel = {.min = 1,
-                                   .max = limits::kStreamParallelMax,
-                                   .text = "How many threads read the sources of the job (1).",
-                                   .example = "4"};
+inline constexpr Rule kParallel = {
+    .min = 1,
+    .max = limits::kStreamParallelMax,
+    .text = "How many threads read the sources of the job (default: 1).",
+    .example = "4"};
 
 // Submits a job. The name of a job that has ended may be reused. The new job starts with empty
 // state unless `from` names a job whose state it takes over.
@@ -57,14 +58,15 @@ struct Submit {
                                    .max = limits::kStreamScriptBytesMax,
                                    .text = "The SQL.",
                                    .example = R"("CREATE TABLE ...")"};
-  static constexpr Rule kInterval = {
-      .min = 10,
-      .max = 3'600'000,
-      .text = "Interval between checkpoints. Results appear when a checkpoint completes (200ms).",
-      .example = R"("200ms")"};
+  static constexpr Rule kInterval = {.min = 10,
+                                     .max = 3'600'000,
+                                     .text =
+                                         "Interval between checkpoints (default: 200ms). Results "
+                                         "appear when a checkpoint completes.",
+                                     .example = R"("200ms")"};
   static constexpr Rule kFailures = {
       .max = 1'000'000,
-      .text = "Maximum number of restarts after consecutive failures (10).",
+      .text = "Maximum number of restarts after consecutive failures (default: 10).",
       .example = "10",
       .word = "failures"};
   static constexpr Rule kFrom = {
@@ -72,21 +74,24 @@ struct Submit {
       .text =
           "Name of a job whose state the new job starts with. The two jobs may have the same name.",
       .example = R"("clicks")"};
-  static constexpr Rule kSavepoint = {
-      .text = "Savepoint of the job `from` to start with; 0: its last checkpoint (0).",
-      .example = "3"};
+  static constexpr Rule kSavepoint = {.text =
+                                          "Which savepoint of the job named in `from` to start "
+                                          "from (default: 0, that job's last checkpoint).",
+                                      .example = "3"};
 
   static constexpr Rule kRunner = {
       .max = limits::kStreamPlaceBytesMax,
       .text = "Run and monitor the job on an external engine: flink=URL of Flink's SQL gateway.",
       .example = R"("flink=http://flink:8083")"};
 
-  static constexpr Rule kHeld = {.max = limits::kNameBytesMax,
-                                 .text =
-                                     "Store the job without running it, and show this reason. An "
-                                     "existing job is not replaced. Submit it again to run it.",
-                                 .example = R"("restored from a backup")",
-                                 .since = 1};
+  static constexpr Rule kHeld = {
+      .max = limits::kNameBytesMax,
+      .text =
+          "If set, the job is stored but not started, and this text is shown as the reason. Such a "
+          "submission never replaces an existing job. To start the job, submit it again without "
+          "this field.",
+      .example = R"("restored from a backup")",
+      .since = 1};
 
   std::string_view job = {};
   std::string_view script = {};
@@ -162,7 +167,8 @@ struct Remove {
   using Answer = Removed;
   static constexpr Verb kVerb = {
       .name = "remove",
-      .text = "Remove a job and its state; precondition_failed if it has not ended.",
+      .text =
+          "Remove a job and its state. Fails with precondition_failed if the job has not ended.",
       .rights = rights::kWrite,
       .http = "DELETE /v1/jobs/{job...}",
       .reply = "ok",
@@ -180,15 +186,15 @@ struct Remove {
 // runs.
 struct Savepoint {
   using Answer = Saved;
-  static constexpr Verb kVerb = {
-      .name = "savepoint",
-      .text =
-          "Save the state of a job, so that a later job can start from it: see `from` of submit.",
-      .rights = rights::kWrite,
-      .reply = "savepoint",
-      .said = "savepoint {savepoint}"};
+  static constexpr Verb kVerb = {.name = "savepoint",
+                                 .text =
+                                     "Save the state of a job, so that a later job can start from "
+                                     "it (see the `from` option of submit).",
+                                 .rights = rights::kWrite,
+                                 .reply = "savepoint",
+                                 .said = "savepoint {savepoint}"};
   static constexpr Rule kDrop = {
-      .text = "Delete the savepoint with this number instead of creating one (0).", .example = "3"};
+      .text = "Delete the savepoint with this number instead of creating one.", .example = "3"};
   std::string_view job = {};
   std::string_view pool = kDefaultPool;
   uint64_t drop = 0;
@@ -245,7 +251,7 @@ struct List {
                                  .http = "GET /v1/jobs",
                                  .word = "ls"};
   static constexpr Rule kPrefix = {.max = limits::kNameBytesMax,
-                                   .text = "Only names that begin with this.",
+                                   .text = "Only names with this prefix.",
                                    .resource = Resource::kName};
   std::string_view prefix = {};
   static constexpr void fields(auto& self, auto& io) { io("prefix", self.prefix, kPrefix); }
@@ -264,7 +270,7 @@ struct Workers {
                                  .rights = rights::kRead,
                                  .http = "GET /v1/stream-workers"};
   static constexpr Rule kPoolPrefix = {.max = limits::kNameBytesMax,
-                                       .text = "Only pools whose names begin with this.",
+                                       .text = "Only pools whose names begin with this prefix.",
                                        .resource = Resource::kName};
   std::string_view pool = {};
   static constexpr void fields(auto& self, auto& io) { io("pool", self.pool, kPoolPrefix); }

@@ -48,12 +48,12 @@ struct Take {
                                  .reply = "jobs"};
   static constexpr Rule kSlots = {.min = 1,
                                   .max = limits::kStreamSlotsMax,
-                                  .text = "How many jobs the worker runs at a time (1).",
+                                  .text = "How many jobs the worker runs at a time (default: 1).",
                                   .example = "2"};
   static constexpr Rule kLease = {
       .min = 100,
       .max = 3'600'000,
-      .text = "The worker expires after this time without a heartbeat (1s).",
+      .text = "The worker expires after this time without a heartbeat (default: 1s).",
       .example = R"("1s")"};
   std::string_view worker = {};
   std::string_view pool = kDefaultPool;
@@ -94,17 +94,17 @@ struct Complete {
   static constexpr Rule kSteps = {
       .max = limits::kStreamMetricsMax,
       .text =
-          "The operators of the job. inputs: indexes in this list; busy: percent, by thread; "
-          "hot_share: percent of the rows that have the key hot_key. If the list is omitted, the "
-          "previous one is kept.",
+          "The operators of the job. `inputs` lists the upstream operators by their index in this "
+          "list. `busy` is the load of each thread in percent. `hot_share` is the percentage of "
+          "rows with the key `hot_key`. If the list is omitted, the previous one is kept.",
       .example = R"([{"name":"group by page","inputs":[0],"rows_per_second":37105,)"
                  R"("busy":[40,38],"hot_key":"home","hot_share":31}])",
       .word = "step"};
   static constexpr Rule kPartitions = {
       .max = limits::kStreamMetricsMax,
       .text =
-          "The partitions that the job reads, the slowest first. event_time: in microseconds since "
-          "1970; lag: rows not read yet.",
+          "The partitions that the job reads, the slowest first. `event_time` is in microseconds "
+          "since 1970, and `lag` is the number of unread rows.",
       .example = R"([{"name":"visits/3","event_time":1766431906000000,"lag":120}])",
       .word = "partition"};
   static constexpr Rule kChanges = {.text = "The checkpoint is incremental."};

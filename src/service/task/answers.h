@@ -120,17 +120,19 @@ struct TaskResult {
       .max = limits::kTaskOutputBytesMax,
       .text = "Head and tail of the task's output. The worker and its clients choose the encoding.",
       .omit_default = true};
-  static constexpr Rule kOutputSize = {.text = "Bytes of the whole output, which the worker keeps.",
-                                       .example = "0",
-                                       .omit_default = true};
+  static constexpr Rule kOutputSize = {
+      .text = "Size in bytes of the full output, which stays on the worker.",
+      .example = "0",
+      .omit_default = true};
   static constexpr Rule kValue = {
       .max = limits::kTaskValueBytesMax,
       .text =
           "The task's return value or exception. The worker and its clients choose the encoding.",
       .omit_default = true};
-  static constexpr Rule kFinal = {.text = "The failure is permanent: do not retry (no).",
-                                  .example = "false",
-                                  .omit_default = true};
+  static constexpr Rule kFinal = {
+      .text = "The failure is permanent: do not retry (default: false).",
+      .example = "false",
+      .omit_default = true};
 
   Attempt attempt = {};
   Verdict verdict = Verdict::kNone;
@@ -195,7 +197,7 @@ struct Beaten {
 
 // Task counts by state and by verdict (final result), for one run or for a whole group.
 struct Counts {
-  static constexpr Rule kBlocked = {.text = "Tasks that wait for others to end.",
+  static constexpr Rule kBlocked = {.text = "Tasks that are waiting for their dependencies.",
                                     .metric = "blocked_tasks"};
   static constexpr Rule kWaiting = {.text = "Tasks that wait for a worker or for a retry.",
                                     .metric = "waiting_tasks"};
@@ -205,8 +207,9 @@ struct Counts {
   static constexpr Rule kSkipped = {.text = "Tasks that were skipped.", .metric = "skipped_tasks"};
   static constexpr Rule kFailed = {.text = "Tasks that failed, crashed or took too long.",
                                    .metric = "failed_tasks"};
-  static constexpr Rule kLost = {.text = "Tasks that lost their workers too often.",
-                                 .metric = "lost_tasks"};
+  static constexpr Rule kLost = {
+      .text = "Tasks that were abandoned because their worker was lost too many times.",
+      .metric = "lost_tasks"};
   static constexpr Rule kCancelled = {.text = "Tasks that were cancelled.",
                                       .metric = "cancelled_tasks"};
   static constexpr Rule kNotRun = {.text = "Tasks that were not run because a dependency failed.",
@@ -218,7 +221,7 @@ struct Counts {
       .metric = "attempts",
       .counter = true};
   static constexpr Rule kExpired = {
-      .text = "Attempts that lost their workers.", .metric = "attempts_lost", .counter = true};
+      .text = "Task attempts whose worker was lost.", .metric = "attempts_lost", .counter = true};
   static constexpr Rule kSuperseded = {
       .text = "Results that came too late to count.", .metric = "superseded", .counter = true};
 
@@ -556,8 +559,9 @@ struct ProofPage {
 
 // The history of a test in its suite: a weighted mean of its durations, and its last results.
 struct HistoryView {
-  static constexpr Rule kLast = {
-      .text = "The last results, the newest first: p passed, F failed, f failed and then passed."};
+  static constexpr Rule kLast = {.text =
+                                     "Recent results, newest first, one letter each: p = passed, F "
+                                     "= failed, f = passed after a retry."};
   std::string_view name = {};
   Duration expected = {};
   uint64_t runs = 0;

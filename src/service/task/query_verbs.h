@@ -19,7 +19,7 @@
 namespace quorate::service::task {
 
 inline constexpr Rule kAfterTask = {.text = "Continue after this position in the run."};
-inline constexpr Rule kLimitOfPage = {.text = "Maximum number of items to return (1000).",
+inline constexpr Rule kLimitOfPage = {.text = "Maximum number of items to return (default: 1000).",
                                       .word = "count"};
 inline constexpr uint64_t kPageDefault = 1'000;
 [[nodiscard]] constexpr uint64_t page_of(uint64_t limit) {
@@ -81,8 +81,8 @@ struct List {
       .text = "Only runs created before this time, in milliseconds (created_at_ms)."};
   static constexpr Rule kWhich = {
       .text =
-          "Which runs to list: all, running, failed, passed or cancelled (all). `failed` includes "
-          "runs that timed out, and unfinished runs with a failed task."};
+          "Which runs to list: all, running, failed, passed or cancelled (default: all). `failed` "
+          "includes runs that timed out, and unfinished runs with a failed task."};
 
   std::string_view prefix = {};
   std::string_view pool = {};
@@ -113,13 +113,15 @@ struct Results {
                                  .rights = rights::kRead,
                                  .http = "GET /v1/runs/{run...}/tasks",
                                  .reply = "tasks"};
-  static constexpr Rule kWhich = {
-      .text =
-          "Which tasks to list: all, failed, flaky, waiting, running or ended (all). `failed` "
-          "includes tasks that crashed, timed out, were lost, or had a failed dependency."};
+  static constexpr Rule kWhich = {.text =
+                                      "Which tasks to list: all, failed, flaky, waiting, running "
+                                      "or ended (default: all). `failed` includes tasks that "
+                                      "crashed, timed out, were lost, or had a failed dependency."};
   static constexpr Rule kDetails = {
-      .text = "Also return each task's output, return value and earlier attempts (no)."};
-  static constexpr Rule kPayloads = {.text = "Also return the payload of each task (no)."};
+      .text =
+          "Also return each task's output, return value and earlier attempts (default: false)."};
+  static constexpr Rule kPayloads = {.text =
+                                         "Also return the payload of each task (default: false)."};
 
   std::string_view run = {};
   std::string_view pool = kDefaultPool;
@@ -154,9 +156,10 @@ struct Events {
       .http = "GET /v1/runs/{run...}/events",
       .reply = "tasks"};
   static constexpr Rule kAfter = {
-      .text = "The last sequence number that was received; 0: from the beginning (0)."};
-  static constexpr Rule kOnlyEnds = {.text = "Only tasks that have ended (no)."};
-  static constexpr Rule kValues = {.text = "Also include the return values of the tasks (no)."};
+      .text = "The last sequence number that was received (default: 0, from the beginning)."};
+  static constexpr Rule kOnlyEnds = {.text = "Only tasks that have ended (default: false)."};
+  static constexpr Rule kValues = {
+      .text = "Also include the return values of the tasks (default: false)."};
 
   std::string_view run = {};
   std::string_view pool = kDefaultPool;
@@ -260,7 +263,8 @@ struct History {
                                   .text = "Name of the suite, as set in its runs.",
                                   .example = R"("backend")",
                                   .resource = Resource::kName};
-  static constexpr Rule kFlaky = {.text = "Only tests that were flaky in their last 30 runs (no)."};
+  static constexpr Rule kFlaky = {
+      .text = "Only tests that were flaky in their last 30 runs (default: false)."};
   static constexpr Rule kAfter = {.max = limits::kTaskNameBytesMax,
                                   .text = "Continue after this name."};
 

@@ -33,7 +33,7 @@ inline constexpr Rule kRunName = {.min = 1,
 // share name prefixes such as "exec-".
 inline constexpr Rule kPool = {.min = 1,
                                .max = limits::kNameBytesMax,
-                               .text = "Name of the worker pool (default).",
+                               .text = "Name of the worker pool (default: 'default').",
                                .example = R"("default")",
                                .resource = Resource::kName};
 inline constexpr Rule kPosition = {.min = 1, .max = limits::kTasksOfRunMax};
@@ -42,23 +42,26 @@ inline constexpr Rule kPosition = {.min = 1, .max = limits::kTasksOfRunMax};
 // run, selects the default.
 struct Plan {
   static constexpr Rule kPriority = {
-      .max = 9, .text = "0 to 9; runs with a higher priority go first (5).", .example = "5"};
+      .max = 9,
+      .text = "0 to 9; runs with a higher priority go first (default: 5).",
+      .example = "5"};
   static constexpr Rule kWeight = {
       .min = 1,
       .max = 1'000,
-      .text = "Share of the workers, compared with other runs of the same priority (10).",
+      .text = "Share of the workers, compared with other runs of the same priority (default: 10).",
       .example = "10"};
   static constexpr Rule kFailures = {
-      .text = "Cancel the run after this many failed tasks; 0: never (0).", .example = "1"};
-  static constexpr Rule kLimit = {.text = "Cancel the run after this time; 0: never (0).",
+      .text = "Cancel the run after this many failed tasks (default: 0, never).", .example = "1"};
+  static constexpr Rule kLimit = {.text = "Cancel the run after this time (default: 0, never).",
                                   .example = R"("1h")"};
   static constexpr Rule kRetries = {.max = limits::kTaskRetriesMax,
-                                    .text = "Retry a failed task this many times (0).",
+                                    .text = "Retry a failed task this many times (default: 0).",
                                     .example = "2"};
-  static constexpr Rule kBackoff = {.text = "Backoff before a retry, doubled each time (0).",
-                                    .example = R"("1s")"};
-  static constexpr Rule kKeep = {.text = "Remove the run this long after it has ended (1d).",
-                                 .example = R"("1d")"};
+  static constexpr Rule kBackoff = {
+      .text = "Delay before the first retry, doubled for each further retry (default: 0).",
+      .example = R"("1s")"};
+  static constexpr Rule kKeep = {
+      .text = "Remove the run this long after it has ended (default: 1d).", .example = R"("1d")"};
   static constexpr Rule kSuite = {
       .max = limits::kNameBytesMax,
       .text = "Record the duration of each task in the suite with this name; empty: do not record.",
@@ -67,10 +70,10 @@ struct Plan {
       .max = limits::kTaskSharedBytesMax,
       .text = "Data that all tasks share; workers receive it with each task.",
       .example = R"("{\"folder\":\"/src\"}")"};
-  static constexpr Rule kSealAfter = {
-      .text =
-          "End a run that still accepts tasks after it has been idle for this long; 0: never (0).",
-      .example = R"("1m")"};
+  static constexpr Rule kSealAfter = {.text =
+                                          "End a run that still accepts tasks after it has been "
+                                          "idle for this long (default: 0, never).",
+                                      .example = R"("1m")"};
 
   std::optional<uint64_t> priority = {};
   std::optional<uint64_t> weight = {};
@@ -129,8 +132,8 @@ struct Submit {
             "reserves the resources of a single task.",
         .example = R"("")"};
     static constexpr Rule kCpu = {
-        .max = 100'000, .text = "Processors that the task needs (1).", .example = "1"};
-    static constexpr Rule kMemory = {.text = "Bytes of memory that the task needs (0).",
+        .max = 100'000, .text = "Processors that the task needs (default: 1).", .example = "1"};
+    static constexpr Rule kMemory = {.text = "Bytes of memory that the task needs (default: 0).",
                                      .example = "0"};
     static constexpr Rule kSlots = {.max = limits::kTaskNeedsMax,
                                     .text =
@@ -138,14 +141,15 @@ struct Submit {
                                         "names that workers register."};
     static constexpr Rule kLocks = {
         .max = limits::kTaskNeedsMax,
-        .text = "No two tasks of the pool with the same lock run at a time.",
+        .text = "Lock names. Tasks of a pool that share a lock never run at the same time.",
         .each = &kNeedName};
     static constexpr Rule kLabels = {
         .max = limits::kTaskNeedsMax,
         .text = "Only a worker that has all of these labels may run the task.",
         .each = &kNeedName};
     static constexpr Rule kAlone = {
-        .text = "Run no other task on the same worker at the same time (no).", .example = "false"};
+        .text = "Run no other task on the same worker at the same time (default: false).",
+        .example = "false"};
     static constexpr Rule kAfter = {
         .max = limits::kTaskAfterMax,
         .text = "Positions of earlier tasks that must end before this task starts.",
@@ -154,15 +158,16 @@ struct Submit {
         .max = limits::kTaskAfterMax,
         .text = "Earlier tasks that must have succeeded: otherwise this one is not run.",
         .each = &kPosition};
-    static constexpr Rule kExpected = {
-        .text = "Expected duration; the longest task starts first (from the history of the suite).",
-        .example = R"("2s")"};
+    static constexpr Rule kExpected = {.text =
+                                           "Expected duration (default: estimated from the suite's "
+                                           "history). The longest tasks start first.",
+                                       .example = R"("2s")"};
     static constexpr Rule kLimit = {
-        .text = "Time limit after which the worker stops the task; 0: none (0).",
+        .text = "Time limit after which the worker stops the task (default: 0, none).",
         .example = R"("5m")"};
     static constexpr Rule kOwnRetries = {
         .max = limits::kTaskRetriesMax,
-        .text = "Retry the task this many times if it fails (the setting of the run).",
+        .text = "Retry the task this many times if it fails (default: the setting of the run).",
         .example = "0"};
     static constexpr Rule kArguments = {
         .max = limits::kTaskArgumentsBytesMax,
@@ -203,14 +208,15 @@ struct Submit {
     }
     bool operator==(const Task&) const = default;
   };
-  static constexpr Rule kFirst = {
-      .max = limits::kTasksOfRunMax,
-      .text = "Position of the first of these tasks in the run, starting at 1; 0: append them (0).",
-      .example = "1"};
+  static constexpr Rule kFirst = {.max = limits::kTasksOfRunMax,
+                                  .text =
+                                      "Position of the first of these tasks in the run, starting "
+                                      "at 1 (default: 0, append them).",
+                                  .example = "1"};
   static constexpr Rule kTasks = {.max = limits::kTaskBatchMax,
                                   .text = "The tasks, in order: up to 1,000."};
   static constexpr Rule kLast = {
-      .text = "These are the last tasks: the run ends when all tasks have ended (no).",
+      .text = "These are the last tasks: the run ends when all tasks have ended (default: false).",
       .example = "true"};
 
   std::string_view run = {};
@@ -278,14 +284,15 @@ struct Cancel {
                                  .http = "POST /v1/runs/{run...}/cancel",
                                  .reply = "count",
                                  .said = "cancelled {count}"};
-  static constexpr Rule kTasks = {.max = limits::kTaskBatchMax,
-                                  .text = "Only the tasks at these positions; empty: all.",
-                                  .each = &kPosition};
+  static constexpr Rule kTasks = {
+      .max = limits::kTaskBatchMax,
+      .text = "Cancel only the tasks at these positions (default: the whole run).",
+      .each = &kPosition};
   static constexpr Rule kReason = {.max = limits::kNameBytesMax,
                                    .text = "Reason to show in the status of the run.",
                                    .example = R"("a newer commit")"};
   static constexpr Rule kUnstarted = {
-      .text = "Cancel a task in `tasks` only if no worker has received it yet (no).",
+      .text = "Cancel a task in `tasks` only if no worker has received it yet (default: false).",
       .example = "false"};
 
   std::string_view run = {};

@@ -36,11 +36,11 @@ namespace quorate::service::task {
 inline constexpr Rule kWorkerName = {
     .min = 1,
     .max = limits::kNameBytesMax,
-    .text = "Name of the worker, which it chooses, for example its host name.",
+    .text = "A name that the worker chooses for itself, such as its host name.",
     .example = R"("build-3")"};
 inline constexpr Rule kInstance = {.text =
-                                       "Id of the worker process, from the response to `register`; "
-                                       "0: any process with this name (0).",
+                                       "Id of the worker process, from the response to `register` "
+                                       "(default: 0, any process with this name).",
                                    .example = "4711"};
 inline constexpr Rule kAttempt = {.example = R"("3-17-4711")"};
 inline constexpr Rule kHeld = {
@@ -60,9 +60,11 @@ struct Register {
                                  .http = "PUT /v1/workers/{worker...}",
                                  .reply = "instance",
                                  .said = "instance {instance}"};
-  static constexpr Rule kCpu = {
-      .min = 1, .max = 100'000, .text = "Processors for tasks (1).", .example = "8"};
-  static constexpr Rule kMemory = {.text = "Bytes of memory for tasks; 0: no limit (0).",
+  static constexpr Rule kCpu = {.min = 1,
+                                .max = 100'000,
+                                .text = "Number of processors available for tasks (default: 1).",
+                                .example = "8"};
+  static constexpr Rule kMemory = {.text = "Bytes of memory for tasks (default: 0, no limit).",
                                    .example = "17179869184"};
   static constexpr Rule kSlots = {.max = limits::kTaskNeedsMax,
                                   .text = "Other resources that tasks may need, such as GPUs."};
@@ -77,7 +79,7 @@ struct Register {
   static constexpr Rule kLease = {
       .min = 1'000,
       .max = 3'600'000,
-      .text = "The worker expires after this time without a heartbeat (10s).",
+      .text = "The worker expires after this time without a heartbeat (default: 10s).",
       .example = R"("10s")"};
   static constexpr Rule kAddress = {
       .max = limits::kAddressBytesMax,
@@ -124,15 +126,16 @@ struct Take {
                                        "Sequence number, which must increase with each request. A "
                                        "delayed request with an outdated number gets no tasks.",
                                    .example = "1"};
-  static constexpr Rule kLimit = {.max = limits::kTaskHeldMax,
-                                  .text = "Maximum number of tasks to return; 0: none (1).",
-                                  .example = "8",
-                                  .word = "count"};
+  static constexpr Rule kLimit = {
+      .max = limits::kTaskHeldMax,
+      .text = "Maximum number of tasks to return, which may be 0 (default: 1).",
+      .example = "8",
+      .word = "count"};
   static constexpr Rule kPush = {
       .text =
           "Return at once and enable push mode: the cluster assigns tasks to the worker as soon as "
           "they fit, and the worker fetches them with `next`. A `take` without this option ends "
-          "push mode (no).",
+          "push mode.",
       .example = "false"};
 
   std::string_view worker = {};
@@ -181,7 +184,9 @@ struct Return {
                                      .each = &kAttempt};
 
   static constexpr Rule kUnfit = {
-      .text = "The worker cannot run any task of these runs, until it registers again (no).",
+      .text =
+          "Declare that the worker cannot run any task of these runs. This lasts until the worker "
+          "registers again (default: false).",
       .example = "false"};
   static constexpr Rule kWhy = {
       .max = limits::kNameBytesMax,
@@ -251,7 +256,7 @@ struct Drain {
       .http = "POST /v1/workers/{worker...}/drain",
       .reply = "running",
       .said = "{running} tasks still run there"};
-  static constexpr Rule kUndo = {.text = "Let the worker receive tasks again (no).",
+  static constexpr Rule kUndo = {.text = "Let the worker receive tasks again (default: false).",
                                  .example = "false"};
 
   std::string_view worker = {};

@@ -214,14 +214,16 @@ Exit list(Session& session) {
   return Exit::kDone;
 }
 
-constexpr Flag kTtlFlag = {"--ttl", "DURATION", "TTL of the value (the TTL of the region)"};
-constexpr Flag kFileFlag = {"--file", "FILE", "the value; '-' is standard input"};
+constexpr Flag kTtlFlag = {"--ttl", "DURATION",
+                           "TTL of the value (default: the TTL of the region)"};
+constexpr Flag kFileFlag = {"--file", "FILE", "read the value from a file; '-' is standard input"};
 constexpr Flag kPutFlags[] = {kTtlFlag, kFileFlag};
 constexpr Flag kCasFlags[] = {
-    {"--version", "N", "the version that was read (0: the key must have no value)"},
+    {"--version", "N", "the expected version; 0 means that the key must have no value"},
     kTtlFlag,
     kFileFlag};
-constexpr Flag kLoadFlags[] = {{"--lease", "DURATION", "how long you have to store a value (10s)"}};
+constexpr Flag kLoadFlags[] = {
+    {"--lease", "DURATION", "how long you have to store a value (default: 10s)"}};
 constexpr Flag kStoreFlags[] = {
     {"--load", "N", "the load token that 'cache load' printed"}, kTtlFlag, kFileFlag};
 
@@ -283,7 +285,7 @@ const Command kCommands[] = {
 };
 
 constexpr std::string_view kIntro =
-    "Values that every node returns from its own memory, and that are never stale.";
+    "A coherent cache: every node serves values from its own memory, and never a stale one.";
 
 }  // namespace
 

@@ -152,7 +152,7 @@ constexpr RouteRow<RouteContext> kRows[] = {
       Body::kNone, "", "ada", Access::kKnown, "", true},
      get},
     {{Method::kPut, "/v1/caches/{region}/{key...}", kGroup,
-      "Store the body. When this returns, no node returns the old value any more.", kPut,
+      "Store the body. Once the request has succeeded, no node serves the old value.", kPut,
       Body::kRaw, "ada", kStored},
      put},
     {{Method::kDelete, "/v1/caches/{region}/{key...}", kGroup,

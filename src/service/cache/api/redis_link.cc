@@ -118,7 +118,7 @@ void RedisLink::call(const std::vector<std::string_view>& words, Done done) {
     return;
   }
   if (calls_.size() >= limits::kPendingRequestsMax) {
-    done(Status(Code::kResourceExhausted, "too many calls wait for the Redis server"), {});
+    done(Status(Code::kResourceExhausted, "too many requests to the Redis server are pending"), {});
     return;
   }
   write_command(words, unsent_);

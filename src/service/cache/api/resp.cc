@@ -181,8 +181,8 @@ constexpr Row kCacheCommands[] = {
     {"cache.put", -4, kChange, 2, 2, 1, "cache", kSince,
      "Stores a value, with an optional TTL in milliseconds.", write_one<cache::Put>},
     {"cache.cas", -4, kChange, 2, 2, 1, "cache", kSince,
-     "Stores a value if the key has this VERSION or, without VERSION, no value. Returns 1 if it "
-     "was stored.",
+     "Stores a value if the key has the given VERSION. Without VERSION, the key must have no "
+     "value. Returns 1 if the value was stored.",
      write_one<cache::Cas>},
     {"cache.store", -5, kChange, 2, 2, 1, "cache", kSince,
      "Stores a value with the load token from cache.load, unless the key has changed since.",

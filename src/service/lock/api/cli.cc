@@ -23,32 +23,35 @@
 namespace quorate::cli {
 namespace {
 
-constexpr Flag kDomain = {"--domain", "N", "the lock domain; each domain has its own names (0)"};
+constexpr Flag kDomain = {"--domain", "N",
+                          "the lock domain, a numbered namespace for locks (default: 0)"};
 constexpr Flag kShared = {"--shared", "", "take the lock in shared mode"};
 constexpr Flag kPermits = {"--permits", "N/LIMIT", "take N of the LIMIT permits of a semaphore"};
 constexpr Flag kOwner = {"--owner", "NAME",
-                         "name of the holder (host, process and a random number)"};
+                         "name of the holder (default: host, process and a random number)"};
 
 constexpr Flag kRunFlags[] = {
     kShared,
     kPermits,
-    {"--wait", "DURATION", "how long to wait (a day)"},
+    {"--wait", "DURATION", "how long to wait (default: 1 day)"},
     {"--try", "", "do not wait"},
-    {"--lease", "DURATION", "the lock expires after this time without a renewal (10s)"},
-    {"--grace", "DURATION", "time between TERM and KILL when the lock is lost (5s)"},
+    {"--lease", "DURATION", "the lock expires after this time without a renewal (default: 10s)"},
+    {"--grace", "DURATION", "time between TERM and KILL when the lock is lost (default: 5s)"},
     kOwner,
     kDomain};
-constexpr Flag kAcquireFlags[] = {kShared,
-                                  kPermits,
-                                  {"--wait", "DURATION", "how long to wait (default: do not wait)"},
-                                  {"--lease", "DURATION", "how long the lock is held (30s)"},
-                                  kOwner,
-                                  kDomain};
+constexpr Flag kAcquireFlags[] = {
+    kShared,
+    kPermits,
+    {"--wait", "DURATION", "how long to wait (default: do not wait)"},
+    {"--lease", "DURATION", "how long the lock is held (default: 30s)"},
+    kOwner,
+    kDomain};
 constexpr Flag kUpgradeFlags[] = {{"--wait", "DURATION", "how long to wait (default: do not wait)"},
                                   kDomain};
-constexpr Flag kReleaseFlags[] = {{"--token", "N", "only if the lock is held with this token"},
-                                  {"--all", "", "release all re-entrant holds"},
-                                  kDomain};
+constexpr Flag kReleaseFlags[] = {
+    {"--token", "N", "release the lock only if it is held with this fencing token"},
+    {"--all", "", "release all re-entrant holds"},
+    kDomain};
 constexpr Flag kWatchFlags[] = {{"--count", "N", "exit after this many changes"}, kDomain};
 constexpr Flag kDomainOnly[] = {kDomain};
 
@@ -57,7 +60,7 @@ constexpr size_t kLocksMax = limits::kLockItemsMax;
 
 const Command kCommands[] = {
     {"run", "NAME... -- COMMAND...",
-     "Run a command while holding a lock, or several; 'run' may be left out.",
+     "Run a command while holding one or more locks. The word 'run' is optional.",
      "Waits until all of these locks are free, runs the command, and releases the locks at the\n"
      "end. The command has QUORATE_LOCK_TOKEN, QUORATE_LOCK_NAME (of the first lock) and\n"
      "QUORATE_LOCK_OWNER in its environment. If a lock is lost, because this machine was cut off\n"
@@ -90,7 +93,7 @@ const Command kCommands[] = {
      "  quorate lock acquire report --shared --owner ci-42\n"
      "  quorate lock upgrade report ci-42 --wait 10s",
      kUpgradeFlags, 2, 2, lock_upgrade},
-    {"downgrade", "NAME OWNER", "Make an exclusive lock shared; the token stays.",
+    {"downgrade", "NAME OWNER", "Make an exclusive lock shared; its token does not change.",
      "Waiting readers get the lock, too. Example:\n  quorate lock downgrade report ci-42",
      kDomainOnly, 2, 2, lock_downgrade},
     {"release", "NAME OWNER", "Release a lock.", "Example:\n  quorate lock release deploy ci-42",

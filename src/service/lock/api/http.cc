@@ -111,29 +111,31 @@ constexpr std::string_view kGranted =
     R"({"granted":true,"token":17,"lease_end_ms":1700000033750,"lease_left_ms":33750})";
 
 constexpr RouteRow<LockContext> kRows[] = {
-    {waiting({Method::kPost, "/v1/locks/{name...}/acquire", lock::State::kName.text,
-              "Take a lock. mode is exclusive (default), shared, or permits for a semaphore with "
-              "limit permits in total. If the lock is not free, the request fails with "
-              "precondition_failed. With wait, the response comes when the lock is granted, or "
-              "fails with timeout after that time. A wait that would cause a deadlock fails with "
-              "deadlock and details.cycle. An unknown owner is created, and exists until it "
-              "releases its last lock. Closing the connection cancels the wait.",
-              kOfLock, Body::kJson,
-              R"({"owner":"worker-7","mode":"exclusive","wait":"5s","lease":"30s"})", kGranted,
-              Access::kKnown, R"({"permits":2,"limit":10,"background":false,"ticket":18})"}),
+    {waiting(
+         {Method::kPost, "/v1/locks/{name...}/acquire", lock::State::kName.text,
+          "Take a lock. `mode` is exclusive (default), shared, or permits. Use permits for a "
+          "semaphore, and set `limit` to its total number of permits. If the lock is not free, the "
+          "request fails with precondition_failed. If `wait` is set, the request instead waits up "
+          "to that long for the lock, and then fails with timeout. A wait that would cause a "
+          "deadlock fails with deadlock and details.cycle. An unknown owner is created, and exists "
+          "until it releases its last lock. Closing the connection cancels the wait.",
+          kOfLock, Body::kJson,
+          R"({"owner":"worker-7","mode":"exclusive","wait":"5s","lease":"30s"})", kGranted,
+          Access::kKnown, R"({"permits":2,"limit":10,"background":false,"ticket":18})"}),
      acquire_one},
     {streaming({Method::kGet, "/v1/locks:watch", lock::State::kName.text,
                 "Streams the state of one lock, or of all locks with a prefix, as JSON lines or "
-                "server-sent events. A lock event has the new state of a lock that is in use. A "
-                "free event names a lock that is no longer in use. The ready event follows the "
+                "server-sent events. A `lock` event has the new state of a lock that is in use. A "
+                "`free` event names a lock that is no longer in use. The `ready` event follows the "
                 "initial states. A state that lasts only briefly may be skipped.",
                 kOfWatch, Body::kNone, "",
                 R"({"type":"lock","name":"a","mode":"exclusive","holders":1,"waiters":0,)"
                 R"("owner":"worker-7","token":17})"}),
      watch},
     {waiting({Method::kPost, "/lock", lock::State::kName.text,
-              "Compatibility route: client_id takes the lock named resource, and waits up to "
-              "timeout (10s). The default lease is 30s. mode is exclusive (default) or shared.",
+              "Compatibility route: acquire the lock `resource` for the owner `client_id`, waiting "
+              "up to `timeout` (default: 10s). The default lease is 30s. mode is exclusive "
+              "(default) or shared.",
               kOfOld, Body::kJson,
               R"({"resource":"a","client_id":"worker-7","mode":"exclusive","timeout":5})", kGranted,
               Access::kKnown, R"({"lease":"30s"})"}),

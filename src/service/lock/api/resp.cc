@@ -430,8 +430,9 @@ constexpr uint32_t kReadFlags = kReadOnly | kNoScript | kNoMulti;
 
 constexpr Row kLockCommands[] = {
     {"lock.acquire", -4, kChange, 1, 1, 1, kGroup, kSince,
-     "Takes a lock, SHARED, EXCLUSIVE or PERMITS (COUNT of LIMIT), for an owner with a LEASE. "
-     "Returns its token, or null if it does not become free within WAIT.",
+     "Acquires a lock for an owner. The mode is SHARED, EXCLUSIVE or PERMITS, which takes COUNT of "
+     "a semaphore's LIMIT permits. LEASE sets the owner's lease. Returns the fencing token, or "
+     "null if the lock does not become free within WAIT.",
      start_acquire},
     {"lock.acquiremany", -5, kChange, 0, 0, 0, kGroup, kSince,
      "Takes several locks for an owner, all or none. Pass their number, then the name and mode of "
@@ -443,7 +444,9 @@ constexpr Row kLockCommands[] = {
     {"lock.downgrade", -3, kChange, 1, 1, 1, kGroup, kSince,
      "Downgrades an exclusive lock to shared. The token is unchanged.", start_downgrade},
     {"lock.release", -3, kChange, 1, 1, 1, kGroup, kSince,
-     "Releases a lock once, or COUNT permits (0: all). Returns what is still held.", start_release},
+     "Releases one hold of a re-entrant lock, or COUNT holds or permits; COUNT 0 releases all. "
+     "Returns how many the owner still has.",
+     start_release},
     {"lock.open", -2, kChange, 0, 0, 0, kGroup, kSince,
      "Creates an owner, or renews it with this LEASE. Returns the remaining lease in milliseconds.",
      start_open},

@@ -24,8 +24,9 @@ namespace quorate::cli {
 namespace {
 
 constexpr Flag kFence = {"--fence", "LOCK=TOKEN",
-                         "only if no later holder of the lock has used this queue"};
-constexpr Flag kFenceDomain = {"--fence-domain", "N", "the domain of the lock in --fence (0)"};
+                         "fail if the queue has seen a larger fencing token of this lock"};
+constexpr Flag kFenceDomain = {"--fence-domain", "N",
+                               "the domain of the lock in --fence (default: 0)"};
 constexpr Flag kDead = {"--dead", "", "use the dead messages instead"};
 
 constexpr Flag kProduceFlags[] = {
@@ -39,13 +40,13 @@ constexpr Flag kProduceFlags[] = {
     kFence,
     kFenceDomain};
 constexpr Flag kConsumeFlags[] = {
-    {"--limit", "N", "at most this many messages (1)"},
-    {"--wait", "DURATION", "wait this long for a message (0s)"},
-    {"--lease", "DURATION", "time to acknowledge the messages (the setting of the queue)"},
+    {"--limit", "N", "maximum number of messages to receive (default: 1)"},
+    {"--wait", "DURATION", "wait this long for a message (default: 0s)"},
+    {"--lease", "DURATION", "time to acknowledge the messages (default: the setting of the queue)"},
     {"--ack", "", "acknowledge the messages as soon as they are printed"},
     kFence,
     kFenceDomain};
-constexpr Flag kPeekFlags[] = {{"--limit", "N", "at most this many (10)"},
+constexpr Flag kPeekFlags[] = {{"--limit", "N", "maximum number of messages to show (default: 10)"},
                                {"--after", "ID", "continue after this message"},
                                kDead};
 const Command kCommands[] = {

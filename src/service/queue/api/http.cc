@@ -108,13 +108,14 @@ constexpr Parameter kSend[] = {
     {"id", In::kQuery, "string", Message::kId.text},
     {"fence", In::kQuery, "string",
      "LOCK=TOKEN: fail if the queue has seen a larger fencing token of this lock."},
-    {"fence_domain", In::kQuery, "integer", "The domain of the fence's lock (0)."},
+    {"fence_domain", In::kQuery, "integer",
+     "The domain of the lock named in `fence` (default: 0)."},
     kKeyParameter,
     kTimeoutParameter};
 constexpr Parameter kSendOld[] = {kName, kKeyParameter, kTimeoutParameter};
 constexpr Parameter kTake[] = {
     kName,
-    {"wait", In::kQuery, "string", "How long to wait for a message, such as 5s (0)."},
+    {"wait", In::kQuery, "string", "How long to wait for a message, such as 5s (default: 0)."},
     kTimeoutParameter};
 
 constexpr std::string_view kGroup = "Queues";

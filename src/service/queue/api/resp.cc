@@ -75,7 +75,7 @@ constexpr uint32_t kSend = kWrite | kNoScript | kNoMulti;
 
 constexpr Row kQueueCommands[] = {
     {"queue.produce", -3, kSend, 1, 1, 1, "queue", kSince,
-     "Sends a message, with KEY, HEADER, PRIORITY, DELAY, TTL or ID. Returns its number.",
+     "Sends a message and returns its number. Options: KEY, HEADER, PRIORITY, DELAY, TTL, ID.",
      start_produce},
     {"queue.producemany", -3, kSend, 1, 1, 1, "queue", kSince,
      "Sends messages, all or none. Returns their numbers.", start_produce_many},

@@ -156,18 +156,20 @@ Exit list(Session& session) {
 }
 
 constexpr Flag kSubmitFlags[] = {
-    {"--name", "NAME", "name of the job (the name of the file)"},
-    {"--pool", "POOL", "the worker pool of the job (default)"},
-    {"--interval", "DURATION", "time between two checkpoints (200ms)"},
-    {"--failures-max", "N", "give up after this many consecutive failures (10)"},
+    {"--name", "NAME", "name of the job (default: the name of the file)"},
+    {"--pool", "POOL", "the worker pool of the job (default: 'default')"},
+    {"--interval", "DURATION", "time between two checkpoints (default: 200ms)"},
+    {"--failures-max", "N", "give up after this many consecutive failures (default: 10)"},
     {"--from", "JOB", "start with the state of this job"},
-    {"--savepoint", "N", "with --from: the savepoint to start from (the last checkpoint)"},
-    {"--parallel", "N", "threads that read the sources (1)"},
+    {"--savepoint", "N", "with --from: the savepoint to start from (default: the last checkpoint)"},
+    {"--parallel", "N", "threads that read the sources (default: 1)"},
     {"--runner", "flink=URL", "run and monitor the job in Apache Flink, through its SQL gateway"},
     {"--no-check", "", "do not validate the script locally before submitting it"}};
 
-constexpr Flag kStatusFlags[] = {{"--pool", "POOL", "the worker pool of the job (default)"}};
-constexpr Flag kWorkersFlags[] = {{"--pool", "PREFIX", "only pools whose names begin with this"}};
+constexpr Flag kStatusFlags[] = {
+    {"--pool", "POOL", "the worker pool of the job (default: 'default')"}};
+constexpr Flag kWorkersFlags[] = {
+    {"--pool", "PREFIX", "only pools whose names begin with this prefix"}};
 
 const Command kCommands[] = {
     {"run",

@@ -54,10 +54,11 @@ void report_job(const stream::JobPage::Summary& job, Stamp now, Metrics& metrics
   show("running", "1 while a worker runs the job.",
        job.course.state == stream::JobState::kRunning ? 1 : 0);
   show("failures", "Consecutive failed attempts.", job.course.failures);
-  show("lag_rows", "Rows that the sources hold and the job has not read.", progress.load.lag);
+  show("lag_rows", "Rows in the job's sources that have not been read yet.", progress.load.lag);
   show("watermark_delay_ms", "How far event time is behind the clock.",
        millis_since(progress.event_time, now));
-  show("busy_percent", "Processor time, in percent of the job's threads.", progress.load.busy);
+  show("busy_percent", "CPU usage in percent, averaged over the job's threads.",
+       progress.load.busy);
   show("blocked_percent", "Share of the time in which the job waited for sinks and checkpoints.",
        progress.load.blocked);
   show("checkpoint_ms", "How long a checkpoint took.",

@@ -137,22 +137,22 @@ Exit remove_run(Session& session) {
 constexpr Flag kPoolOnly[] = {kPoolFlag};
 constexpr Flag kListFlags[] = {
     {"--pool", "POOL", "only in this pool"},
-    {"--which", "WHICH", "running, failed, passed, cancelled or all (all)"},
-    {"--limit", "N", "show at most this many (1000)"}};
+    {"--which", "WHICH", "running, failed, passed, cancelled or all (default: all)"},
+    {"--limit", "N", "maximum number of runs to show (default: 1000)"}};
 constexpr Flag kCancelFlags[] = {kPoolFlag,
                                  {"--reason", "TEXT", "reason to show in the status of the run"}};
 constexpr Flag kSubmitFlags[] = {
     kPoolFlag,
-    {"--cpu", "N", "processors that each command needs (1)"},
-    {"--labels", "NAME,...", "only on workers that have all of these labels"},
-    {"--lock", "NAME", "no two commands with the same lock run at a time"},
+    {"--cpu", "N", "processors that each command needs (default: 1)"},
+    {"--labels", "NAME,...", "run only on workers that have all of these labels"},
+    {"--lock", "NAME", "commands with the same lock never run at the same time"},
     {"--time-limit", "DURATION", "time limit for each command"},
-    {"--retries", "N", "retry a failed command this many times (0)"},
-    {"--priority", "N", "0 to 9; runs with a higher priority go first (5)"},
+    {"--retries", "N", "retry a failed command this many times (default: 0)"},
+    {"--priority", "N", "0 to 9; runs with a higher priority go first (default: 5)"},
     {"--open", "", "keep the run open, because more commands will follow"}};
 constexpr Flag kResultFlags[] = {
     kPoolFlag,
-    {"--which", "WHICH", "failed, flaky, waiting, running, ended or all (all)"},
+    {"--which", "WHICH", "failed, flaky, waiting, running, ended or all (default: all)"},
     {"--details", "", "show the output; with --json also the earlier attempts"}};
 constexpr Flag kTestFlags[] = {kPoolFlag, {"--flaky", "", "only flaky tests"}};
 

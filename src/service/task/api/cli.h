@@ -19,7 +19,7 @@ namespace quorate::cli {
 
 // ---- internal to the folder ---------------------------------------------------------------------
 
-inline constexpr Flag kPoolFlag = {"--pool", "POOL", "the worker pool (default)"};
+inline constexpr Flag kPoolFlag = {"--pool", "POOL", "the worker pool (default: 'default')"};
 
 // The duration of one long poll while a command waits for a run to end. It is short, so that if the
 // node hangs, the command can switch to another node within --timeout.

@@ -323,10 +323,11 @@ Status list_tasks(const RunStreams& parts, const Request& request, const Respond
 constexpr Parameter kOld[] = {kTimeoutParameter};
 constexpr Parameter kFollow[] = {
     {"run", In::kPath, "string", "Name of the run, which the client chooses."},
-    {"pool", In::kQuery, "string", "Name of the worker pool (default)."},
+    {"pool", In::kQuery, "string", "Name of the worker pool (default: 'default')."},
     {"after", In::kQuery, "integer",
-     "The last sequence number that was received (0). Alternative: the header Last-Event-ID."},
-    {"only_ends", In::kQuery, "boolean", "Only tasks that have ended (no)."},
+     "The last sequence number that was received (default: 0). Alternative: the header "
+     "Last-Event-ID."},
+    {"only_ends", In::kQuery, "boolean", "Only tasks that have ended (default: false)."},
     {"format", In::kQuery, "string",
      "events or lines. Default: chosen by the Accept header, otherwise lines."}};
 
@@ -334,10 +335,11 @@ constexpr std::string_view kGroup = "Runs and workers";
 constexpr std::string_view kConfirmed = R"({"id":"worker-1","success":true})";
 
 constexpr RouteRow<const RunStreams> kRows[] = {
-    {streaming(
-         {Method::kGet, "/v1/runs/{run...}/follow", kGroup,
-          "Follow a run: stream each change of a task as it happens, and finally the run itself.",
-          kFollow, Body::kNone, "", R"({"task":1,"name":"parser.strings","state":"running"})"}),
+    {streaming({Method::kGet, "/v1/runs/{run...}/follow", kGroup,
+                "Follow a run: stream each change of a task as it happens, and finally the result "
+                "of the run.",
+                kFollow, Body::kNone, "",
+                R"({"task":1,"name":"parser.strings","state":"running"})"}),
      follow_run},
     {{Method::kPost, "/api/workers/register", kGroup, "Compatibility route: register a worker.",
       kOld, Body::kRaw, R"({"worker_id":"worker-1","capabilities":["cuda"]})", kConfirmed},
