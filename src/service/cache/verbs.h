@@ -35,10 +35,10 @@ inline constexpr Rule kValue = {
 inline constexpr Rule kTtl = {
     .text = "How long the value is valid. Default: the TTL of the region.", .example = R"("10m")"};
 
-// The rights to a value are those to its key in the region's keyspace, which is known only after
-// the region has been looked up. So a request's need() is called twice. Before the lookup, `needs`
-// has no key() or prefix(), and these functions do nothing. Afterwards `needs` is a KeyNeeds, which
-// checks the rights.
+// Access to a cached value requires the same rights as access to its key in the region's keyspace.
+// That keyspace is known only after the region has been looked up, so a request's need() is called
+// twice. In the call before the lookup, `needs` has no key() or prefix() method, and these helpers
+// do nothing. In the call after it, `needs` is a KeyNeeds, which checks the rights.
 inline void need_key(auto& needs, int wanted, std::string_view key) {
   if constexpr (requires { needs.key(wanted, key); }) {
     needs.key(wanted, key);
@@ -56,7 +56,7 @@ struct Put {
   using Answer = Written;
   static constexpr Verb kVerb = {
       .name = "put",
-      .text = "Store a value. When this returns, no node returns the old value any more.",
+      .text = "Store a value. Once the request has succeeded, no node serves the old value.",
       .http = "POST /v1/caches/{region}/put",
       .reply = "ok",
       .said = "stored"};
@@ -104,7 +104,8 @@ struct Cas {
       .reply = "swapped",
       .said = "{swapped?stored:not stored, the key has another version}"};
   static constexpr Rule kVersion = {
-      .text = "The version that was read; 0: the key must have no value and no load in progress.",
+      .text =
+          "The expected version. 0 means that the key must have no value and no load in progress.",
       .example = "1"};
   std::string_view region = {};
   std::string_view key = {};
@@ -205,10 +206,11 @@ struct Load {
           "Return the value. On a miss, return a load token, with which only the caller may store "
           "a value. Other callers wait until the value is stored or the token's lease has expired.",
       .http = "POST /v1/caches/{region}/load"};
-  static constexpr Rule kLease = {.min = 1,
-                                  .max = limits::kSessionTtlMillisMax,
-                                  .text = "How long the caller has to store a value (10s).",
-                                  .example = R"("10s")"};
+  static constexpr Rule kLease = {
+      .min = 1,
+      .max = limits::kSessionTtlMillisMax,
+      .text = "How long the caller has to store a value (default: 10s).",
+      .example = R"("10s")"};
   std::string_view region = {};
   std::string_view key = {};
   Duration lease = Duration::seconds(10);
@@ -321,9 +323,9 @@ inline constexpr Rule kOwnRegion = {.min = 1,
                                     .example = R"("sessions")",
                                     .resource = Resource::kName};
 
-// Settings decide where the values of a whole keyspace come from, and make nodes connect to other
-// servers. Changing them therefore needs the admin right to all names, not just to a prefix of the
-// region's name. Asking for the empty name checks this, because no narrower right covers it.
+// Region settings are sensitive: they decide where the values of a whole keyspace come from, and
+// can make nodes connect to other servers. Changing them therefore requires an admin right that is
+// not restricted to a name prefix. Only such a right matches the empty name that is checked here.
 inline void need_all_regions(auto& needs) { needs.name(rights::kAdmin, ""); }
 
 struct Configure {
@@ -338,21 +340,22 @@ struct Configure {
       .said = "{created?created:changed}"};
   static constexpr Rule kEntries = {
       .min = 1,
-      .text = "Maximum number of values that each node caches (100000).",
+      .text = "Maximum number of values that each node caches (default: 100000).",
       .example = "1000",
       .word = "entries"};
-  static constexpr Rule kBytes = {.min = 1,
-                                  .text = "Maximum number of bytes that each node caches (64 MiB).",
-                                  .example = "67108864",
-                                  .word = "bytes"};
+  static constexpr Rule kBytes = {
+      .min = 1,
+      .text = "Maximum number of bytes that each node caches (default: 64 MiB).",
+      .example = "67108864",
+      .word = "bytes"};
   static constexpr Rule kEviction = {.text = "Eviction policy: s3-fifo or lru.",
                                      .example = R"("s3-fifo")"};
   static constexpr Rule kTtlOfRegion = {
-      .text = "TTL of values that are stored without one; 0 means no expiry (0).",
+      .text = "TTL for values that are stored without their own TTL (default: 0, no expiry).",
       .example = R"("10m")"};
   static constexpr Rule kBacking = {
       .text =
-          "Where the values are: keyspace (in the log), none (only in the memory of the "
+          "Where the values are stored: keyspace (in the log), none (only in the memory of the "
           "nodes), or redis. Cannot change once the region has settings.",
       .example = R"("redis")"};
   static constexpr Rule kRedis = {
@@ -362,8 +365,8 @@ struct Configure {
   static constexpr Rule kWriteBack = {
       .max = 3'600'000,
       .text =
-          "Acknowledge writes first and save them after this delay; a crash loses unsaved writes. "
-          "0: save before acknowledging (0).",
+          "Acknowledge writes at once, and save them to the backing store after this delay. A "
+          "crash loses unsaved writes. The default, 0, saves each write before acknowledging it.",
       .example = R"("1s")",
       .word = "writeback"};
   std::string_view region = {};

@@ -6,8 +6,9 @@
 //   complete  commits a checkpoint. Once this entry is in the log, a restart begins from that
 //             checkpoint, and the worker emits the output rows that the checkpoint contains
 //
-// A worker that sends no heartbeat for its lease is lost, and others continue its jobs. Its later
-// requests about them are refused, because the new attempts have new tokens.
+// If a worker's lease expires without a heartbeat, the worker is considered lost, and other workers
+// take over its jobs with new fencing tokens. Any later request of the old worker about these jobs
+// is rejected.
 #pragma once
 
 #include <cstdint>
@@ -47,12 +48,12 @@ struct Take {
                                  .reply = "jobs"};
   static constexpr Rule kSlots = {.min = 1,
                                   .max = limits::kStreamSlotsMax,
-                                  .text = "How many jobs the worker runs at a time (1).",
+                                  .text = "How many jobs the worker runs at a time (default: 1).",
                                   .example = "2"};
   static constexpr Rule kLease = {
       .min = 100,
       .max = 3'600'000,
-      .text = "The worker expires after this time without a heartbeat (1s).",
+      .text = "The worker expires after this time without a heartbeat (default: 1s).",
       .example = R"("1s")"};
   std::string_view worker = {};
   std::string_view pool = kDefaultPool;
@@ -93,17 +94,17 @@ struct Complete {
   static constexpr Rule kSteps = {
       .max = limits::kStreamMetricsMax,
       .text =
-          "The operators of the job. inputs: indexes in this list; busy: percent, by thread; "
-          "hot_share: percent of the rows that have the key hot_key. If the list is omitted, the "
-          "previous one is kept.",
+          "The operators of the job. `inputs` lists the upstream operators by their index in this "
+          "list. `busy` is the load of each thread in percent. `hot_share` is the percentage of "
+          "rows with the key `hot_key`. If the list is omitted, the previous one is kept.",
       .example = R"([{"name":"group by page","inputs":[0],"rows_per_second":37105,)"
                  R"("busy":[40,38],"hot_key":"home","hot_share":31}])",
       .word = "step"};
   static constexpr Rule kPartitions = {
       .max = limits::kStreamMetricsMax,
       .text =
-          "The partitions that the job reads, the slowest first. event_time: in microseconds since "
-          "1970; lag: rows not read yet.",
+          "The partitions that the job reads, the slowest first. `event_time` is in microseconds "
+          "since 1970, and `lag` is the number of unread rows.",
       .example = R"([{"name":"visits/3","event_time":1766431906000000,"lag":120}])",
       .word = "partition"};
   static constexpr Rule kChanges = {.text = "The checkpoint is incremental."};
@@ -150,9 +151,9 @@ struct Complete {
     io("partitions", self.partitions, kPartitions);
     io("changes", self.changes, kChanges);
   }
-  // Returns the size of the metrics in this command, which are stored besides the checkpoint. In
-  // the encoding, a percentage takes one byte, a step index up to two, and any other number up to
-  // ten.
+  // Estimates the encoded size of the metrics in this command, which are stored in addition to the
+  // checkpoint. A percentage takes one byte, a step index up to two bytes, and any other number up
+  // to ten.
   [[nodiscard]] size_t report_bytes() const {
     size_t size = load.slowest.size();
     for (const SourceRows& source : load.sources) {

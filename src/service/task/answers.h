@@ -78,8 +78,8 @@ struct Taken {
   };
   std::vector<Lease> tasks = {};
   std::vector<Run> runs = {};  // the runs that these tasks belong to, without duplicates
-  // Set if the cluster assigns tasks without being polled (Take::push): the number of the worker's
-  // newest lease. The worker passes it as the cursor of the query Next, to fetch only later leases.
+  // The sequence number of the worker's newest task lease. It is set only in push mode
+  // (Take::push). The worker passes it to the query Next as a cursor, to fetch only newer leases.
   Sequence last = {};
   static void fields(auto& self, auto& io) {
     io("tasks", self.tasks);
@@ -120,17 +120,19 @@ struct TaskResult {
       .max = limits::kTaskOutputBytesMax,
       .text = "Head and tail of the task's output. The worker and its clients choose the encoding.",
       .omit_default = true};
-  static constexpr Rule kOutputSize = {.text = "Bytes of the whole output, which the worker keeps.",
-                                       .example = "0",
-                                       .omit_default = true};
+  static constexpr Rule kOutputSize = {
+      .text = "Size in bytes of the full output, which stays on the worker.",
+      .example = "0",
+      .omit_default = true};
   static constexpr Rule kValue = {
       .max = limits::kTaskValueBytesMax,
       .text =
           "The task's return value or exception. The worker and its clients choose the encoding.",
       .omit_default = true};
-  static constexpr Rule kFinal = {.text = "The failure is permanent: do not retry (no).",
-                                  .example = "false",
-                                  .omit_default = true};
+  static constexpr Rule kFinal = {
+      .text = "The failure is permanent: do not retry (default: false).",
+      .example = "false",
+      .omit_default = true};
 
   Attempt attempt = {};
   Verdict verdict = Verdict::kNone;
@@ -193,9 +195,9 @@ struct Beaten {
 
 // ---- results about runs and their tasks
 
-// The number of tasks by state and verdict, of a run or of a whole group.
+// Task counts by state and by verdict (final result), for one run or for a whole group.
 struct Counts {
-  static constexpr Rule kBlocked = {.text = "Tasks that wait for others to end.",
+  static constexpr Rule kBlocked = {.text = "Tasks that are waiting for their dependencies.",
                                     .metric = "blocked_tasks"};
   static constexpr Rule kWaiting = {.text = "Tasks that wait for a worker or for a retry.",
                                     .metric = "waiting_tasks"};
@@ -205,8 +207,9 @@ struct Counts {
   static constexpr Rule kSkipped = {.text = "Tasks that were skipped.", .metric = "skipped_tasks"};
   static constexpr Rule kFailed = {.text = "Tasks that failed, crashed or took too long.",
                                    .metric = "failed_tasks"};
-  static constexpr Rule kLost = {.text = "Tasks that lost their workers too often.",
-                                 .metric = "lost_tasks"};
+  static constexpr Rule kLost = {
+      .text = "Tasks that were abandoned because their worker was lost too many times.",
+      .metric = "lost_tasks"};
   static constexpr Rule kCancelled = {.text = "Tasks that were cancelled.",
                                       .metric = "cancelled_tasks"};
   static constexpr Rule kNotRun = {.text = "Tasks that were not run because a dependency failed.",
@@ -218,7 +221,7 @@ struct Counts {
       .metric = "attempts",
       .counter = true};
   static constexpr Rule kExpired = {
-      .text = "Attempts that lost their workers.", .metric = "attempts_lost", .counter = true};
+      .text = "Task attempts whose worker was lost.", .metric = "attempts_lost", .counter = true};
   static constexpr Rule kSuperseded = {
       .text = "Results that came too late to count.", .metric = "superseded", .counter = true};
 
@@ -303,7 +306,8 @@ struct RunView {
   Stamp ended_at = {};
   // Workers that have refused the tasks of this run, with their reasons: "build-4: no /src".
   std::vector<std::string_view> unfit = {};
-  // Why tasks are waiting. Reasons that waiting will not resolve come first.
+  // The reasons why tasks have not started. Those that need the user's action, such as a pool
+  // without workers, come first.
   std::vector<Holdup> waits = {};
   static void fields(auto& self, auto& io) {
     io("name", self.name);
@@ -377,8 +381,8 @@ struct TaskView {
   std::string_view worker = {};   // the worker of the newest attempt
   std::string_view address = {};  // where that worker serves the task's full output, if anywhere
   Stamp started_at = {};          // when the newest attempt was leased
-  // The result of the newest attempt; for a finished task, the one that counts. Output and value
-  // are only included on request.
+  // The result of the newest attempt. For a finished task, this is its final result. The output and
+  // the return value are included only if the query asks for them.
   TaskResult result = {};
   std::vector<AttemptView> others = {};  // earlier attempts; only if the query asks for details
   std::string_view arguments = {};
@@ -516,8 +520,9 @@ struct WorkerPage {
   bool operator==(const WorkerPage&) const = default;
 };
 
-// One row of an audit, which shows that a task's result was counted exactly once. It names the log
-// entry that leased the deciding attempt and the entry that recorded its verdict.
+// One task in the response to Audit, which lets a client verify that each result was counted
+// exactly once. It gives two log indexes: where the task's final attempt was leased to a worker,
+// and where the verdict was recorded.
 struct Proof {
   TaskNumber task = {};
   Verdict verdict = Verdict::kNone;
@@ -554,8 +559,9 @@ struct ProofPage {
 
 // The history of a test in its suite: a weighted mean of its durations, and its last results.
 struct HistoryView {
-  static constexpr Rule kLast = {
-      .text = "The last results, the newest first: p passed, F failed, f failed and then passed."};
+  static constexpr Rule kLast = {.text =
+                                     "Recent results, newest first, one letter each: p = passed, F "
+                                     "= failed, f = passed after a retry."};
   std::string_view name = {};
   Duration expected = {};
   uint64_t runs = 0;

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// quorate cache: the commands that print values or tables. The others are generic
-// (verb_commands.h).
+// The subcommands of "quorate cache" that print values or tables. The other subcommands are
+// generated from the service's request types (verb_commands.h).
 #include "service/cache/api/cli.h"
 
 #include <boost/json/serialize.hpp>
@@ -182,7 +182,8 @@ std::vector<std::string> summary_of(const std::string& name, const cache::Region
   return row;
 }
 
-// Lists all keyspaces except Redis databases, because each of them can be used as a cache region.
+// Lists the cache regions. Every keyspace can be used as a region, so this lists all keyspaces
+// except the Redis databases.
 Exit list(Session& session) {
   std::vector<std::string> names;
   const Status status = each_keyspace(session, [&names](const json::object& keyspace) {
@@ -213,14 +214,16 @@ Exit list(Session& session) {
   return Exit::kDone;
 }
 
-constexpr Flag kTtlFlag = {"--ttl", "DURATION", "TTL of the value (the TTL of the region)"};
-constexpr Flag kFileFlag = {"--file", "FILE", "the value; '-' is standard input"};
+constexpr Flag kTtlFlag = {"--ttl", "DURATION",
+                           "TTL of the value (default: the TTL of the region)"};
+constexpr Flag kFileFlag = {"--file", "FILE", "read the value from a file; '-' is standard input"};
 constexpr Flag kPutFlags[] = {kTtlFlag, kFileFlag};
 constexpr Flag kCasFlags[] = {
-    {"--version", "N", "the version that was read (0: the key must have no value)"},
+    {"--version", "N", "the expected version; 0 means that the key must have no value"},
     kTtlFlag,
     kFileFlag};
-constexpr Flag kLoadFlags[] = {{"--lease", "DURATION", "how long you have to store a value (10s)"}};
+constexpr Flag kLoadFlags[] = {
+    {"--lease", "DURATION", "how long you have to store a value (default: 10s)"}};
 constexpr Flag kStoreFlags[] = {
     {"--load", "N", "the load token that 'cache load' printed"}, kTtlFlag, kFileFlag};
 
@@ -282,7 +285,7 @@ const Command kCommands[] = {
 };
 
 constexpr std::string_view kIntro =
-    "Values that every node returns from its own memory, and that are never stale.";
+    "A coherent cache: every node serves values from its own memory, and never a stale one.";
 
 }  // namespace
 

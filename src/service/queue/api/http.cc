@@ -22,7 +22,7 @@ struct RouteContext {
   verb::AnyApi any;
 };
 
-// The body is the message, byte for byte. Its other fields are in the query string.
+// Produces one message. The HTTP body is the message body, and the options are in the query string.
 Status send(RouteContext& context, const Request& request, const Responder& responder) {
   const Result<CallOptions> call = read_call_options(request);
   const Result<verb::Fence> fence = read_fence(request);
@@ -108,13 +108,14 @@ constexpr Parameter kSend[] = {
     {"id", In::kQuery, "string", Message::kId.text},
     {"fence", In::kQuery, "string",
      "LOCK=TOKEN: fail if the queue has seen a larger fencing token of this lock."},
-    {"fence_domain", In::kQuery, "integer", "The domain of the fence's lock (0)."},
+    {"fence_domain", In::kQuery, "integer",
+     "The domain of the lock named in `fence` (default: 0)."},
     kKeyParameter,
     kTimeoutParameter};
 constexpr Parameter kSendOld[] = {kName, kKeyParameter, kTimeoutParameter};
 constexpr Parameter kTake[] = {
     kName,
-    {"wait", In::kQuery, "string", "How long to wait for a message, such as 5s (0)."},
+    {"wait", In::kQuery, "string", "How long to wait for a message, such as 5s (default: 0)."},
     kTimeoutParameter};
 
 constexpr std::string_view kGroup = "Queues";

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// quorate stream: manages jobs of the cluster by the generic commands (verb_commands.h), and runs
-// SQL on this machine. For SQL it starts quorate-stream, a separate program, so that the server
-// does not need the library that runs SQL.
+// The subcommands of "quorate stream". They manage the cluster's jobs, partly through generated
+// commands (verb_commands.h), and run SQL on the local machine. SQL is run by a separate program,
+// quorate-stream, so that the server need not link the SQL engine.
 #include "service/stream/api/cli.h"
 
 #include <spawn.h>
@@ -156,18 +156,20 @@ Exit list(Session& session) {
 }
 
 constexpr Flag kSubmitFlags[] = {
-    {"--name", "NAME", "name of the job (the name of the file)"},
-    {"--pool", "POOL", "the worker pool of the job (default)"},
-    {"--interval", "DURATION", "time between two checkpoints (200ms)"},
-    {"--failures-max", "N", "give up after this many consecutive failures (10)"},
+    {"--name", "NAME", "name of the job (default: the name of the file)"},
+    {"--pool", "POOL", "the worker pool of the job (default: 'default')"},
+    {"--interval", "DURATION", "time between two checkpoints (default: 200ms)"},
+    {"--failures-max", "N", "give up after this many consecutive failures (default: 10)"},
     {"--from", "JOB", "start with the state of this job"},
-    {"--savepoint", "N", "with --from: the savepoint to start from (the last checkpoint)"},
-    {"--parallel", "N", "threads that read the sources (1)"},
+    {"--savepoint", "N", "with --from: the savepoint to start from (default: the last checkpoint)"},
+    {"--parallel", "N", "threads that read the sources (default: 1)"},
     {"--runner", "flink=URL", "run and monitor the job in Apache Flink, through its SQL gateway"},
     {"--no-check", "", "do not validate the script locally before submitting it"}};
 
-constexpr Flag kStatusFlags[] = {{"--pool", "POOL", "the worker pool of the job (default)"}};
-constexpr Flag kWorkersFlags[] = {{"--pool", "PREFIX", "only pools whose names begin with this"}};
+constexpr Flag kStatusFlags[] = {
+    {"--pool", "POOL", "the worker pool of the job (default: 'default')"}};
+constexpr Flag kWorkersFlags[] = {
+    {"--pool", "PREFIX", "only pools whose names begin with this prefix"}};
 
 const Command kCommands[] = {
     {"run",
@@ -242,7 +244,7 @@ Exit stream_main(const std::vector<std::string>& words, Io& io) {
     return word == "help" || word == "--help" || word == "-h";
   };
   const bool asks_help = std::any_of(words.begin(), words.end(), is_help);
-  // The index of the subcommand, which is the second word in "help run".
+  // The index of the subcommand in `words`: normally 0, but 1 after "help", as in "help run".
   const size_t command = !words.empty() && is_help(words.front()) ? 1 : 0;
   const bool is_for_engine =
       words.size() > command && std::find(std::begin(kEngineCommands), std::end(kEngineCommands),
