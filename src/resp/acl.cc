@@ -230,7 +230,8 @@ struct AclChange {
     return is_prefix;
   }
 
-  // Returns the grants that the user has afterwards. `before` is null for a new user.
+  // Returns the user's grants after this change. `before` is the existing user, or null for a new
+  // one.
   [[nodiscard]] Result<std::vector<meta::Grant>> grants(const meta::Principal* before,
                                                         const std::string& keyspace) const {
     const auto wrong = [](const char* text) { return Status(Code::kInvalidArgument, text); };

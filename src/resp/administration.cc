@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The commands about the server: CONFIG, TIME, ROLE, WAIT, and those that exist only so that
+// Implements the server commands: CONFIG, TIME, ROLE, WAIT, and those that exist only so that
 // monitoring tools can connect. The command table entries of INFO and COMMAND are here too.
 #include <algorithm>
 
@@ -48,8 +48,8 @@ void run_debug(Client&, Arguments, Reply& reply) {
   reply.error("ERR DEBUG is not supported, because it could stop a node of the cluster");
 }
 
-// Returns how many followers are sure to have each acknowledged write. That is the size of a
-// majority minus the leader, in the group with the fewest replicas.
+// Returns how many followers are guaranteed to have each acknowledged write: a majority minus the
+// leader. If the Raft groups differ in size, the smallest group counts.
 int64_t followers_with_writes(Client& client) {
   size_t least = SIZE_MAX;
   for (const SlotsView& slots : client.context().topology.view().slots) {
@@ -103,12 +103,12 @@ void run_waitaof(Client& client, Arguments arguments, Reply& reply) {
 
 enum class SettingKind : uint8_t {
   kFixed,  // CONFIG SET accepts only the current value
-  // A tuning option for an encoding of Redis. The node remembers the number for CONFIG GET, but
-  // does not use it.
+  // A setting that tunes one of Redis's internal encodings. It has no effect here, but the node
+  // remembers the value for CONFIG GET.
   kIgnored,
   kNode,    // a number that applies to this node
   kMemory,  // the memory limit of all nodes
-  // Stored in the groups of the keyspace, and so the same on all nodes.
+  // A setting that is stored in the keyspace's Raft groups, so all nodes see the same value.
   kKeyspace,
 };
 
@@ -208,7 +208,7 @@ std::string value_here(Client& client, const Setting& setting) {
                                           : std::string(setting.first);
 }
 
-// Parses a size with one of the units of Redis, in which "k" is 1,000 and "kb" is 1,024.
+// Parses a size with Redis's units, where "k" is 1,000 bytes and "kb" is 1,024.
 std::optional<uint64_t> parse_memory(std::string_view text) {
   constexpr std::pair<std::string_view, uint64_t> kMemoryUnits[] = {
       {"", 1},          {"b", 1},        {"k", 1'000},         {"kb", 1 << 10},
@@ -229,8 +229,8 @@ std::string set_failure(std::string_view name, std::string_view why) {
          std::string(why);
 }
 
-// A setting that a CONFIG GET or CONFIG SET names, with its value. Settings that the keyspace
-// stores need a request to the cluster, and are read or written one after the other.
+// One setting in a CONFIG GET or CONFIG SET, with its value. Each kKeyspace setting needs a request
+// to the cluster, so those are read or written one at a time.
 struct Listed {
   const Setting* setting;
   std::string_view name;
@@ -290,7 +290,8 @@ void set_settings(const Place& place, const Listing& all, size_t from) {
   place.finish([](Reply& reply) { reply.ok(); });
 }
 
-// The memory limit is changed first, so that nothing else has changed if the node refuses it.
+// Changes the memory limit before the other settings. If the node refuses the limit, the CONFIG SET
+// then fails without having changed anything.
 void set_memory_and_settings(const Place& place, const Listing& all) {
   const auto memory = std::ranges::find_if(
       all, [](const Listed& each) { return each.setting->kind == SettingKind::kMemory; });
@@ -331,8 +332,8 @@ std::string_view value_error(Client& client, const Setting& setting, std::string
   return "";
 }
 
-// CONFIG GET only requires some permission in the keyspace. No setting is secret, and client
-// libraries read some settings when they connect.
+// CONFIG GET is open to every user who has any permission in the keyspace. No setting is secret,
+// and client libraries read some settings when they connect.
 void start_config_get(Client& client, Arguments arguments, Ticket ticket) {
   constexpr size_t kPatternsMax = 256;
   const Place place = place_of(client, ticket);

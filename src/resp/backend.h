@@ -46,7 +46,7 @@ class Alive {
 };
 
 struct Backend {
-  // The revisions of the changes that one request has made in a group.
+  // The revisions that one request has written in a Raft group.
   struct Write {
     GroupId group;
     Revision first;
@@ -58,9 +58,9 @@ struct Backend {
     return timer.start(clock.now() + delay, lifetime.guard(std::move(callback)));
   }
   [[nodiscard]] uint64_t random() { return mix64(++random_state); }
-  // Returns the format level at which Redis commands run: the cluster's active level, capped at the
-  // level of this release. The cap is for the simulator, which activates a higher level that adds
-  // no Redis commands.
+  // Returns the format level (the version of the replicated formats) at which Redis commands run.
+  // It is the cluster's active level, capped at the level of this release. Only the simulator needs
+  // the cap, because it activates a higher level that adds no Redis commands.
   [[nodiscard]] uint8_t active_level() const {
     return std::min(kv.proposer().active_level(), state::kFormatLevel);
   }

@@ -15,11 +15,13 @@ namespace {
 // together with the node, before it has stored the element safely.
 constexpr Duration kAckDelay = Duration::seconds(1);
 constexpr Duration kAckInterval = Duration::millis(250);
-// If an acknowledgement is this much overdue, the node's process must have been paused. Its client
-// may have timed out meanwhile and dropped the element, so the element is put back instead.
+// If the timer that acknowledges a pop fires this late, the node's process must have been paused.
+// The client may have timed out meanwhile and dropped the element, so the element is put back
+// instead of being acknowledged.
 constexpr Duration kPauseThreshold = Duration::seconds(1);
-// A new command waits at most this long for the earlier ones to be woken. If the local replica lags
-// further behind, serving a client matters more than the order.
+// Blocked clients are served in order of arrival, so a new pop first lets the clients that are
+// already waiting wake up. It waits at most this long for that: if the local replica lags further,
+// serving the new client matters more than the order.
 constexpr Duration kCatchUpTimeout = Duration::millis(250);
 
 redis::Type type_awaited_by(const redis::Command& command) {
@@ -47,8 +49,8 @@ void BlockedPop::start(Arguments arguments, const redis::KeyUses& uses, uint16_t
   slot_ = slot;
   positions_ = parts_.queues.join(*this, parts_.scope.database(), uses);
   // A new pop normally acknowledges the connection's previous pop. But a pipelining client may have
-  // sent this one before it received the previous reply. If that reply has not been delivered yet,
-  // start a new series of pop ids, which acknowledges nothing.
+  // sent the new pop before it received the previous reply. If that reply has not been delivered
+  // yet, start a new series of pop ids, which acknowledges nothing.
   if (!parts_.connection.has_delivered(parts_.history.last_reply_end) &&
       !MUTANT(pipelined_pops_share_a_hold)) {
     ++parts_.history.series;
@@ -66,10 +68,12 @@ bool BlockedPop::is_behind_waiting_command() const {
   });
 }
 
-// The probe has seen an element at `revision`. This node may not have heard of that push yet, so
-// the commands that were waiting for it may still be asleep. They must send their pops first.
+// Keeps a new pop from overtaking clients that are already blocked. This command's read-only
+// attempt has found an element at `revision`, but the local replica may not have applied that push
+// yet. So wait until the push has woken the earlier clients, and only then send the pop.
 void BlockedPop::pop_after_earlier_commands(Revision revision) {
-  // Whichever of the two callbacks runs first takes the reference, and sends the pop.
+  // `pop` is called both when the node has caught up and at the timeout. Only the first call sends
+  // the pop.
   const auto pop = [pending = std::make_shared<std::shared_ptr<BlockedPop>>(shared_from_this())] {
     if (const std::shared_ptr<BlockedPop> self = std::exchange(*pending, nullptr)) {
       self->send(Attempt::kWrite);
@@ -84,8 +88,9 @@ void BlockedPop::retry(bool expects_element) {
     return;
   }
   if (parts_.connection.has_left_unnoticed()) {
-    // Closing ends this command, and the noted change makes end() wake the next one. A timer does
-    // it, because a long queue of such clients would otherwise cause a deep recursion.
+    // The client has disconnected, so pass the wakeup on. Closing the connection calls end(), which
+    // wakes the next blocked command because of note_change(). Close from a timer, since a long
+    // queue of disconnected clients would otherwise cause a deep recursion.
     note_change(Revision(UINT64_MAX));
     parts_.backend.run_after({}, [connection = owner_] { connection->close(); });
     return;
@@ -141,9 +146,10 @@ void BlockedPop::on_answer(const Status& status, const kv::Ran& ran) {
                        ? redis::kWrongType
                        : "NOGROUP the consumer group this client was blocked on no longer exists");
   }
-  // As in Redis, the client keeps waiting if its key now has another type. Two cases get the error
-  // instead: a command with several keys, whose retries would all fail on that key, and BLMOVE and
-  // its relatives (kDenyOom), where the error may be about the destination.
+  // As in Redis, the client keeps waiting if its key was replaced by a key of another type. There
+  // are two exceptions, which get the error instead. A command with several keys would fail on
+  // that key at every retry. For BLMOVE and similar commands (kDenyOom), the error may be about the
+  // destination key.
   if (key_was_replaced && positions_.size() == 1 && (command_.flags & redis::kDenyOom) == 0) {
     return wait(ran);
   }
@@ -170,15 +176,15 @@ void BlockedPop::wait(const kv::Ran& ran) {
   if (stop_ != Stop::kNone) {
     return end_if_waiting();
   }
-  // Retry at once if a change may have been missed: a key has changed after the revision that this
-  // attempt saw, or the Feed only reports changes from a later revision on.
+  // Retry at once if a change may have been missed. That is the case if a key has changed since
+  // this attempt ran, or if the change feed starts at a later revision than the attempt saw.
   const Revision followed_after = parts_.queues.follow(group(), ran.revision);
   if (std::max(std::exchange(changed_at_, {}), followed_after) > ran.revision) {
     retry(false);
   }
 }
 
-// A timeout that is zero, or longer than any TTL, never expires.
+// The command waits forever if the timeout is zero or exceeds the maximum TTL.
 void BlockedPop::begin_timeout(uint64_t millis) {
   if (millis == 0 || millis > limits::kTtlMillisMax) {
     return;
@@ -219,9 +225,9 @@ void BlockedPop::end(const Status& status, std::string_view reply) {
   }
   const WaitQueues::Pops successors = parts_.queues.leave(group(), positions_);
   done_(status, reply);
-  // This command may have been woken for an element that it did not take, for example because it
-  // popped from another of its keys. So the next command in each queue must try. After a timeout
-  // without any change of the keys, there is no such element.
+  // Pass the wakeup on to the next command in each queue. This command may have been woken for an
+  // element and then left it there, for example because it popped from another of its keys. That
+  // cannot have happened if it timed out and none of its keys changed.
   if (stop_ == Stop::kNone || !changed_at_.none()) {
     for (const std::shared_ptr<BlockedPop>& successor : successors) {
       successor->retry(false);
@@ -311,9 +317,9 @@ void WaitQueues::on_change(GroupId, kv::KeyspaceId keyspace, const kv::Change& c
   }
 }
 
-// The Feed has lost some changes of the group, so any key may have changed. Waiting commands retry
-// now. A command with an attempt in flight gets the highest revision, so that it retries
-// afterwards.
+// The change feed has lost some of the group's changes, so any key may have changed. Waiting
+// commands retry now. A command with an attempt in flight is marked as changed at the highest
+// possible revision, which makes it retry after that attempt.
 void WaitQueues::on_gap(GroupId group) {
   Pops woken;
   for (const auto& [key, queue] : queues_) {
@@ -354,8 +360,8 @@ bool UnackedPops::Pop::must_go_back(Instant now) const {
   return now > due + kPauseThreshold || !has_arrived();
 }
 
-// This overwrites the entry of the connection's previous pop in the same series. That pop needs no
-// Release, because the group acknowledged it when it applied this one.
+// This overwrites the entry for the connection's previous pop in the same series. The previous pop
+// needs no explicit acknowledgement (a Release), because applying the new pop has acknowledged it.
 void UnackedPops::add(Connection& connection, PopHistory& history, GroupId group,
                       std::string pop_id) {
   history.last_reply_end = connection.output_end();
@@ -400,8 +406,9 @@ void UnackedPops::release_due() {
   }
 }
 
-// A Release is not retried. If it is lost, the group puts the elements back after a timeout, so
-// they may be delivered twice, but are never lost.
+// Sends a Release, which acknowledges the pops or puts their elements back. It is not retried: if
+// it is lost, the group puts the elements back after a timeout. They may then be delivered twice,
+// but are never lost.
 void UnackedPops::send_release(GroupId group, const std::vector<std::string>& pop_ids,
                                bool puts_back) {
   for (auto at = pop_ids.begin(); at != pop_ids.end();) {

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// BlockedPop: one blocking command, such as BLPOP or XREAD BLOCK. WaitQueues: all of them on this
-// node, by key. UnackedPops: the popped elements whose replies may still get lost.
+// BlockedPop: one blocking command, such as BLPOP or XREAD BLOCK. WaitQueues: this node's blocked
+// commands, with one queue per key. UnackedPops: tracks popped elements until their replies have
+// reached the clients.
 //
 // Each attempt runs the command once in its Raft group. An attempt that will probably find nothing
 // is sent as a read-only query, so waiting writes nothing to the log.
@@ -45,9 +46,9 @@ class BlockedPop;
 
 // The state that a connection keeps from one blocking pop to the next.
 struct PopHistory {
-  // Returns a new kv::Run::pop_id. Pops with the same `client` and `series` belong together: when
-  // the group applies one, it treats the previous one as acknowledged. That saves a separate
-  // acknowledgement for a worker that pops in a loop.
+  // Returns a new kv::Run::pop_id. When the Raft group applies a pop, it treats the previous pop
+  // with the same `client` and `series` as acknowledged. So a worker that pops in a loop needs no
+  // separate acknowledgements.
   [[nodiscard]] std::string next_id();
 
   uint64_t client = 0;   // a random id of the connection
@@ -71,8 +72,8 @@ class UnackedPops {
   void add(Connection& connection, PopHistory& history, GroupId group, std::string pop_id);
   // Tells the group to put the elements of this pop back, because the client has disconnected.
   void put_back(GroupId group, const std::string& pop_id) { send_release(group, {pop_id}, true); }
-  // Settles the pops of a closed connection: acknowledges those whose replies are known to have
-  // arrived, and has the elements of the others put back.
+  // Handles the unacknowledged pops of a closed connection. A pop is acknowledged if its reply is
+  // known to have arrived. Otherwise its elements are put back.
   void on_closed(const PopHistory& history);
 
  private:
@@ -115,8 +116,9 @@ class WaitQueues final : private Feed::Listener {
   // already. Returns the revision from which the subscription reports changes. If that is later
   // than `after`, the caller may have missed a change, and must retry.
   [[nodiscard]] Revision follow(GroupId group, Revision after);
-  // Calls `done` when the changes up to `revision` have woken their commands. REQUIRES: a command
-  // of this group has called follow().
+  // Calls `done` once the group's changes up to `revision` have been processed, and the commands
+  // waiting for them have been woken.
+  // REQUIRES: follow() was called for this group.
   void catch_up(GroupId group, Revision revision, UniqueFunction<void()> done) {
     feed_.reach(group, revision, *this, std::move(done));
   }
@@ -211,8 +213,8 @@ class BlockedPop : public std::enable_shared_from_this<BlockedPop> {
   std::string timeout_reply_;
   std::string error_reply_;  // if not empty, it is sent instead of timeout_reply_
   env::TimerId timer_ = env::TimerId::kNone;
-  // The revision of the last reported change of one of the keys. If it is later than the revision
-  // that an attempt has seen, the command must retry.
+  // The revision at which one of the command's keys last changed. If an attempt ran at an earlier
+  // revision, the command must retry.
   Revision changed_at_;
 };
 

@@ -87,7 +87,7 @@ Session::Taken Client::take_command(Arguments arguments) {
     queue(*entry, arguments);
     return Taken::kYes;
   }
-  // A prefix such as ONCE is not counted in the statistics, because the command that follows it is.
+  // Do not count a prefix such as ONCE in the statistics. Only the command after it is counted.
   if (row.action.routing == Routing::kPrefix) {
     return dispatch(*entry, arguments);
   }
@@ -106,8 +106,8 @@ Session::Taken Client::take_command(Arguments arguments) {
   return Taken::kYes;
 }
 
-// Writes destructive and administrative commands to the audit log. The line says "asked" and is
-// written before the outcome is known, because the outcome may never become known.
+// Writes destructive and administrative commands to the audit log. The line is written before the
+// command runs, with the outcome "asked", because the real outcome may never become known.
 void Client::audit_call(const Table::Entry& entry) const {
   if (redis::is_destructive(entry.row->flags)) {
     audit(entry.name + " " + scope_.database_name(), "asked");
@@ -201,9 +201,9 @@ Table::Entry* Client::find(Arguments arguments, std::string& error) {
   return entry;
 }
 
-// Returns true while the client's credentials are being checked again; the command must wait for
-// that. The connection only retries a waiting command when some reply is finished. So if nothing is
-// in flight, this reserves a dummy reply, and finishes it with no bytes when the check ends.
+// Returns true if the command must wait because the client's credentials are being rechecked. The
+// connection only retries a deferred command when a reply completes. So if nothing is in flight,
+// this reserves an empty reply, which completes when the check ends.
 bool Client::must_wait_for_rights() {
   scope_.recheck(connection_.used_at());
   if (scope_.is_checking() && connection_.in_flight() == 0) {
@@ -259,9 +259,9 @@ std::string Client::admission_error(const Table::Entry& entry, Arguments argumen
   if ((row.flags & kNoInline) != 0 && connection_.is_inline()) {
     return "ERR '" + entry.name + "' must be sent as a RESP array, not as an inline command";
   }
-  // Limit the arguments of commands that process them here, on the event loop. Commands that run in
-  // the state machine are limited by its budget instead, and the command after a prefix such as
-  // ONCE is checked on its own.
+  // Limit the number of arguments if the command processes them here, on the event loop. Commands
+  // that run in the state machine have a work budget there instead. The command after a prefix such
+  // as ONCE is checked separately.
   const Routing routing = row.action.routing;
   const bool runs_on_loop =
       routing == Routing::kBlocking || (!row.action.is_in_machine() && routing != Routing::kPrefix);
@@ -290,9 +290,9 @@ Session::Taken Client::refuse_unknown(Arguments arguments, const std::string& er
 }
 
 void Client::queue(Table::Entry& entry, Arguments arguments) {
-  // A transaction runs in one group. If the keyspace has several partitions, that group cannot run
-  // a command that needs all of them, such as KEYS. The connection must then handle it, or refuse
-  // it.
+  // A transaction runs in a single Raft group. If the keyspace has several partitions, that group
+  // cannot run a command that needs all keys, such as KEYS. Such a command is run by the connection
+  // instead of the state machine, or is refused.
   const bool has_partitions = context_.kv.only_group_of(keyspace()).none();
   const bool is_in_machine =
       entry.command != nullptr &&
@@ -398,9 +398,9 @@ bool Client::add_route(const redis::Command& command, Arguments arguments, Route
     route = {.group = only, .slot = 0, .has_keys = true};
     return true;
   }
-  // PUBLISH goes to the group of its channel, which keeps the messages of a channel in order.
-  // PUBSUB NUMSUB and the like can run in any group, because every group knows all subscribers. So
-  // their channels need not be in the same group.
+  // PUBLISH goes to the Raft group that owns its channel, so that the channel's messages stay in
+  // order. Queries such as PUBSUB NUMSUB can run in any group, because every group knows all
+  // subscribers. Their channels may therefore belong to different groups.
   const bool can_run_anywhere = command.group == redis::kMessageGroup && !command.may_change();
   for (const redis::KeyUse& use : uses_) {
     if (!can_run_anywhere && !add_route(use.key, route)) {
@@ -523,9 +523,9 @@ void Client::send_alone(const Table::Entry& entry, Arguments arguments, Route ro
   words.front() = entry.parent == nullptr ? entry.row->name : entry.parent->name;
   Batch batch{.slot = route.slot};
   batch.add(*entry.command, words);
-  // A blocking command needs several attempts in order to wait, but with a prefix such as ONCE it
-  // gets only one. If that finds no data, the command fails below. Replying as for a timeout would
-  // be wrong, since it has not waited.
+  // A blocking command waits by retrying, but after a prefix such as ONCE it gets only one attempt.
+  // If that attempt finds no data, the client gets an error. The usual timeout reply would be
+  // misleading, since the command has not waited.
   if (entry.row->action.routing == Routing::kBlocking) {
     batch.run.kind = kv::Run::Kind::kBlocking;
   }
@@ -603,8 +603,8 @@ void Client::stop_scripts(Ticket ticket) {
   }
   const std::vector<GroupId> groups = context_.kv.groups_of(keyspace(), {});
   const auto groups_left = std::make_shared<size_t>(groups.size());
-  // Reply OK if any group has stopped a script. The NOTBUSY after the last answer is then ignored,
-  // because only the first finish() of a ticket counts.
+  // Reply OK as soon as any group has stopped a script. NOTBUSY is written after the last group has
+  // responded, but has no effect after an OK, because only a ticket's first finish() counts.
   const auto on_answer = [groups_left, ticket, connection = connection_.shared_from_this()](
                              const Status& status, std::string_view answer, const state::Origin&) {
     if (status.ok() && state::code_of(answer) == Code::kOk) {
@@ -625,8 +625,8 @@ void Client::stop_scripts(Ticket ticket) {
 }
 
 void Client::start(GroupId group, Batch batch, Batch::Done done) {
-  // Copy the lock name of the fence. It points into the command's arguments, which are gone by the
-  // time the Pipeline retries the request.
+  // Copy the fence's lock name, because it points into the command's arguments. Those no longer
+  // exist when the Pipeline retries the request.
   auto lock = std::make_unique<const std::string>(options_.fence.lock);
   batch.options = {.key = options_.once, .fence = options_.fence};
   batch.options.fence.lock = *lock;

@@ -3,8 +3,9 @@
 // table, checks rights and limits, and passes it to a handler or on to a Raft group (README.md).
 //
 // Many commands may be in flight, but they behave as if they ran one after the other. To that end,
-// only commands of the same Order overlap; any other command waits until nothing is in flight.
-// Writes to different groups may become visible in any order, as in Redis Cluster.
+// only commands of the same kind (enum Order) overlap. A command of another kind waits until
+// nothing is in flight. Writes to different groups may become visible in any order, as in Redis
+// Cluster.
 #pragma once
 
 #include <algorithm>
@@ -35,9 +36,9 @@ struct CommandOptions {
   [[nodiscard]] bool are_default() const { return !need_log() && mode.allows_minority; }
 };
 
-// How to react if the cluster did not answer a command. Ordinary Redis clients do not know our
-// error codes, but they do handle a closed connection, so their commands use kClose. Users of our
-// own commands know the codes, and get an error reply.
+// Says what the client sees if the cluster did not respond to a command. Standard Redis commands
+// close the connection, because Redis clients can handle that but do not know Quorate's error
+// codes. Quorate's own commands reply with an error.
 enum class OnUnanswered : uint8_t { kClose, kReplyWithError };
 
 class Client final : public Session {
@@ -75,8 +76,7 @@ class Client final : public Session {
   [[nodiscard]] kv::KeyspaceId database() const { return scope_.database(); }
   [[nodiscard]] uint64_t commands() const { return commands_; }
   [[nodiscard]] std::string_view last_command() const;
-  // True if this client has a request in flight to the group that consists of exactly these encoded
-  // commands.
+  // True if this client is waiting for the group to run exactly these encoded commands.
   [[nodiscard]] bool awaits(GroupId group, std::string_view commands) const {
     return std::ranges::any_of(pipelines_, [&](const std::unique_ptr<Pipeline>& pipeline) {
       return pipeline->group() == group && pipeline->awaits(commands);
@@ -134,8 +134,8 @@ class Client final : public Session {
   // ---- for handlers that send data commands -----------------------------------------------------
   // Returns the error text if the client may not run the command now, otherwise an empty string.
   [[nodiscard]] std::string command_error(const redis::Command& command, Arguments arguments);
-  // These determine the group that must run a command, from its keys or from one key. They return
-  // false if a key belongs to another group than the keys that `route` already has.
+  // These set `route` to the Raft group that owns the command's keys, or the given key. They return
+  // false if the keys are not all in one group, including keys added to `route` earlier.
   [[nodiscard]] bool add_route(const redis::Command& command, Arguments arguments, Route& route);
   [[nodiscard]] bool add_route(std::string_view key, Route& route) const;
   // The keys of the command that was last passed to add_route().

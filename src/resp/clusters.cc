@@ -47,9 +47,9 @@ bool is_served(const ClusterView& view, NodeId id) {
   return node != nullptr && !node->host.empty();
 }
 
-// Returns the node that clients are told is the master of these slots. Normally that is the group's
-// leader. During an election it is another replica, and if that node has no Redis port, it is this
-// node. Any node can serve any key, so clients always get a complete slot map.
+// Returns the node to report as the master of these slots. Normally that is the group's leader, and
+// during an election it is another replica. If the chosen node has no Redis port, this node reports
+// itself. That works because any node can serve any key, and it keeps the slot map complete.
 NodeId first_of(const ClusterView& view, const SlotsView& slots) {
   if (is_served(view, slots.leader)) {
     return slots.leader;
@@ -210,7 +210,7 @@ void run_readwrite(Client& client, Arguments, Reply& reply) {
 void run_asking(Client&, Arguments, Reply& reply) { reply.ok(); }
 
 // Client libraries detect cluster mode by whether CLUSTER commands fail. So these commands must
-// return this error exactly if INFO and HELLO report a standalone server.
+// return this error if and only if INFO and HELLO report a standalone server.
 constexpr char kNoCluster[] = "ERR This instance has cluster support disabled";
 
 template <Run kRun>

@@ -3,7 +3,8 @@
 // provides the data for COMMAND and COMMAND DOCS.
 //
 // Redis's data commands run in the state machine, and row_from() derives their rows from
-// redis/command.h. Every other row names a handler, whose signature determines its Routing.
+// redis/command.h. Every other row names a handler function, and the handler's signature determines
+// the row's Routing.
 #pragma once
 
 #include <cstdint>
@@ -26,8 +27,8 @@ namespace quorate::resp {
 
 class Client;
 
-// Routing says where a command runs, and how it is ordered with the others of its connection.
-// Client::dispatch() has one case for each value.
+// Routing says where a command runs, and how it is ordered relative to the connection's other
+// commands. Client::dispatch() has one case for each value.
 enum class Routing : uint8_t {
   kContainer,  // only its subcommands can run
 
@@ -75,15 +76,15 @@ constexpr uint32_t kManyArguments = kFirstFrontendFlag << 7;  // exempt from kHa
 static_assert(kManyArguments != 0, "the flags must fit into 32 bits");
 constexpr uint32_t kAnyTime = kLoading | kStale | kNoScript;
 
-// The maximum number of arguments for commands with a handler and for blocking commands, which
-// process their arguments on the event loop without yielding. It is enough for the largest batch
-// with three arguments per item.
+// The maximum number of arguments for blocking commands and for commands with a handler. Both kinds
+// process their arguments on the event loop without yielding. The limit is enough for the largest
+// batch with three arguments per item.
 inline constexpr size_t kHandlerArgumentsMax = 32 * 1024;
 
 struct Row;
 
-// The routing of a command with its handler or its subcommands. The constructors are implicit, so
-// that a row only needs to name the handler.
+// Action says how a command is run: its Routing, and its handler or subcommands. The constructors
+// are implicit, so that a table row only needs to name the handler.
 struct Action {
   constexpr Action() = default;
   constexpr explicit Action(Routing how, Pipelined handler = nullptr)
@@ -93,7 +94,7 @@ struct Action {
   constexpr Action(Pipelined handler) : Action(Routing::kConcurrent, handler) {}     // NOLINT
   template <size_t kCount>
   constexpr Action(const Row (&rows)[kCount]) : subcommands(rows) {}  // NOLINT
-  // For a command that also runs without a subcommand.
+  // This constructor is for a command that has subcommands but also runs without one.
   template <size_t kCount>
   constexpr Action(Run handler, const Row (&rows)[kCount])
       : routing(Routing::kImmediate), run(handler), subcommands(rows) {}
@@ -133,10 +134,11 @@ using redis::kNotAnInteger;
 using redis::kSyntaxError;
 using redis::kWrongType;
 
-// Writes the error reply for a standard Redis command. A failed precondition without a Reason gets
-// the code ERR, because its message is already the text that Redis would send.
+// Writes the error reply for a standard Redis command. A kPreconditionFailed status that has no
+// Reason gets the plain code ERR, because its message is already the text that Redis would send.
 void write_failure(const Status& status, Reply& reply);
-// Writes the error of a transaction or of one of our own commands, with the code of the status.
+// Writes the error reply for a transaction or a Quorate-specific command. The reply begins with the
+// error code of `status`.
 void write_refusal(const Status& status, Reply& reply);
 
 }  // namespace quorate::resp

@@ -63,8 +63,9 @@ void write_uses(const Row& row, bool is_first_key, Reply& reply) {
 
 // True if the positions of the keys depend on the arguments.
 bool has_movable_keys(const Table::Entry& entry) {
-  // These commands have a key at a fixed position, and further keys elsewhere. Other commands with
-  // fixed positions only set Keys::find to give their keys different rights.
+  // These commands have one key at a fixed position, and more keys at variable positions. They are
+  // listed by name because a Keys::find function does not prove that: some commands with only fixed
+  // keys have one too, to require different rights for each key.
   constexpr std::string_view kWithFurtherKeys[] = {"georadius",  "georadiusbymember", "sort",
                                                    "sort_ro",    "zdiffstore",        "zinterstore",
                                                    "zunionstore"};
@@ -73,13 +74,14 @@ bool has_movable_keys(const Table::Entry& entry) {
           entry.row->first_key == 0 && entry.row->group != "pubsub");
 }
 
-// Returns the flags with the meanings that they have in Redis, at this format level.
+// Returns the flags that COMMAND reports, adjusted to the meanings that they have in Redis. `level`
+// is the cluster's active format level.
 uint32_t reported_flags(const Table::Entry& entry, uint8_t level) {
   const Row& row = *entry.row;
   uint32_t flags = row.action.routing == Routing::kContainer ? 0 : row.flags;
-  // Do not report "noscript" if scripts can call the command. That depends on the flags of the
-  // state machine's implementation. From format level 1 on, scripts can also call blocking
-  // commands.
+  // Do not report "noscript" if scripts can call the command. Scripts run in the state machine, so
+  // the flags of its implementation (entry.command) decide. From format level 1 on, scripts can
+  // also call blocking commands.
   if (entry.command != nullptr &&
       ((entry.command->flags & kNoScript) == 0 ||
        ((flags & kBlocking) != 0 && level >= redis::kLevel1.number()))) {
@@ -323,8 +325,9 @@ void run_command_list(Client& client, Arguments arguments, Reply& reply) {
 
 namespace {
 
-// Returns the keys of the command `whole` for COMMAND GETKEYS, and sets `found` to its row. If the
-// command is invalid or has no keys, it writes an error reply and returns an empty list.
+// Implements COMMAND GETKEYS: returns the keys in `whole`, which is a command with its arguments,
+// and sets `found` to the command's table row. If the command is invalid or has no keys, it writes
+// an error reply and returns an empty list.
 std::vector<std::string_view> keys_of(Client& client, Arguments whole, const Row*& found,
                                       Reply& reply) {
   std::string error;

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// The commands about connections: PING, AUTH, HELLO, SELECT, CLIENT and a few others. Only CLIENT
-// LIST, KILL and UNBLOCK reach the clients of other nodes.
+// Implements the connection commands: PING, AUTH, HELLO, SELECT, CLIENT and a few others. Only
+// CLIENT LIST, KILL and UNBLOCK reach the clients of other nodes.
 #include <algorithm>
 #include <optional>
 
@@ -371,7 +371,8 @@ struct KillFilter {
   std::optional<Instant> connected_by;  // from MAXAGE
   bool skip_me = true;
   NodeId other_node;  // set if `id` names a client of another node
-  // Set for CLIENT UNBLOCK: the error for the blocked command, or an empty text for a timeout.
+  // Only set for CLIENT UNBLOCK. It is the error that the blocked client receives. If it is empty,
+  // the client gets the timeout reply instead.
   std::optional<const char*> unblock_with;
 
   void set_id(Context& context, int64_t given) {
@@ -461,8 +462,8 @@ std::string parse_interrupt(Context& context, Arguments arguments, KillFilter& f
     return {};
   }
   std::string error = parse_filter(context, arguments.subspan(2), filter);
-  // Without access control, "default" is the only user. With it, this node cannot check that the
-  // user exists, so an unknown user just matches no connection.
+  // Without access control, "default" is the only user. With access control, this node cannot check
+  // that the user exists, so an unknown user just matches no connection.
   if (error.empty() && context.gate == nullptr && filter.user.value_or("default") != "default") {
     return "ERR No such user '" + std::string(*filter.user) + "'";
   }
@@ -491,8 +492,9 @@ uint64_t interrupt_locally(Context& context, const KillFilter& filter, const Con
   return count;
 }
 
-// Returns the other nodes whose clients the filter covers. The processes of a machine share the
-// Redis port and look like one server, so a filter without an id covers all of them.
+// Returns the other nodes to which a CLIENT KILL or UNBLOCK must be forwarded. The processes of a
+// machine share the Redis port and look like one server, so a filter without a client id applies to
+// all of them.
 std::vector<NodeId> nodes_to_interrupt(Client& client, const KillFilter& filter) {
   std::vector<NodeId> nodes;
   if (!filter.other_node.none()) {
@@ -509,7 +511,7 @@ std::vector<NodeId> nodes_to_interrupt(Client& client, const KillFilter& filter)
   return nodes;
 }
 
-// Sums up the counts of all nodes for the reply.
+// Adds up how many clients each node has killed or unblocked, and replies with the total.
 struct InterruptReply {
   Place place;
   bool has_old_syntax;
@@ -536,7 +538,8 @@ struct InterruptReply {
 };
 
 void start_client_interrupt(Client& client, Arguments arguments, Ticket ticket) {
-  // A forwarded command is copied for each process, and a sensible filter is far shorter.
+  // Limit the command's size, because it is copied for each process to which it is forwarded. Real
+  // filters are far shorter.
   constexpr size_t kForwardedBytesMax = 64 * 1024;
   Context& context = client.context();
   const Place place = place_of(client, ticket);
@@ -712,7 +715,8 @@ NodeId localize_client_id(Context& context, int64_t& id) {
   if (node != view.self) {
     return view.node(node) == nullptr ? NodeId() : node;
   }
-  // The ids of local connections contain the node only if several processes share the port.
+  // Strip the node number from the id if the local connection ids lack it. They only include it
+  // when several processes share the port.
   if (const auto& all = context.server.all(); !all.empty() && all.front()->id() < kIdsPerNode) {
     id %= static_cast<int64_t>(kIdsPerNode);
   }

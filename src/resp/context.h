@@ -50,7 +50,7 @@ using PutUser =
     std::function<void(const std::string& name, const std::string& password,
                        const std::vector<meta::Grant>& grants, UniqueFunction<void(Status)> done)>;
 
-// Counts the events of the last complete second.
+// PerSecond counts events, and reports how many occurred in the last complete second.
 class PerSecond {
  public:
   void add(Instant now, uint64_t count) {
@@ -128,8 +128,8 @@ struct Context : Backend {
              (!slots.group.none() && std::ranges::find(groups, slots.group) == groups.end());
     });
   }
-  // Returns the typed Api of the service whose state machine is M. Redis commands that are written
-  // by hand for that service, instead of being generated, use it.
+  // Returns the typed Api of the service whose state machine is M. The service's hand-written Redis
+  // commands use it.
   template <class M>
   [[nodiscard]] verb::ApiOf<M>& of() const {
     return verb::api_of<M>(services);
@@ -160,7 +160,7 @@ struct Context : Backend {
   // The encoded KV.WATCH events of large changes, by group, revision and RESP version. All watchers
   // share one copy, which is freed when the last of them has sent it.
   std::map<std::tuple<GroupId, Revision, int>, std::weak_ptr<const std::string>> large_changes;
-  // The values that CONFIG SET has given to Redis settings which have no effect here.
+  // The values from CONFIG SET for Redis settings that Quorate accepts but ignores.
   std::map<std::string_view, int64_t> ignored_settings;
   SetMemoryLimit set_memory_limit;  // empty if the limit is fixed
   PutUser put_user;                 // may be empty

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 // Cursors: maps the cursors of SCAN to positions.
 //
-// A Redis cursor is a 64-bit number, but our scans continue after a key. So a node keeps the
-// positions of the cursors that it has returned in an LRU cache. SCAN rejects an unknown cursor,
-// such as one from another machine, because continuing elsewhere could skip keys.
+// A Redis cursor is a 64-bit number, but our scans need the last returned key in order to continue.
+// So each node has an LRU cache that maps its cursors to such positions. SCAN rejects an unknown
+// cursor, because continuing at a guessed position could skip keys.
 #pragma once
 
 #include <cstdint>
@@ -20,8 +20,8 @@ class Cursors {
  public:
   explicit Cursors(size_t size_max = limits::kRespCursorsMax) : size_max_(size_max) {}
 
-  // Sets the number of the next cursor. Each process starts at another number, so that it does not
-  // mistake a cursor from before its restart for one of its own.
+  // Sets the number of the next cursor. Each process starts at a different number, so that it does
+  // not mistake a cursor from before its restart for one of its own.
   void begin_at(uint64_t cursor) { next_ = cursor; }
   // Stores a scan position, and returns a new cursor for it. The cursor is never 0, which ends a
   // SCAN.

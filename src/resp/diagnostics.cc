@@ -100,8 +100,8 @@ void SlowLog::add_shortened(Client& client, Duration time, Words words) {
   set_size_max(size_max_);
 }
 
-// The group does not report which of several commands was slow. So their entry is the word
-// "(batch)", followed by the name and the first argument of each command.
+// The group does not report which command of a batch was slow, so the batch gets a single entry.
+// That entry has the word "(batch)", and then the name and first argument of each command.
 void SlowLog::add_batch(Client& client, Duration time, std::string_view commands, size_t count) {
   Reader reader(commands);
   std::vector<std::string_view> command;
@@ -190,7 +190,7 @@ void ClientPause::set(Duration time, bool holds_reads) {
 }
 
 void ClientPause::finish_at_end(Connection& connection, Ticket ticket) {
-  // Drop the closed connections whenever the list would have to grow.
+  // Before the vector reallocates, try to make room by removing closed connections.
   if (waiting_.size() == waiting_.capacity()) {
     std::erase_if(waiting_, [](const auto& each) { return each.first.expired(); });
   }

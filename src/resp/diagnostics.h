@@ -38,7 +38,7 @@ class SlowLog {
     add_shortened(client, time, shorten(arguments));
   }
   void add_shortened(Client& client, Duration time, Words words);
-  // Adds the first `count` of the encoded commands, which a group has run together, as one entry.
+  // Adds one entry for a batch of encoded commands, of which the group has run the first `count`.
   void add_batch(Client& client, Duration time, std::string_view commands, size_t count);
   void set_size_max(size_t size);
 
@@ -72,8 +72,8 @@ class ClientPause {
  public:
   explicit ClientPause(Backend& backend) : backend_(backend) {}
 
-  // Starts or extends a pause. As in Redis, the later end and the stricter mode win. A time of zero
-  // ends the pause.
+  // Starts or extends a pause. As in Redis, overlapping pauses use the later end time and the
+  // stricter mode. A time of zero ends the pause.
   void set(Duration time, bool holds_reads);
   // When the pause ends, completes the reply slot `ticket` without writing any bytes. That makes
   // the connection retry its paused command. REQUIRES: is_active().

@@ -34,12 +34,12 @@ struct Context;
 [[nodiscard]] std::span<const Row> transaction_rows();
 
 // ---- administration.cc --------------------------------------------------------------------------
-// Reads a setting that the groups of the keyspace store (redis/messages.h).
+// Reads a setting that is stored in the keyspace's Raft groups (redis/messages.h).
 void read_setting(Client& client, std::string_view name,
                   UniqueFunction<void(const Status&, std::string_view value)> done);
 
 // ---- clusters.cc --------------------------------------------------------------------------------
-// Returns the id of a node in CLUSTER NODES, which has 40 hexadecimal digits.
+// Returns the node's id as CLUSTER NODES shows it: 40 hexadecimal digits.
 [[nodiscard]] std::string node_name(uint64_t cluster, NodeId node);
 
 // ---- command_docs.cc ----------------------------------------------------------------------------
@@ -50,7 +50,7 @@ void run_command_docs(Client& client, Arguments arguments, Reply& reply);
 void run_command_list(Client& client, Arguments arguments, Reply& reply);
 void run_command_getkeys(Client& client, Arguments arguments, Reply& reply);
 void run_command_getkeysandflags(Client& client, Arguments arguments, Reply& reply);
-// The subcommand HELP of any command.
+// Implements the HELP subcommand of every command that has one.
 void run_help(Client& client, Arguments arguments, Reply& reply);
 
 // ---- connections.cc -----------------------------------------------------------------------------
@@ -62,8 +62,8 @@ void run_help(Client& client, Arguments arguments, Reply& reply);
 // affected clients, or nothing if the command is invalid.
 [[nodiscard]] std::optional<uint64_t> interrupt_for_peer(Context& context,
                                                          std::string_view command);
-// Converts an id from any node's CLIENT LIST to the id of a connection of this process. If the
-// client is connected to another node, it returns that node instead, and otherwise zero.
+// Resolves a client id from any node's CLIENT LIST. If the client is connected to another node, it
+// returns that node. Otherwise it returns NodeId(), and changes `id` to the local connection id.
 [[nodiscard]] NodeId localize_client_id(Context& context, int64_t& id);
 
 // ---- diagnostics.cc -----------------------------------------------------------------------------

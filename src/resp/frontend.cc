@@ -40,8 +40,8 @@ Frontend::Frontend(const Parts& parts, Options options)
   context_.begun = parts.clock.now();
   const auto wall = static_cast<uint64_t>(parts.clock.wall().micros());
   context_.random_state = wall;
-  // The cursors of different processes should not overlap. They stay below 2^53, because some
-  // clients store them in a double.
+  // Start at a pseudo-random SCAN cursor, so that different processes are unlikely to use the same
+  // numbers. Cursors stay below 2^53, because some clients store them in a double.
   context_.cursors.begin_at((mix64(wall ^ options.process) >> 12) + 1);
   server_.set_sessions(
       [this](Connection& connection) { return std::make_unique<Client>(context_, connection); });

@@ -51,12 +51,13 @@ class Frontend {
 
   [[nodiscard]] Result<uint16_t> listen(const listener::ListenOptions& options);
   void drain(UniqueFunction<void()> done);
-  // Closes all connections at once. Their requests to the node stay pending and refer to this
-  // object, so the node must end them before this object is destroyed.
+  // Closes all connections at once. Their pending requests still refer to this object, so the node
+  // must complete or fail those requests before this object is destroyed.
   void close_connections();
   // Returns this node's clients, for a CLIENT LIST that runs on another node.
   [[nodiscard]] std::string list_clients();
-  // Returns the position of a SCAN cursor of this process, or an empty text if it is unknown.
+  // Returns the scan position for a SCAN cursor that this process has issued, or an empty string if
+  // the cursor is unknown.
   [[nodiscard]] std::string find_cursor(uint64_t cursor) {
     return context_.cursors.find(cursor).value_or("");
   }

@@ -337,7 +337,7 @@ void write_memory_stats(const Facts& facts, Reply& reply) {
               stats.resident_bytes - std::min(stats.resident_bytes, stats.state_bytes));
 }
 
-// Adds the command and each of its subcommands to `all`, if it has any recorded latencies.
+// Adds the command and its subcommands to `all`, except those without recorded latencies.
 void collect_latencies(const Table::Entry& entry, std::vector<const Table::Entry*>& all) {
   if (entry.stats.seconds != nullptr && entry.stats.seconds->count() > 0) {
     all.push_back(&entry);

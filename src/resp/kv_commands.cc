@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 // The KV.* commands, which Redis does not have.
 //
-// Inside a MULTI, commands such as KV.PUT run like any data command (redis/plain/kv.cc). Outside,
-// the handlers here send them directly instead of batching them in a Pipeline. That lets writes
-// with ONCE run concurrently, lets a batch span several groups, and lets a read report the
+// Inside a MULTI, commands such as KV.PUT run like any data command (redis/plain/kv.cc). Outside a
+// MULTI, the handlers here send them directly instead of batching them in a Pipeline. That lets
+// writes with ONCE run concurrently, lets a batch span several groups, and lets a read report the
 // staleness of its replica.
 #include <array>
 #include <memory>
@@ -143,7 +143,8 @@ void write_item_page(std::string_view resume, const Items& items, bool with_valu
   }
 }
 
-// Returns a callback for the Api that finishes the ticket with the reply or the error.
+// Returns a completion callback for an Api call. It writes the reply, or the error, to the reply
+// slot `ticket`.
 template <class Write>
 auto finish_with(Client& client, Ticket ticket, Write write_reply) {
   return [place = place_of(client, ticket), write_reply](const auto& answer,
@@ -314,9 +315,10 @@ using SendBatch = void (kv::Api::*)(const Verb&, const kv::WriteOptions&, verb::
 template <class Verb>
 Taken send_batch(Client& client, const KeyedCommand& command, const Verb& batch,
                  SendBatch<Verb> send) {
-  // CLIENT TRACKING with NOLOOP must know the revisions of the client's writes. Only a kv::Run
-  // reports them, and a Run goes to a single group. ONCE is refused, because a retry must have the
-  // same bytes, and a connection without NOLOOP would not encode the retry as a Run.
+  // CLIENT TRACKING with NOLOOP needs the revisions of the client's writes, and only a kv::Run
+  // reports them. So the batch is sent as a Run, which has two restrictions. Its keys must be in
+  // one group. And it cannot use ONCE: a retry on a connection without NOLOOP would be encoded
+  // differently, so the group would not recognize it.
   const Tracker* const tracker = client.context().tracking.find(client.connection().id());
   if (tracker != nullptr && tracker->options().is_noloop) {
     if (Route route; !client.write_options().key.none() ||
@@ -385,7 +387,8 @@ Taken check_and_send(Client& client, Arguments arguments) {
   for (const redis::KeyUse& use : command.uses) {
     command.keys.push_back(use.key);
   }
-  // Even a read records its fencing token in the group, so after FENCE it must go through the log.
+  // A read after FENCE must go through the Raft log, because it records the fencing token in the
+  // group's state.
   if (!command.row.may_change() && !client.write_options().fence.none()) {
     return send_as_run(client, command);
   }
@@ -420,8 +423,8 @@ void start_use(Client& client, Arguments arguments, Ticket ticket) {
 // ---- KV.SCAN and KV.FIND ------------------------------------------------------------------------
 
 constexpr uint64_t kCountDefault = 100;
-// The size limit of a page. The last item may exceed the limit, so this is only half of the largest
-// page, and the reply still has room for that item.
+// The size at which a page of results ends. A page's last item may go beyond this size, so it is
+// only half of the hard limit, which leaves room for that item.
 constexpr uint64_t kKvPageBytesMax = limits::kScanBytesMax / 2;
 
 // Returns the reply size to reserve for a scan. A page with values may have megabytes, so this
@@ -777,7 +780,7 @@ class WatchSink final : public kv::Watches::Sink {
     known = bytes;
     return bytes;
   }
-  // Writes the part of an event that follows the cursor, and so is the same for all watchers.
+  // Writes the fields that follow the cursor in an event. They are the same for all watchers.
   static void write_change(const kv::Change& change, Reply& reply) {
     const bool is_collection = change.type != redis::Type::kString;
     reply.bulk(change.key);

@@ -19,8 +19,9 @@ constexpr size_t kRunBytesMax = 1024 * 1024;
 constexpr Duration kLeaderTimeout = Duration::seconds(10);
 constexpr Duration kRetryPauseStep = Duration::millis(2);
 constexpr Duration kRetryPauseMax = Duration::millis(50);
-// A restarted node refuses absolute expiry times until it has checked the cluster's time. It delays
-// writes for at most this long after its start, so that clients normally never see that error.
+// A restarted node refuses absolute expiry times until it has checked its clock against the
+// cluster's time. For up to this long after startup, writes wait for that check, so that clients
+// normally never see that error.
 constexpr Duration kClockCheckTimeout = Duration::seconds(5);
 
 bool is_short_of_memory(const Status& status) { return status.reason() == Reason::kShortOfMemory; }
@@ -40,8 +41,9 @@ bool runs_lua(std::string_view commands) {
 
 void Batch::add(const redis::Command& command, Arguments arguments) {
   redis::append_command(arguments, commands);
-  // The flag kSpeculative is set for scripts and also for geo commands, whose results depend on the
-  // machine's libm. A geo read can still run as a query; only Lua and writes need the log.
+  // kSpeculative marks commands that replicas might not compute identically: scripts, and geo
+  // commands, whose results depend on the machine's libm. The flag alone does not make the batch a
+  // write, so a geo read can still run as a query.
   has_speculative = has_speculative || (command.flags & kSpeculative) != 0;
   writes = writes || (command.flags & (kWrite | kMayReplicate | kRunsLua)) != 0;
   is_put = (command.flags & kPut) != 0 && arguments.size() == 3;
@@ -62,8 +64,8 @@ bool Pipeline::has_room(const redis::Command& command, Arguments arguments, uint
   for (const std::string_view argument : arguments) {
     bytes += argument.size() + 1;
   }
-  // A request carries the hash slots of just one partition, and a script may only use keys in
-  // those. So a batch with a script only takes commands for the same slot.
+  // A script may only use keys in one partition, which the batch's hash slot selects. So a batch
+  // that contains a script only accepts commands with the same slot.
   const bool is_speculative = next_.has_speculative || (command.flags & kSpeculative) != 0;
   return next_.tickets.size() < kRunCommandsMax && bytes <= kRunBytesMax &&
          (!is_speculative || slot == next_.slot);
@@ -113,9 +115,10 @@ void Pipeline::begin_batch() {
   send();
 }
 
-// A command can wait for an hour behind slow scripts, and its user may lose rights meanwhile.
-// Returns true if the batch may be sent now. Otherwise it is sent later, or the connection is
-// closed, as Redis does when a user is deleted.
+// Checks the user's rights again before a batch is sent, because the batch may have waited for an
+// hour behind slow scripts. Returns true if it may be sent now. If the check is still running, the
+// batch is sent later. If the rights were revoked, the connection is closed, as Redis does when a
+// user is deleted.
 bool Pipeline::confirm_rights() {
   scope_.recheck(backend_.clock.now());
   if (scope_.is_checking()) {
@@ -160,7 +163,8 @@ void Pipeline::send() {
     retries_ = 0;
   }
   // The node retries a write internally, for example after a change of leader. The group recognizes
-  // those retries by the id of ONCE if there is one, and otherwise by the node's own session.
+  // those retries by the client's ONCE id if there is one, and otherwise by this node's Raft client
+  // session.
   const bool is_once = !sent_.options.key.none();
   const SessionId session = is_once ? SessionId() : state::kOwnSession;
   if (sent_.is_put && send_as_put(session)) {
@@ -180,8 +184,8 @@ void Pipeline::send() {
   run.db = scope_.db();
   run.level = backend_.active_level();
   run.is_resp3 = (connection_.protocol() == 3) != uses_other_protocol_;
-  // Under ONCE the seed is fixed, because the group only recognizes a retry if its bytes are the
-  // same.
+  // With ONCE, the random seed must be constant, because the group only recognizes a retry if its
+  // bytes are the same.
   run.seed = is_once ? 0 : backend_.random() >> 40;
   // While memory is short, a script is run but undone if it adds data. Refusing all scripts would
   // also stop those that release a lock or drain a queue.
@@ -276,9 +280,9 @@ void Pipeline::on_answer(const kv::Ran& ran) {
   }
   const bool needs_log = ran.end == kv::Ran::End::kWrites || ran.end == kv::Ran::End::kTooLong;
   if (needs_log && ran.sizes.empty()) {
-    // The query could not run even the first command, so send the batch again as a write. A read
-    // that took too long is marked as speculative: the leader then runs it with pauses for other
-    // work, and adds nothing to the log.
+    // The read-only query could not complete even the first command, so send the batch again as a
+    // write. If the cause is a read that took too long, request speculative execution. The leader
+    // then runs the read in slices, yielding to other work, and appends nothing to the log.
     sent_.writes = true;
     sent_.has_speculative = sent_.has_speculative || ran.end == kv::Ran::End::kTooLong;
     return send();
@@ -388,8 +392,9 @@ void Pipeline::end_batch(const Status& status, const kv::Ran& ran) {
   }
 }
 
-// A rejection for overload or lack of memory is a definite answer: the command was not executed.
-// The client must get that error. If its connection were closed, it would just resend the command.
+// A rejection for overload or lack of memory does not count as unanswered, since the command was
+// not executed. The client must get that error. If its connection were closed, it would just resend
+// the command.
 bool is_unanswered(const Status& status) {
   return row_of(status.code()).retry != Retry::kNo && !is_short_of_memory(status) &&
          status.reason() != Reason::kOverloaded;

@@ -9,13 +9,12 @@
 //          <------------------         <------------------------------------------------
 //          answered, or failed                               timer
 //
-// A Run that only reads is sent as a query. If the state machine answers that it must write, or
-// that it takes long, it is sent again through the log. A Run that was certainly not executed is
-// retried for ten seconds.
+// A Run that only reads is sent as a query. If it turns out to need a write or to take long, it is
+// sent again through the log. A Run that was certainly not executed is retried for ten seconds.
 //
-// An ordinary Redis client gets no error if the leader is lost, because the workers of many job
-// frameworks exit on an error. If the outcome stays unknown, the connection is closed, as if a
-// Redis server had crashed.
+// The loss of a leader is never reported as an error to an ordinary Redis client, because the
+// workers of many job frameworks exit on any error. If the outcome stays unknown, the connection is
+// closed, as if a Redis server had crashed.
 #pragma once
 
 #include <string>
@@ -55,8 +54,8 @@ struct Batch {
   kv::Run run = {};  // the caller sets the kind, the conditions and the pop id
   kv::WriteOptions options = {};
   state::ReadMode mode = {};
-  // A query that turns out to need a write is normally sent again as one. If this is true, `done`
-  // gets the answer with End::kWrites instead.
+  // Normally, a query that turns out to need a write is sent again as a write. If this flag is set,
+  // it is not, and `done` gets a result with End::kWrites.
   bool is_probe = false;
 };
 
@@ -118,10 +117,10 @@ class Pipeline {
 // because there was no leader. The request may or may not have been executed.
 [[nodiscard]] bool is_unanswered(const Status& status);
 
-// True if a command under ONCE may have failed only because its first attempt used the other RESP
-// version. The version is part of the request, since the group stores the encoded reply. So the
-// group rejects a retry with the other version as a different request with the same id. The sender
-// must then repeat the request with the other version, and convert the reply.
+// True if a retry with ONCE may have failed only because the first attempt used the other RESP
+// version (2 or 3). The group stores the encoded reply, so the version is part of the request, and
+// such a retry looks like a different request that reuses the id. The caller must then repeat the
+// request with the other version, and convert the reply.
 [[nodiscard]] inline bool may_have_other_protocol(const kv::WriteOptions& options,
                                                   const Status& status) {
   return !options.key.none() && status.code() == Code::kInvalidArgument;

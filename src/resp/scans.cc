@@ -89,8 +89,8 @@ class KeyScan : public std::enable_shared_from_this<KeyScan> {
       return place_.finish(write_reply_);
     }
     // If this node is the leader, query() calls back at once, so the scan would read all pages
-    // without returning to the event loop. Count the work, and yield when it is enough. The minimum
-    // cost per page also limits the depth of the recursion.
+    // without returning to the event loop. Count the work, and yield when it reaches
+    // kScanWorkPerTurn. The minimum cost per page also limits the depth of the recursion.
     work_ += kScanWorkPerTurn / 32;
     for (const kv::Item& item : page->items) {
       work_ += kScanWorkPerKey + item.key.size() * plan_.cost_per_byte;
@@ -135,7 +135,7 @@ struct KeyList {
   }
 };
 
-// Wraps `write_reply` so that the command goes to the slow log if it has taken long by then.
+// Wraps `write_reply` so that it also adds the command to SLOWLOG if the scan was slow.
 KeyScan::WriteReply timed(Client& client, Arguments arguments, KeyScan::WriteReply write_reply) {
   return [&client, begun = client.context().clock.now(), words = SlowLog::shorten(arguments),
           write_reply = std::move(write_reply)](Reply& reply) mutable {
@@ -290,7 +290,8 @@ void start_keys(Client& client, Arguments arguments, Ticket ticket) {
   plan.prefix = literal_prefix(arguments[1]);
   plan.cost_per_byte = pattern->cost_per_byte();
   const auto found = std::make_shared<KeyList>();
-  // The scan stops when the reply is sure to exceed its limit. The connection then reports that.
+  // Stop the scan once the reply is sure to exceed the size limit. The connection then replaces the
+  // reply with an error.
   auto on_page = [found, pattern = std::move(*pattern)](GroupId, const kv::Page& page) {
     for (const kv::Item& item : page.items) {
       if (pattern.matches(item.key)) {

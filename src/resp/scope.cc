@@ -50,9 +50,10 @@ void Scope::log_in(const listener::Credentials& credentials, Done done) {
                        });
 }
 
-// Completes a login, and switches to the user's home keyspace. If the user has none but the
-// previous user had one, the connection returns to the default keyspace. If neither has one, it
-// stays in its keyspace, which the client may have chosen with KV.USE.
+// Completes a login, and switches to the user's home keyspace (Gate::home_of). If the new user has
+// no home keyspace but the previous user had one, the connection returns to the default keyspace.
+// If neither has one, the keyspace stays the same, because the client may have chosen it with
+// KV.USE.
 void Scope::enter_home(const listener::Credentials& credentials, const CallerRef& caller,
                        Done done) {
   const std::string home = backend_.gate->home_of(credentials, *caller);
@@ -86,7 +87,7 @@ void Scope::recheck(Instant now) {
       credentials_, /*peer=*/"",
       [this, login = logins_, owner = connection_.shared_from_this()](Result<CallerRef> admitted) {
         state_ = State::kCurrent;
-        checked_at_ = backend_.clock.now();  // or a slow check would be due again at once
+        checked_at_ = backend_.clock.now();  // otherwise a slow check would be repeated at once
         // Apply the result, unless the client has logged in again meanwhile. If this node cannot
         // read the list of users right now (kUnavailable), the client keeps its old rights.
         if (login == logins_ && admitted.status().code() != Code::kUnavailable) {

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 // Scope: the user, the keyspace and the database with which the commands of a connection run.
 //
-// With access control, a connection always has a Caller, which has no rights before AUTH or HELLO.
-// The credentials are checked again if the last check is more than a second old, so that deleting
-// or changing a user also affects open connections.
+// With access control, a connection always has a Caller (a user and its rights). Before AUTH or
+// HELLO, that Caller has no rights. The credentials are checked again if the last check is more
+// than a second old, so that deleting or changing a user also affects open connections.
 //
 //               recheck(), at most once a second
 //   kCurrent  ------------------------------------>  kChecking      commands wait in this state
@@ -44,7 +44,7 @@ class Scope {
   // Calls `then` as soon as the rights are up to date, which is usually at once.
   void when_current(UniqueFunction<void()> then);
   [[nodiscard]] bool is_checking() const { return state_ == State::kChecking; }
-  // The time of the last login or recheck. While this time is unchanged, so are the user's rights.
+  // The time of the last login or recheck. The user's rights only change when this time changes.
   [[nodiscard]] Instant checked_at() const { return checked_at_; }
   // Returns the logged-in user with its rights, or null if access control is off.
   [[nodiscard]] const Caller* caller() const { return caller_.get(); }

@@ -33,8 +33,8 @@ Routing routing_of(const redis::Command& command) {
 }  // namespace
 
 void write_failure(const Status& status, Reply& reply) {
-  // A failed precondition without a Reason comes from a failed increment. Its message is already
-  // the text that Redis sends after "ERR".
+  // A kPreconditionFailed status without a Reason comes from a failed increment. Its message is
+  // already Redis's error text, so it only needs the prefix "ERR".
   const bool is_of_redis =
       status.code() == Code::kPreconditionFailed && status.reason() == Reason::kNone;
   reply.error(is_of_redis ? "ERR " + status.message() : error_text(status));

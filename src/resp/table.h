@@ -47,8 +47,8 @@ class Table {
   // Like named_by(), but also checks the number of arguments. If it returns null, `error` is
   // Redis's error text.
   [[nodiscard]] Entry* find(Arguments arguments, std::string& error);
-  // Creates the metrics of a command, unless they exist. They are only created when a command is
-  // first used, because those of unused commands would make up most of a node's metrics.
+  // Creates a command's metrics if they do not exist yet. This happens on first use, because unused
+  // commands would otherwise account for most of a node's metrics.
   void measure(Entry& entry);
   void forget_counts();
   // All commands except subcommands, sorted by name.

@@ -61,8 +61,8 @@ class Topology {
  public:
   virtual ~Topology() = default;
   [[nodiscard]] virtual ClusterView view() = 0;
-  // True if this node leads the group. Its writes to that group are then applied in the order in
-  // which it sends them, because none has to be forwarded.
+  // True if this node leads the group. Writes from this node then need no forwarding, so they are
+  // applied in the order in which they were sent.
   [[nodiscard]] virtual bool leads(GroupId group) = 0;
   // Asks another node for its part of CLIENT LIST (Frontend::list_clients).
   virtual void ask_for_clients(NodeId, UniqueFunction<void(std::string_view lines)> done) {
@@ -80,7 +80,8 @@ class Topology {
   virtual void pause_others(Duration, bool /*holds_reads*/, UniqueFunction<void(bool)> done) {
     done(true);
   }
-  // Calls interrupt_for_peer() on another node. `done` gets no count if that has not confirmed it.
+  // Calls interrupt_for_peer() on another node. `done` gets no count if that node has not confirmed
+  // the command.
   virtual void interrupt_clients(NodeId, std::string_view /*command*/,
                                  UniqueFunction<void(std::optional<uint64_t> count)> done) {
     done(std::nullopt);

@@ -11,7 +11,7 @@
 namespace quorate::resp {
 namespace {
 
-// The memory of a queued argument besides its bytes.
+// The memory overhead of each queued argument.
 constexpr size_t kArgumentBytes = sizeof(std::string) + sizeof(std::string_view);
 // The queued commands and the watched keys must fit into one log entry together.
 constexpr size_t kTransactionBytesMax = limits::kRequestBytesMax - 1024 * 1024;
@@ -136,9 +136,9 @@ std::string plan_exec(const Exec& exec, Batch& batch, Route& route) {
     }
     batch.run.watched.push_back(
         {watched.db, watched.key, watched.modified, watched.ends, watched.since});
-    // A watched key that was missing may have been created and deleted again since. Only the
-    // leader's history of changes shows that, and the history may only be consulted in speculative
-    // execution.
+    // A key that did not exist at WATCH may have been created and deleted since. Only the leader's
+    // change history shows that. So the transaction must run speculatively on the leader, which is
+    // the only mode that may read the history.
     batch.has_speculative = batch.has_speculative || watched.modified.none();
   }
   batch.slot = route.slot;
@@ -146,7 +146,8 @@ std::string plan_exec(const Exec& exec, Batch& batch, Route& route) {
   return {};
 }
 
-// Adds the commands of a committed transaction to the statistics. Their time counts for EXEC.
+// Adds the commands of a committed transaction to the statistics. Their execution time is
+// attributed to EXEC.
 void count_calls(const Exec& exec) {
   Context& context = exec.client.context();
   const Instant now = context.clock.now();
@@ -289,7 +290,8 @@ void finish_watch(const Place& place, const Status& status,
 }
 
 // Completes a WATCH that includes missing keys. A missing key has no revision to compare at EXEC,
-// so this reads the group's current revision, from which EXEC searches for changes of the key.
+// so this records the group's current revision instead. EXEC then checks whether the key has
+// changed since that revision.
 void watch_missing_keys(const Place& place, GroupId group, std::vector<Transaction::Watched> keys) {
   place.client().context().kv.stats_of(
       group, {}, {},

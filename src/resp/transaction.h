@@ -7,8 +7,9 @@
 //     +--------------------+---------------------------------------------+
 //                             extract(): EXEC, DISCARD or RESET
 //
-// EXEC sends the data commands as one atomic kv::Run, which also compares the revisions and expiry
-// times that WATCH has seen. The connection runs the other commands after the commit.
+// EXEC sends the data commands to their Raft group as one atomic request (kv::Run). That request
+// also checks that the watched keys still have the revisions and expiry times that WATCH saw. The
+// connection runs the other commands, such as INFO, after the commit.
 #pragma once
 
 #include <deque>
@@ -80,8 +81,8 @@ class Transaction {
  private:
   Contents& contents();
 
-  // Always counts zero bytes. Each new transaction gets its link to the node's memory budget from
-  // it.
+  // An empty share of the node's memory budget. It only serves to create the share of each new
+  // transaction.
   listener::ByteShare share_;
   State state_ = State::kNone;
   std::unique_ptr<Contents> contents_;  // null while nothing is queued or watched

@@ -158,10 +158,10 @@ Row row_of(const VerbCommand& command) {
   if ((verb.may_wait || verb.administers()) && verb.can_be_fenced) {
     flags |= kFencedToo;
   }
-  // A connection's writes normally overlap, and are kept in order by the hash slot of the object's
-  // name. Some must run one at a time instead. Writes that are routed by scope, such as a lock
-  // domain, have no such order. Changes of settings take several steps, and can affect where the
-  // next command is sent.
+  // A connection's writes normally overlap, and are ordered by the hash slot of the object's name.
+  // Two kinds must run one at a time instead. A write that is routed by a scope, such as a lock
+  // domain, is not ordered by that hash slot. A change of settings takes several steps, and can
+  // affect where the next command is sent.
   const bool is_slow_write =
       !verb.is_query && (verb.is_ordered_by_scope || verb.administers() || verb.destroys());
   const bool is_alone = verb.is_query || verb.may_wait || is_slow_write;
@@ -182,8 +182,8 @@ Row row_of(const VerbCommand& command) {
 }
 
 // True if the command's fields can be given as Redis arguments. For that, each list of structs
-// needs a keyword (Rule::word) that introduces its items. A command with a list that lacks one
-// needs a hand-written handler.
+// needs a keyword (Rule::word) that introduces its items. Without that keyword, the command needs a
+// hand-written handler.
 bool has_words(const VerbCommand& command) {
   return std::none_of(command.fields.begin(), command.fields.end(), [](const FieldInfo& field) {
     return field.type == verb::FieldType::kList && !field.items.empty() &&

@@ -17,9 +17,9 @@
 
 namespace quorate::resp {
 
-// Generates the command table rows for the services. It skips each command whose name is in
-// `exceptions`, which has the hand-written commands. The rows refer to memory that is never freed,
-// so call this only once.
+// Generates the command table rows for the services. `exceptions` lists the hand-written commands,
+// for which no row is generated. The rows refer to memory that is never freed, so call this only
+// once.
 [[nodiscard]] std::vector<Row> verb_rows(std::span<const verb::ServiceInfo> services,
                                          Table::Families exceptions);
 

@@ -160,8 +160,8 @@ Ticket Connection::begin(CallStats* stats, size_t expected) {
   return next_++;
 }
 
-// For the oldest command in flight, do not count the finished replies of later commands. They wait
-// for this reply, so the client cannot read them yet, and waiting for that would deadlock.
+// For the oldest command in flight, do not count the finished replies of later commands. They are
+// queued behind this reply, so waiting for the client to read them would deadlock.
 bool Connection::is_congested(Ticket ticket) const {
   return output_bytes() - (ticket == head_ ? early_bytes_ : 0) >= shared_->options.unread_bytes_max;
 }

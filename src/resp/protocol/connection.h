@@ -11,8 +11,8 @@
 // replies are dropped.
 //
 // Every Reply that the connection hands out is limited to limits::kRedisReplyBytesMax, and a larger
-// one is replaced by an error. The parts of one reply share that limit. Replies of a state machine
-// are appended as bytes, and have been limited there.
+// one is replaced by an error. The parts of one reply share that limit. Replies from a state
+// machine arrive already encoded, and the state machine enforces their limit.
 #pragma once
 
 #include <memory>
@@ -68,8 +68,8 @@ class Connection final : public listener::Connection {
     }
     report_if_error(stats, direct.out(), start.bytes);
   }
-  // Counts and reports the reply at offset `begin` of `out` if it is an error. Call it after every
-  // use of reply().
+  // If the reply that starts at out[begin] is an error, counts it and reports it to the session.
+  // Call this after every use of reply().
   void report_if_error(CallStats* stats, const std::string& out, size_t begin) {
     if (out.size() > begin && out[begin] == '-') {
       report_error(stats, std::string_view(out).substr(begin + 1));
@@ -146,8 +146,8 @@ class Connection final : public listener::Connection {
   // should not be produced until the client has read some.
   [[nodiscard]] bool is_congested(Ticket ticket) const;
   using listener::Connection::is_closed;
-  // The socket is not read while a command is deferred, so a disconnection goes unnoticed. This
-  // asks the socket in that case.
+  // True if the client has disconnected while one of its commands is deferred. The socket is not
+  // read during that time, so this polls it explicitly.
   [[nodiscard]] bool has_left_unnoticed() { return held_ && has_peer_left(); }
   [[nodiscard]] int protocol() const { return protocol_; }
   // True if the current command was a line of words instead of an array.

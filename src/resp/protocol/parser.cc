@@ -11,7 +11,7 @@
 namespace quorate::resp {
 namespace {
 
-// The vectors for up to this many arguments are kept for the next command.
+// The argument vectors are reused for the next command, unless their capacity exceeds this.
 constexpr size_t kPiecesKept = 1'024;
 
 bool is_blank(char c) { return c == ' ' || c == '\t' || c == '\n' || c == '\r' || c == '\0'; }
@@ -296,7 +296,7 @@ Parser::Outcome Parser::next_inline(std::string_view input) {
   }
   // Defend against cross-protocol attacks. A web page can make a browser send an HTTP request or a
   // TLS handshake to this port, and can put Redis commands into its later lines. So fail as soon as
-  // a line looks like such a request, before any of those is executed.
+  // a line looks like such a request, before any of those commands can run.
   const std::string_view line = input.substr(at_, line_end - at_);
   if (is_first_ && std::ranges::any_of(line, is_control)) {
     return fail("control character in the first inline request");

@@ -5,12 +5,12 @@
 //   command = "*" count CRLF, count times ("$" length CRLF bytes CRLF)     an array, from libraries
 //           | words CRLF                                                   inline, from people
 //
-// The caller keeps the bytes: next() gets all received bytes that are not consumed yet, and the
-// arguments are views of them. No memory is reserved for a claimed length; only bytes that have
-// arrived cost memory, and a command never exceeds Bounds::request_bytes.
+// The caller owns the input buffer. It passes all unconsumed bytes to next(), and the parsed
+// arguments point into them. The parser never allocates memory for a length that the client has
+// merely announced, and a command never exceeds Bounds::request_bytes.
 //
-// The texts of errors are those of Redis, since clients and users know them. After an error the
-// beginning of the next command is unknown, so the connection has to end.
+// The error messages are the same as in Redis, since clients and users know them. After an error
+// the beginning of the next command is unknown, so the connection has to end.
 #pragma once
 
 #include <cstddef>
@@ -103,8 +103,8 @@ class Parser {
 
 // Parses a decimal number without a plus sign, blanks or leading zeros, like Redis.
 [[nodiscard]] bool parse_integer(std::string_view text, int64_t& value);
-// Parses the cursor of SCAN like Redis: it may have a sign, and an empty one is 0. We never return
-// a negative cursor, so it is treated as 0.
+// Parses the cursor of SCAN like Redis: it may have a sign, and an empty one is 0. A negative
+// cursor is treated as 0, since we never issue one.
 [[nodiscard]] bool parse_cursor(std::string_view text, uint64_t& value);
 
 }  // namespace quorate::resp

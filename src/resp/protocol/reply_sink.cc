@@ -12,7 +12,7 @@ using verb::Field;
 
 namespace {
 
-// Finds the cursor of the next page, which is the first field of the last item.
+// Finds the cursor for the next page. The cursor is the first field of this page's last item.
 class PageEnd final : public verb::QuietSink {
  public:
   void begin_object(const Field&) override { is_new_ = true; }

@@ -43,9 +43,9 @@ struct ServerOptions {
   size_t input_bytes_max = listener::ByteBudget::kBytesMax;
   // The limit on unsent replies, for all connections together.
   size_t output_bytes_max = listener::ByteBudget::kBytesMax;
-  // The limit on the replies that one client has not read; beyond it, the client's commands are no
-  // longer read. Most client libraries write a whole pipeline before they read the first reply, so
-  // a small limit would cause a deadlock.
+  // The limit on one client's unread replies. Above it, the server stops reading that client's
+  // commands. Most client libraries write a whole pipeline before they read the first reply, so a
+  // small limit would cause a deadlock.
   size_t unread_bytes_max = size_t{64} * 1024 * 1024;
   // A connection that sends no command for this long is closed. Zero disables the timeout.
   Duration idle_timeout;

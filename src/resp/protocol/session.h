@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Session: handles the commands of one connection; the connection itself only knows their bytes.
-// There is one per connection, created by the Server's SessionMaker.
+// Session: executes the commands of one connection, whereas the Connection only parses them and
+// sends the replies. The Server's SessionMaker creates one for each connection.
 #pragma once
 
 #include <cstdint>
@@ -32,8 +32,8 @@ class Session {
   // Called for every error reply. `command` is empty if the reply has no CallStats. `text` begins
   // with the error's code.
   virtual void on_error(std::string_view /*command*/, std::string_view /*text*/) {}
-  // True if the only command in flight is blocked, possibly for long, such as while waiting for a
-  // lock.
+  // True if the only command in flight is blocked and may stay so for a long time, for example
+  // because it waits for a lock.
   [[nodiscard]] virtual bool is_waiting() const { return false; }
 };
 

@@ -23,7 +23,7 @@ struct Server::Shared final : listener::Connections {
 
   const ServerOptions options;
   SessionMaker make_session;
-  // The counter for each such error, by the error code that begins the reply.
+  // The counters that note_error() increments, by the error code at the start of the reply.
   std::vector<std::pair<std::string_view, Counter*>> failed_total;
 };
 

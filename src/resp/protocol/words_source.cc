@@ -32,7 +32,7 @@ bool has_structs(const FieldInfo& field) {
   return !field.items.empty() && !field.items.front().name.empty();
 }
 
-// Presents a single argument as an item of a list field, which can be read as text or a number.
+// Wraps one argument as an element of a list field. The element can be read as text or as a number.
 class WordItem final : public verb::FieldSource {
  public:
   explicit WordItem(std::string_view word) : word_(word) {}

@@ -49,7 +49,7 @@ class WordsSource final : public verb::FieldSource {
   std::vector<Given> given_;
 };
 
-// Reads the arguments, without the name of the command, into a struct whose fields are declared.
+// Parses the arguments into a request struct T. They must not include the command's name.
 template <class T>
 [[nodiscard]] Status read_words(Arguments arguments, T& value) {
   static const std::vector<verb::FieldInfo> kFields = verb::fields_of_struct<T>();

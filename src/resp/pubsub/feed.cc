@@ -183,8 +183,8 @@ void Feed::ask_leader(GroupId group, Revision after) {
             {.mode = state::kWithNotification}, lifetime_.guard(on_answer));
 }
 
-// The leader's history no longer has the changes after `after`. Moves the listeners that need them
-// to the group's current revision, and marks them so that they get on_gap().
+// Handles the case that the leader no longer has the changes after the revision `after`. Listeners
+// that still need those changes skip ahead to the group's current revision, and will get on_gap().
 void Feed::skip_lost(GroupId group, Revision after) {
   const auto on_answer = [this, group, after](const Result<kv::Usage>& usage,
                                               const state::Origin&) {
@@ -209,8 +209,8 @@ void Feed::end_question(GroupId group, bool is_answered) {
 
 void Feed::deliver(GroupId group, Revision after, const kv::Trailed& page) {
   const auto& followers = sources_[group].followers;
-  // A callback may call follow() to rewind a listener to before `after`. Such a listener is skipped
-  // here, and gets its changes in order from the next page.
+  // A callback may rewind a listener, by calling follow() with a revision older than this page.
+  // Skip such a listener here, so that it gets its changes in order, starting with the next page.
   const auto advance = [&](Revision to, const kv::Trailed::Entry* entry) {
     for (size_t at = 0; at < followers.size(); ++at) {
       Follower& follower = *followers[at];

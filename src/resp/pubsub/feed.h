@@ -2,9 +2,9 @@
 // Feed: follows the committed changes of Raft groups, and passes them to the code that wakes
 // blocked clients, delivers Pub/Sub messages and sends CLIENT TRACKING invalidations.
 //
-// It reads the history of the local replica after each applied entry. If there is no such replica,
-// or its history is too short, it queries the leader, which also notifies this node of its next
-// entry. A group without listeners costs nothing.
+// The Feed reads the local replica's change history after each applied entry. If this node has no
+// replica, or the history does not reach back far enough, the Feed queries the leader. The leader
+// then notifies this node of the group's next entry. A group without listeners costs nothing.
 //
 // Invariants:
 //   1. A listener receives the changes of a group in the order of their revisions. These are either
@@ -44,7 +44,7 @@ class Feed final : private state::AppliedListener {
 
   // Makes the listener receive every change of the group after the revision `after`. If it already
   // follows the group and is past that revision, it is rewound and gets those changes again, or
-  // gets on_gap() if they are many.
+  // gets on_gap() if there are too many of them.
   void follow(GroupId group, Revision after, Listener& listener);
   // A listener must leave all its groups before it is destroyed. Leaving twice is harmless.
   void leave(GroupId group, Listener& listener);

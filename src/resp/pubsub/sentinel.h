@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
-// Sentinel: the logic of a node's optional Sentinel port, by which the clients of a dead node find
-// another node.
+// Sentinel: implements a node's optional Redis Sentinel port. Clients use it to find another node
+// when theirs has died.
 //
-// The "master" is the leader of the default keyspace, which saves its clients a hop. Every node
-// accepts every command, so a change of leader is not announced. A switch is only announced when a
-// node that was reported as the master has died.
+// The "master" is the leader of the default keyspace, so that requests need not be forwarded. Every
+// node accepts every command, so a change of leader is not announced. A switch is only announced
+// when a node that was reported as the master has died.
 #pragma once
 
 #include <set>

@@ -15,8 +15,9 @@ using redis::Subscription;
 
 // A subscriber with more unread output than this is disconnected. It is Redis's default limit.
 constexpr size_t kUnreadBytesMax = 32 * 1024 * 1024;
-// The memory limit for all subscriptions of a node. Each counts as kSubscriptionBytes for its map
-// nodes, plus twice its name, which is stored both per client and per topic.
+// The memory limit for all subscriptions on a node. A subscription is charged kSubscriptionBytes
+// for its map entries, plus twice the length of its name, because the name is stored both per
+// client and per topic.
 constexpr size_t kSubscribedBytesMax = 128 * 1024 * 1024;
 constexpr size_t kSubscriptionBytes = 256;
 // The limit on one connection's subscriptions. UNSUBSCRIBE, RESET and a disconnection remove them
@@ -293,7 +294,8 @@ void Subscribers::remove_from_topic(Subscriber& subscriber, const std::string& t
   }
 }
 
-// Returns true if the new count must be written to the groups.
+// Records a change in the topic's number of subscribers. Returns true if the new count must be
+// written to the Raft groups.
 bool Subscribers::update_count(kv::KeyspaceId keyspace, const std::string& topic,
                                bool is_increase) {
   if (is_local(topic)) {
@@ -388,9 +390,9 @@ void Subscribers::tick() {
   }
 }
 
-// Sends the heartbeats that keep this node's subscriptions alive in each keyspace. It then closes
-// the keyspaces that have no subscribers left, and those where messages may have been missed, which
-// disconnects their subscribers.
+// Sends the heartbeats that keep this node's subscriptions alive in each keyspace. It then stops
+// listening to keyspaces that have no subscribers left. If a keyspace's messages may have been
+// missed, it stops listening there too, and disconnects the subscribers.
 void Subscribers::renew_audiences() {
   std::vector<kv::KeyspaceId> ended;
   for (auto& [keyspace, audience] : audiences_) {

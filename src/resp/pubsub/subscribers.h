@@ -1,11 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
 // Subscriber: the subscriptions of one connection. Subscribers: those of the whole node, indexed by
-// topic. A topic is the letter of a redis::Subscription followed by a channel or a pattern.
+// topic. A topic is a channel name or a pattern, prefixed with one letter for the kind of
+// subscription (redis::Subscription).
 //
-// A subscription begins and ends at a revision of each group. Its client receives exactly the
-// messages between these revisions, which are those whose PUBLISH has counted it. The revisions are
-// only known when all groups have answered. Until then, the messages for the client are buffered;
-// afterwards each is sent before the confirmation, after it, or not at all.
+// Each Raft group applies a SUBSCRIBE and its UNSUBSCRIBE at some revision. The client receives
+// exactly the messages between those two revisions, so the receiver count that PUBLISH returns is
+// accurate. A revision is only known once the group has responded, so messages are buffered until
+// all groups have. Each message is then sent before the confirmation, sent after it, or dropped.
 //
 //                   begin()            begin()
 //   kSubscribing  <---------  kIdle  --------->  kUnsubscribing
@@ -33,8 +34,8 @@
 
 namespace quorate::resp {
 
-// The channel for CLIENT TRACKING invalidations. Each node publishes on it only to its own clients,
-// so subscribing needs no rights, and no request to a group.
+// The channel for CLIENT TRACKING invalidations. It is local to each node, so subscribing to it
+// needs neither rights nor a request to a Raft group.
 inline constexpr std::string_view kInvalidations = "__redis__:invalidate";
 
 class Subscriber {

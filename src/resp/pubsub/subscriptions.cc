@@ -114,7 +114,7 @@ void Subscriptions::on_change(GroupId group, kv::KeyspaceId keyspace, const kv::
 }
 
 // The leader removes this node's subscriptions after kListenerSilenceMax without a heartbeat. A
-// node that is cut off does not learn of that, so it applies the same timeout itself.
+// partitioned node would not be notified of the removal, so it applies the same timeout itself.
 void Subscriptions::renew() {
   const Instant now = backend_.clock.now();
   for (auto& [group, at] : renewed_) {

@@ -31,9 +31,9 @@ class Subscriptions final : private Feed::Listener {
 
   // Sets the number of subscribers of a topic (subscribers.h).
   void set(const std::string& topic, size_t count);
-  // Calls `done` when all groups have stored the counts from set(), and all messages that they
-  // published before that have been delivered. REQUIRES: set() was called in this iteration of the
-  // event loop.
+  // Calls `done` when all groups have stored the counts from set(), and all messages that were
+  // published earlier have been delivered.
+  // REQUIRES: set() was called in this iteration of the event loop.
   void when_written(UniqueFunction<void(const Revisions&)> done);
   // Sends a heartbeat to each group, which keeps the subscriptions alive. Call it every second.
   void renew();

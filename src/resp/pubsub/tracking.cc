@@ -53,9 +53,9 @@ void Tracker::set_caching(uint64_t command) {
   cached_at_.reset();
 }
 
-// CLIENT CACHING applies to the next command. If other commands came between it and the read, it is
-// unclear whether it was meant for that read. Tracking too much is harmless, so such a read is
-// tracked in both OPTIN and OPTOUT mode.
+// CLIENT CACHING applies to the next command. If other commands came between CLIENT CACHING and the
+// read, the client's intent is unclear. Tracking too much is harmless, so such a read is tracked in
+// both OPTIN and OPTOUT mode.
 bool Tracker::tracks(uint64_t command) {
   if (caching_at_.has_value() && !cached_at_.has_value()) {
     cached_at_ = command;
@@ -325,8 +325,8 @@ void Tracking::on_change(GroupId group, kv::KeyspaceId keyspace, const kv::Chang
     }
   }
   // Flush as soon as the Feed has delivered this page of changes, instead of in the next iteration
-  // of the event loop. The invalidations then precede the replies to commands that follow the
-  // write.
+  // of the event loop. A client then gets the invalidation for a write before the replies to any
+  // later commands.
   if (was_idle && !due_.empty()) {
     feed_.reach(group, change.revision, *this, [this] { flush(); });
   }

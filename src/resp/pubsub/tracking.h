@@ -61,8 +61,8 @@ class Tracker {
   // first read after it.
   [[nodiscard]] bool tracks(uint64_t command);
 
-  // Queues the invalidation of a key. Keys with the same `message` are sent in one push. That is
-  // the matching prefix in BCAST mode, and otherwise usually the key itself.
+  // Queues the invalidation of a key. Keys with the same `message` are sent in one push. `message`
+  // is the matching prefix in BCAST mode, and otherwise usually the key itself.
   void invalidate(const std::string& message, std::string_view key);
   // Like invalidate(), but honours NOLOOP. Returns false if the client has made the change itself,
   // or if that is not known yet because it still has commands in flight.
@@ -90,8 +90,8 @@ class Tracker {
   [[nodiscard]] Scope& scope() const { return scope_; }
 
  private:
-  // With NOLOOP, a change that arrived while the client had commands in flight. Only their results
-  // will show whether the client made the change itself, and so needs no invalidation.
+  // A change that arrived while a NOLOOP client had commands in flight. The client's own changes
+  // need no invalidation, but only the results of those commands will show whether this is one.
   struct Undecided {
     GroupId group;
     Revision revision;
@@ -150,12 +150,12 @@ class Tracking final : private Feed::Listener {
   // its command has blocked. The invalidations are then sent.
   void resume(uint64_t connection);
   void note_write(uint64_t connection, const Backend::Write& write);
-  // Sets the limit on tracked keys, and invalidates keys until it is met. With 0, only their memory
-  // is limited.
+  // Sets the maximum number of tracked keys, and invalidates any keys in excess of it. With 0, the
+  // number is unlimited, and only the memory limit applies.
   void set_keys_max(size_t count);
 
   [[nodiscard]] bool empty() const { return trackers_.empty(); }
-  // Null if the connection does not track.
+  // Returns null if CLIENT TRACKING is off for the connection.
   [[nodiscard]] Tracker* find(uint64_t connection);
   [[nodiscard]] size_t keys_max() const { return keys_max_; }
   [[nodiscard]] Stats stats() const;
