@@ -31,8 +31,8 @@ void CatchUp::doubt(const std::vector<GroupId>& groups, Instant due) {
 }
 
 size_t CatchUp::behind(Instant now) {
-  // A check ends when the replica is gone, has reached its target index, or is a learner. A learner
-  // may lag without harm, because it is not part of any quorum.
+  // Stop tracking a replica once it is gone, has reached its target index, or is a learner. A
+  // learner may lag without harm, because it is not part of any quorum.
   std::erase_if(doubts_, [this](const auto& each) {
     const auto& [id, doubt] = each;
     const node::Group* const here = std::as_const(node_).group(id);
@@ -77,11 +77,11 @@ constexpr Duration kBlockedMax = Duration::seconds(10);
 // The node becomes unready if one flush of the log takes this long: the disk is frozen or failing.
 constexpr Duration kDiskHangs = Duration::seconds(3);
 constexpr Duration kTransferTimeout = Duration::seconds(2);
-// The time that a peer has to confirm its readiness, in addition to the round trip. Clients that
-// discover the nodes wait only a second for the status.
+// How long to wait for a peer to confirm that it is ready, in addition to the round-trip time. It
+// must be short, because clients wait only a second for the status when they discover the nodes.
 constexpr Duration kConfirmTimeout = Duration::millis(500);
-// A node that joins has a new data directory, just like one that has lost its data. That is only
-// worth a warning if the cluster map has not arrived after this time.
+// An empty data directory may mean that the node has lost its data, but is normal for a node that
+// is joining. So the node only warns of it if the cluster map has not arrived after this time.
 constexpr Duration kJoinGrace = Duration::seconds(10);
 constexpr char kNoResponse[] = "it does not respond";
 
@@ -106,9 +106,9 @@ http::PeerStatus peer_status(const raft::PeerView& peer, Index last) {
   return status;
 }
 
-// Fills `status` with the details that the local replica of the group knows. A replica that is not
-// a voter may know no leader even though the group has one. In that case `status` keeps the leader,
-// term and members that the caller took from the cluster map.
+// Fills `status` from the local replica of the group. A replica that is not a voter may know no
+// leader even though the group has one. In that case `status` keeps the leader, term and members
+// that the caller took from the cluster map.
 void add_replica(const node::Group& group, NodeId self, http::GroupStatus& status) {
   const node::GroupView view = group.view();
   const auto names_self = [self](const std::vector<NodeId>& nodes) {
@@ -347,7 +347,8 @@ void NodeAdmin::confirm_status(UniqueFunction<void(const http::ClusterStatus&)> 
       continue;
     }
     ++all->awaited;
-    // A peer only counts as ready if the view has its sample.
+    // view_->of() is not null here, because a peer only counts as ready if this node has a report
+    // (sample) from it.
     const SampleQuestion without_events{view_->of(node.id)->started, UINT64_MAX};
     parts_.node.requests().ask(node.id, encode(without_events),
                                kConfirmTimeout + node.round_trip.value_or(Duration()),
@@ -455,10 +456,10 @@ void NodeAdmin::judge_nodes(http::ClusterStatus& status) {
   find_must_run(status);
 }
 
-// Returns true if a missing leader of this group should make the node unready. It should not for a
-// replica that is being moved to or from this node: such a replica knows no leader for a while, but
-// requests for its group are forwarded. The meta group always counts, because without it the node
-// has no cluster map that shows the members.
+// Returns true if the node should become unready when this group has no leader. That is not so
+// while a replica is being moved to or from this node: the replica knows no leader for a while, but
+// requests are forwarded and still succeed. It is always so for the meta group, because the node
+// needs that group's cluster map to know any memberships.
 bool NodeAdmin::is_member(const meta::Map& known, GroupId group) const {
   const meta::Group* entry = known.group(group);
   return entry == nullptr || group == meta::kMetaGroup || entry->reported.term.none() ||
@@ -568,17 +569,18 @@ bool NodeAdmin::serves(std::string& why) {
 }
 
 // Returns true if the local replicas have all their data. Until then the node must not be ready: in
-// a rolling restart the operator would stop the next node, and the groups of both would lose their
-// majority. A node that has lost data does not even vote until a leader has sent the data again.
+// a rolling restart the operator would stop the next node, and groups with replicas on both nodes
+// would lose their majority. A node that has lost data does not even vote until a leader has sent
+// the data again.
 bool NodeAdmin::is_level(const meta::Map& known, std::string& why) {
   const Instant now = parts_.clock.now();
   if (!std::exchange(has_served_, true)) {
     catch_up_.doubt(parts_.node.group_ids(), now);
   }
   size_t lacking = 0;
-  // Count the replicas that are missing here or have lost data. This is only done until the count
-  // has been zero once. Replicas that arrive later are moved here by rebalancing, and their groups
-  // keep all their voters on other nodes during the move.
+  // Count the replicas that are missing here or have lost data, but stop doing so once the count
+  // has reached zero. A replica that is missing after that is being moved here by rebalancing. That
+  // is no risk, because its group keeps all its voters on other nodes during the move.
   for (uint32_t number = 0; !is_rebuilt_ && number < known.groups.size(); ++number) {
     const node::Group* const here = parts_.node.group(GroupId(number));
     const bool is_named = meta::names(known.groups[number].reported.members, parts_.node.id());
@@ -805,8 +807,8 @@ void NodeAdmin::collect_layout() {
 }
 
 void NodeAdmin::update_lag() {
-  // Leaders report in which groups this node lags. Those reports are about a second old, so CatchUp
-  // checks each of these groups before the lag can make the node unready.
+  // The leaders report the groups in which this node lags. Those reports are about a second old, so
+  // CatchUp checks each of these groups before the lag can make the node unready.
   if (view_ != nullptr) {
     const std::set<GroupId> behind = view_->behind_of(parts_.node.id());
     catch_up_.doubt({behind.begin(), behind.end()}, parts_.clock.now() + kBehindGrace);

@@ -43,11 +43,11 @@ class CatchUp {
   CatchUp(const CatchUp&) = delete;
   CatchUp& operator=(const CatchUp&) = delete;
 
-  // Starts to check whether the local replicas of these groups have caught up. From the time `due`
-  // on, behind() counts each of them until it has.
+  // Starts to check whether the local replicas of these groups have caught up. Replicas that still
+  // lag at the time `due` are counted by behind().
   void doubt(const std::vector<GroupId>& groups, Instant due);
-  // Sends the reads that the checks still need, and returns the number of groups whose local
-  // replica has not caught up although its `due` time has passed.
+  // Returns the number of local replicas that have not caught up by their deadline. It also asks
+  // the leaders for any target indexes that are still unknown.
   [[nodiscard]] size_t behind(Instant now);
 
  private:
@@ -153,8 +153,8 @@ class NodeAdmin final : public http::Admin {
   Result<Stamp> certificate_end_;
   bool stopping_ = false;
   bool is_rebuilt_ = false;
-  // False until all groups have a leader, and false again after a group has had none for too long.
-  // When it becomes true, is_level() checks again that the local replicas have caught up.
+  // True once all groups have a leader. It is reset when a group stays leaderless for too long.
+  // Each time that it becomes true, is_level() checks again that the local replicas have caught up.
   bool has_served_ = false;
   CatchUp catch_up_;
   const ClusterView* view_ = nullptr;

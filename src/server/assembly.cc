@@ -60,8 +60,8 @@ constexpr Duration kUnreadyTimeout = Duration::seconds(3);
 constexpr Duration kProgressInterval = Duration::seconds(2);
 constexpr Duration kRefusalInterval = Duration::seconds(30);
 constexpr Duration kAuditSyncInterval = Duration::seconds(1);
-// How long a shutdown waits for other nodes to take over this node's leaderships. The rest of the
-// time is for requests in progress.
+// How long a shutdown waits for other nodes to take over this node's leaderships. The rest of
+// stop_timeout is left for requests in progress.
 constexpr Duration kHandOverMax = Duration::seconds(3);
 
 wal::SyncPolicy sync_policy(const std::string& word) {
@@ -94,8 +94,8 @@ MemoryWatch::Limits memory_limits(const Config& config) {
           .highest = available / 4 * 3 / config.processes};
 }
 
-// A node that would create a cluster alone first listens for this long, in case it belongs to an
-// existing cluster and has lost its data directory. The nodes of that cluster try to reconnect at
+// Before a single node creates a new cluster, it waits this long for peers to connect, in case it
+// belongs to an existing cluster and has lost its data directory. Such peers try to reconnect at
 // least every second, and an attempt may take another second.
 constexpr Duration kLoneFounderListens = Duration::millis(2'500);
 
@@ -203,7 +203,8 @@ Result<std::unique_ptr<Assembly>> Assembly::open(const Config& config, const Log
 
 Assembly::~Assembly() {
   // The callbacks of pending requests use the frontends, and the frontends use the node. So the
-  // connections are closed first, then the node fails their requests, and then both are destroyed.
+  // connections are closed first, then the node fails their requests, and only then are the
+  // frontends and the node destroyed.
   http_.reset();
   for (resp::Frontend* const frontend : {resp_.get(), sentinel_.get()}) {
     if (frontend != nullptr) {
@@ -256,8 +257,8 @@ Status Assembly::prepare_crash_guard(node::Options& options) {
   }
   Result<std::unique_ptr<os::MappedFile>> file =
       os::MappedFile::open(config_.data + "/crashes", sizeof(node::CrashFile));
-  // Without this file the node cannot detect a crash loop. Start it anyway, because it is still
-  // useful, for example to delete data from a full disk.
+  // Without this file the node cannot detect a crash loop. Start the node anyway, because it is
+  // still useful, for example to delete data from a full disk.
   if (!file.ok()) {
     log_.warning("recovery", {{"note", "crash loop detection is off: " + file.status().message()}});
     return Status::success();
@@ -334,8 +335,9 @@ Status Assembly::open_node() {
   return Status::success();
 }
 
-// Checks the configured cluster id against `cluster`, the id in the data directory. A node that has
-// joined knows the id from its data, so the default setting is always accepted.
+// Checks the configured cluster id against `cluster`, the id in the data directory. The default id
+// is always accepted, because a node that has joined a cluster need not have that cluster's id in
+// its configuration.
 Status Assembly::check_cluster(uint64_t cluster) const {
   if (config_.cluster_id == cluster || config_.cluster_id == Config().cluster_id) {
     return Status::success();
@@ -413,8 +415,8 @@ Status Assembly::open_http() {
   }
   options.gate = gate_.get();
   options.identity = [this] { return admin_->identity(); };
-  // Check the Host header against DNS rebinding. Authentication or TLS would prevent that attack
-  // already.
+  // Validate the Host header to prevent DNS rebinding. That is unnecessary with authentication or
+  // TLS, since either one already stops the attack.
   if (gate_ == nullptr && !config_.tls()) {
     options.hosts.emplace(host_names(config_));
   }
@@ -519,8 +521,9 @@ void Assembly::watch() {
   if (!stopping_) {  // stop() has already logged the shutdown
     tell_ready(ready, why);
   }
-  // A removed process exits only after some seconds. It leaves the shared ports at once, so that
-  // clients and health checks reach the other processes of the machine.
+  // A process that was removed from the cluster takes some seconds to exit. It stops listening on
+  // the shared ports at once, so that clients and health checks reach the machine's other
+  // processes.
   if (config_.processes > 1 && !stopping_ && placement_->removed()) {
     http_->drain([] {});
     for (resp::Frontend* const frontend : {resp_.get(), sentinel_.get()}) {
@@ -676,8 +679,8 @@ bool Assembly::can_hand_over() const {
 // Waits until other nodes have taken over the leaderships, and then closes the client connections.
 // The node still forwards requests meanwhile.
 void Assembly::finish_stop(Instant deadline) {
-  // Write-back cache values that only this node has are saved before the leaderships move, because
-  // the next leader would not have them.
+  // Save the unsaved values of write-back caches before transferring the leaderships. Only this
+  // node has those values, so the next leader could not save them.
   const bool is_saving = !caches_->is_saved() && clock_.now() < save_until_;
   if (is_saving || (can_hand_over() && clock_.now() < deadline)) {
     // The transfer is requested again at each poll, because the chosen peer may be stopping too.

@@ -135,7 +135,7 @@ class Assembly {
   void finish_stop(Instant deadline);
   void keep_leading_nothing();
   void drain_frontends(UniqueFunction<void()> done);
-  // True if a group that this node leads has a peer that could take over.
+  // True if this node leads a group in which another node could take over the leadership.
   [[nodiscard]] bool can_hand_over() const;
 
   const Config config_;

@@ -10,7 +10,8 @@
 namespace quorate::server {
 
 void Chronicle::observe(const http::ClusterStatus& status) {
-  // Without an identity, the node has no cluster map yet and knows only its configuration.
+  // If the cluster's identity is empty, the node has no cluster map yet and knows only its
+  // configuration.
   if (!status.identity.empty()) {
     check_peers(status);
     check_leaders(status);

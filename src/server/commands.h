@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// The subcommands that run or configure a server. Each takes the arguments after its name and
-// returns the exit code.
+// The subcommands of `quorate` that run or configure a server. Each takes the arguments after its
+// name and returns the exit code.
 #pragma once
 
 #include <string>
@@ -17,8 +17,8 @@ using Words = std::vector<std::string>;
 inline constexpr int kExitStopped = 0;  // stopped on request, or removed from its cluster
 inline constexpr int kExitFailed = 1;   // a full disk, a port in use: a restart may help
 inline constexpr int kExitUsage = 2;    // invalid settings
-// The node's data directory or its cluster rejects it. A restart does not help; an operator must
-// act.
+// The node does not match its data directory, or the cluster rejects the node. A restart does not
+// help; an operator must act.
 inline constexpr int kExitRefused = 3;
 
 [[nodiscard]] int server_main(const Words& words);

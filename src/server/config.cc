@@ -205,7 +205,7 @@ class Parser {
   size_t at_ = 0;
   int line_ = 1;
   std::string section_;
-  std::string name_;  // of the setting being parsed
+  std::string name_;  // the name of the setting being parsed
   Within within_ = Within::kLine;
   ParsedFile out_;
 };
@@ -229,7 +229,7 @@ std::string spelled(std::string_view name, char separator, bool upper) {
 
 std::vector<std::string> split(std::string_view text) {
   std::vector<std::string> parts;
-  // A comma inside a node's entry ("1=a:1,http=b:2") belongs to the entry.
+  // Split at commas, except before "http=": "1=a:1,http=b:2" is a single entry of cluster.nodes.
   while (!text.empty()) {
     size_t comma = text.find(',');
     while (comma != std::string_view::npos && text.substr(comma + 1).starts_with("http=")) {
@@ -273,7 +273,7 @@ class Collector {
     settings_[setting.name] = std::move(setting);
   }
 
-  // Marks a key whose value is invalid, so that the checks that compare it with other keys are
+  // Marks a setting as invalid, so that consistency checks between it and other settings are
   // skipped.
   void leave_out(const std::string& name) { broken_.insert(name); }
 
@@ -303,15 +303,15 @@ class Collector {
     }
   }
 
-  // Applies the settings in the order of config_keys(), whichever source they are from. So a preset
-  // is applied before the keys that override it.
+  // Applies the settings in the order of config_keys(), regardless of their source. So a preset is
+  // applied before the settings that override it.
   void apply(Config& config) {
     for (const ConfigKey& key : config_keys()) {
       const auto at = settings_.find(key.name);
       if (at == settings_.end()) {
         continue;
       }
-      // An empty value of a key whose default is empty means "not set".
+      // If a setting has no default, an empty value means "not set".
       const Setting& setting = at->second;
       const bool unset = !key.list && setting.values[0].empty() && key.fallback.empty();
       if (const Status status = unset ? Status::success() : key.set(config, setting.values);
@@ -326,7 +326,8 @@ class Collector {
     return settings_;
   }
   [[nodiscard]] const std::string& problems() const { return problems_; }
-  // True if all of these keys have valid values, so that they may be compared.
+  // True if all of these settings have valid values, so that they can be checked against each
+  // other.
   [[nodiscard]] bool sound(std::initializer_list<std::string_view> names) const {
     return std::none_of(names.begin(), names.end(), [this](std::string_view name) {
       return broken_.contains(std::string(name));
@@ -461,7 +462,7 @@ void check_processes(const Config& config, Collector& collector) {
       "access.control needs access.root_token_file, which the processes use to join the cluster");
 }
 
-// Runs the checks that involve several keys.
+// Runs the checks that involve several settings.
 void check_whole(const Config& config, Collector& collector) {
   check_times(config, collector);
   check_addresses(config, collector);
@@ -499,9 +500,9 @@ void find_tls_files(Config& config) {
   fill(config.tls_key, node + ".key");
 }
 
-// Fills in the addresses at which others reach this node, if it listens on every interface and no
-// advertise address is set. They are taken from its entry in cluster.nodes. A node without peers
-// uses the name of its machine.
+// Fills in the advertised addresses if none are set and the node listens on every interface. They
+// come from the node's own entry in cluster.nodes. A node without peers uses the machine's host
+// name.
 void find_advertised(const std::string& host_name, Config& config, Collector& collector) {
   const auto own =
       std::find_if(config.cluster_nodes.begin(), config.cluster_nodes.end(),
@@ -636,7 +637,8 @@ std::vector<std::string> doubts_about(const Config& config) {
 
 std::vector<std::string> doubts_about_variables(const std::vector<std::string>& variables) {
   constexpr std::string_view kOurs = "QUORATE_";
-  // Besides the settings, these variables are used by the CLI and the programs that it starts.
+  // These variables are not server settings, but they are valid: the CLI and the programs that it
+  // starts use them.
   std::vector<std::string> names = {"QUORATE_NODES",      "QUORATE_TOKEN",     "QUORATE_USER",
                                     "QUORATE_PASSWORD",   "QUORATE_LOCK_NAME", "QUORATE_LOCK_TOKEN",
                                     "QUORATE_LOCK_OWNER", "QUORATE_JOBS"};

@@ -2,10 +2,10 @@
 // Config: the settings of a server. They come from four sources, in increasing priority: defaults,
 // the file, the environment (QUORATE_HTTP_LISTEN), and flags (--http-listen).
 //
-// One table (config_keys()) lists each key with its default, its help text and its parser.
+// One table (config_keys()) lists each setting with its default, its help text and its parser.
 // Environment variables, flags, `quorate config` and docs/guide/config.md are all derived from it.
-// The error for an invalid value names its origin, and the error for an unknown key suggests the
-// closest one.
+// The error for an invalid value says where the value came from, and the error for an unknown
+// setting suggests the closest name.
 #pragma once
 
 #include <cstdint>
@@ -24,7 +24,7 @@ namespace quorate::server {
 // The syntax of the configuration file:
 //
 //   # a comment
-//   [http]                                   the section goes before its keys: http.listen
+//   [http]                                   a prefix for the names below: http.listen
 //   listen = "0.0.0.0:8001"                  quotes around text; \" \\ \n \t inside
 //   connections_max = 20000                  numbers and true/false have no quotes
 //   [cluster]
@@ -166,7 +166,7 @@ struct ConfigKey {
 
 [[nodiscard]] std::span<const ConfigKey> config_keys();
 [[nodiscard]] const ConfigKey* find_config_key(std::string_view name);
-// These return the environment variable and the flag of a key. For "http.listen" they are
+// These return the environment variable and the flag for a setting. For "http.listen" they are
 // "QUORATE_HTTP_LISTEN" and "--http-listen".
 [[nodiscard]] std::string variable_of(std::string_view name);
 [[nodiscard]] std::string flag_of(std::string_view name);
@@ -177,7 +177,8 @@ struct ConfigSources {
   std::function<std::optional<std::string>(const std::string&)> environment;  // may be empty
   std::vector<std::string> arguments;       // "--http-listen", "x:1" or "--http-listen=x:1"
   std::vector<std::string> variables = {};  // the names of all environment variables
-  // The name of this machine. A single node that listens on every interface advertises it.
+  // The host name of this machine. A node advertises this name if it has no peers and listens on
+  // every interface.
   std::string host_name = {};
 };
 
@@ -201,7 +202,7 @@ struct ConfigSources {
 // Returns the effective configuration in the syntax of the file. Loading that text gives the same
 // configuration.
 [[nodiscard]] std::string show_config(const ConfigSources& sources);
-// Returns all keys as the Markdown table that docs/guide/config.md shows.
+// Returns all settings as the Markdown table that docs/guide/config.md shows.
 [[nodiscard]] std::string config_table();
 
 }  // namespace quorate::server

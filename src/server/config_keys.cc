@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The table of configuration keys, and the parsers of their types.
+// The table of all settings, and the parsers for their values.
 #include <algorithm>
 #include <array>
 #include <cctype>
@@ -139,7 +139,8 @@ Status one_of(const std::string& value, std::initializer_list<std::string_view> 
   return wrong("must be one of " + list);
 }
 
-// These names appear in tables, metric labels and comma-separated lists, so they must be plain.
+// These names appear in tables, metric labels and comma-separated lists, so only a few special
+// characters are allowed.
 template <std::string Config::*field>
 Status name(Config& config, const Values& values) {
   const bool is_plain = std::ranges::all_of(values[0], [](unsigned char c) {
@@ -155,7 +156,8 @@ Status name(Config& config, const Values& values) {
   return text<field>(config, values);
 }
 
-// The names appear in messages of Sentinel, whose fields are separated by spaces and commas.
+// The names must not contain spaces or commas, because those separate the fields of Sentinel
+// messages.
 Status set_sentinel_names(Config& config, const Values& values) {
   const auto is_plain = [](const std::string& value) {
     return !value.empty() && std::ranges::all_of(value, [](unsigned char c) {
@@ -227,7 +229,8 @@ Status set_join(Config& config, const Values& values) {
   return Status::success();
 }
 
-// The individual timings come after the preset in the table, so that they override it.
+// Sets the lease and the election timeouts from a preset. Their individual settings come later in
+// the table, so they override the preset.
 Status set_preset(Config& config, const Values& values) {
   const std::string& name = values[0];
   RETURN_IF_ERROR(one_of(name, {"development", "testing", "production", "continent", "global"}));

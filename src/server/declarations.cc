@@ -36,7 +36,7 @@ Status check_private(const std::string& path) {
              : Status::success();
 }
 
-// The keys of one section, without the name of the section.
+// The settings of one section, by their names without the section prefix.
 using SectionKeys = std::map<std::string, Setting>;
 
 Status check_keys(const SectionKeys& keys, std::initializer_list<std::string_view> single,

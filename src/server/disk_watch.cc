@@ -11,7 +11,8 @@
 namespace quorate::server {
 namespace {
 
-// The reserve has this much room for writes that are accepted before a poll notices the shortage.
+// Free space is only checked periodically. The disk reserve includes this much for writes that are
+// accepted before the next check.
 constexpr uint64_t kWritesInFlightBytes = 64 * 1024 * 1024;
 // The space reserved for the log is at most 1/kLogReserveParts of the disk, which matters on a
 // small disk.
@@ -22,8 +23,8 @@ constexpr uint64_t kHysteresisParts = 8;
 
 // A poll visits every group, so the pause between polls grows with the number of groups.
 constexpr Duration kDiskPollPausePerGroup = Duration::micros(250);
-// The pause between two compactions of a log that grows slowly. It increases with the size of the
-// state, so that snapshots write no more than 10 MB/s on average.
+// The minimum pause between two compactions of a slowly growing log. The actual pause grows with
+// the size of the state, so that snapshots write no more than 10 MB/s on average.
 constexpr Duration kCompactionPauseMin = Duration::seconds(1);
 constexpr uint64_t kCompactedBytesPerMilli = 10'000;
 
@@ -68,10 +69,10 @@ void DiskWatch::poll(Instant now) {
 }
 
 // Returns the free space that the node must keep, which is the sum of three amounts. (1) The log
-// may preallocate two more segments, and writes may be in flight. (2) The largest snapshot must fit
-// once more, because a node writes one snapshot at a time and removes the previous one afterwards.
-// (3) Data that is only in the log so far must fit once more, because no segment is freed until all
-// groups have written their snapshots.
+// may preallocate two more segments, and writes may be in flight. (2) A second copy of the largest
+// snapshot must fit, because a node writes one snapshot at a time and only then removes the old
+// one. (3) A second copy of the data that is not in any snapshot yet must fit, because no segment
+// is freed until all groups have written their snapshots.
 uint64_t DiskWatch::reserve_bytes(const std::vector<GroupId>& groups, uint64_t disk_bytes) const {
   std::map<GroupId, uint64_t> saved = snapshot_sizes(parts_.node);
   uint64_t largest = 0;
@@ -132,9 +133,10 @@ void DiskWatch::compact_log(const std::vector<GroupId>& groups, uint64_t free_by
   uint64_t state_bytes = 0;
   for (const GroupId id : groups) {
     node::Group& group = *parts_.node.group(id);
-    // Skip a snapshot that would not fit, because it would take the last space from the log. The
-    // state does not grow during a shortage, so the size of the previous snapshot is a better
-    // estimate than the memory in use, which includes the history of changes.
+    // Skip a snapshot that would not fit, because it would use up the space that the log needs.
+    // Estimate its size from the previous snapshot, since the state cannot grow while the disk is
+    // nearly full. The memory in use would overestimate it, because that includes the change
+    // history.
     const uint64_t memory = group.machine().memory_bytes();
     const auto previous = saved.find(id);
     if ((previous == saved.end() ? memory : std::min(memory, previous->second)) < free_bytes) {

@@ -6,8 +6,8 @@
 // does when memory is short. The other commands still make the log grow, so the node compacts the
 // log early. The reserve has room for the snapshots that this needs.
 //
-// A write through any node fills the disks of all replicas. So a node also refuses to add data if
-// one of its groups would have no majority without the nodes that report a nearly full disk.
+// A write through any node fills the disks of all replicas. So a node also refuses to add data if,
+// in one of its groups, the nodes that still have disk space do not form a majority.
 #pragma once
 
 #include <cstdint>

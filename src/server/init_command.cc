@@ -50,7 +50,7 @@ constexpr uint16_t kInitHttpPort = 8001;
 constexpr uint16_t kInitRaftPort = 9001;
 constexpr size_t kRootTokenBytes = 32;
 
-// The paths and the user are those of deploy/systemd/quorate.service.
+// The paths and the user name must match deploy/systemd/quorate.service.
 constexpr std::string_view kInstallScript = R"sh(#!/bin/sh
 # Installs the files of this node in /etc/quorate, and starts the node. Run it as root.
 set -eu

@@ -66,8 +66,9 @@ const json::value* own_row(const json::object& status, const Config& config) {
   return nullptr;
 }
 
-// Returns the newest node id of an additional process, or the next one if that was removed. The
-// user cannot choose a new id, because it is derived from that of the machine's first process.
+// Returns the node id with which an additional process of a machine should join. That is its latest
+// id in the cluster status, plus kRejoinStep if the cluster has removed that id. The new id must be
+// chosen here, because operators only configure the id of the machine's first process.
 uint32_t usable_process_id(const json::object& status, const Config& config) {
   uint32_t usable = config.node;
   const json::value* const nodes = status.if_contains("nodes");
@@ -175,9 +176,9 @@ Status join_cluster(Config& config, const Log& log) {
     if (added.code() != Code::kAlreadyExists) {
       return added;
     }
-    // A member with this number or address exists, although the cluster status did not list this
-    // node. If the status came from a node that is not ready, it may have been outdated, and the
-    // member may be this node itself. Only in that case is the join retried.
+    // The cluster already has a member with this number or address, although its status did not
+    // list this node. Retry only if the status came from a node that was not ready. Such a status
+    // may be outdated, so the existing member may be this very node.
     if (has(*cluster, "ready", true) || attempt == kJoinAttemptsMax) {
       return added.saying(
           added.message() +

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Join: adds a new node to a running cluster. The node fetches the cluster's parameters from a
-// member over HTTP, and registers itself. The cluster then sends it the meta group and, once that
-// has caught up, its share of the other groups.
+// member over HTTP, and registers itself. The node then gets a replica of the meta group. Once that
+// replica has caught up, the node gets its share of the other groups.
 #pragma once
 
 #include "base/status.h"

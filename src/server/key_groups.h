@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// KeyGroups: tells a kv::Api which groups hold the default keyspace. A node with a new directory
-// learns this from its peers, and forwards no request until then.
+// KeyGroups: tells a kv::Api which groups hold the default keyspace. A node with an empty data
+// directory learns this from its peers, and forwards no request until then.
 #pragma once
 
 #include <vector>

@@ -27,8 +27,8 @@ uint64_t string_bytes(const kv::Item& item) { return item.is_collection() ? 0 : 
 
 // ---- commands of Redis --------------------------------------------------------------------------
 
-// Copies of fewer bytes are not counted, because a pipeline of many small copies is an ordinary
-// load.
+// Copying a string smaller than this does not count as expensive work, because a pipeline of many
+// small copies is a normal load.
 constexpr uint64_t kLargeStringBytes = 128 * 1024;
 
 uint64_t copied_in(const kv::Run& run, const kv::State& state, Stamp now) {
@@ -65,7 +65,7 @@ uint64_t copied_in(const kv::Run& run, const kv::State& state, Stamp now) {
 
 // ---- queries ------------------------------------------------------------------------------------
 
-// Read estimates the bytes of the values in the result of a query. For a paged query, it applies
+// Read estimates the total size of the values that a query returns. For a paged query, it applies
 // the same byte limit as the query itself.
 class Read {
  public:
@@ -127,8 +127,9 @@ class Read {
   const Stamp now_;
 };
 
-// A quick test of the command's tag: only Redis commands (kv::Run), possibly under a fence, can
-// copy stored values. A Put, the most frequent command, need not be decoded.
+// Returns true if the command may copy stored values. Only Redis commands (kv::Run), with or
+// without a fence, can do that. This looks only at the type tag, so that Put, the most frequent
+// command, need not be decoded.
 bool may_copy(std::string_view command) {
   return !command.empty() && (is<kv::Fenced>(command) || is<kv::Run>(command));
 }
@@ -147,8 +148,8 @@ bool is_search(std::string_view query) {
   return !query.empty() && (is<kv::Scan, kv::Query>(query) || is<kv::Find, kv::Query>(query));
 }
 
-// A quick test of the query's tag. Single-key reads are left out, because the frontends read a
-// large value with a GetMany or a kv::Run.
+// Returns true if the query may return a lot of data, judging only by its type tag. Single-key
+// reads do not count, because the frontends read a large value with a GetMany or a kv::Run.
 bool may_read_much(std::string_view query) {
   return !query.empty() && (is<kv::GetMany, kv::Query>(query) || is<kv::Run, kv::Query>(query) ||
                             is_search(query) || is<kv::Trail, kv::Query>(query));
@@ -162,7 +163,7 @@ uint64_t read_by(std::string_view query, const state::Hosted& machine, Stamp now
 
 // ---- names --------------------------------------------------------------------------------------
 
-// The name of a pipeline or transaction lists at most this many different commands.
+// A report about a pipeline or transaction names at most this many distinct commands.
 constexpr size_t kNamesMax = 5;
 
 std::optional<kv::Run> redis_run_in(const state::BatchCommand& command) {

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 // Estimates the cost of key-value requests that are small but expensive: how many bytes of stored
 // values each replica must copy for a command, and how many bytes a query returns. The node uses
-// the estimates to throttle such requests. This file also names the Redis commands in a command of
-// the log, for reports about long commands.
+// the estimates to throttle such requests. This file also extracts the names of Redis commands from
+// the Raft log, for reports about long-running commands.
 #pragma once
 
 #include <optional>
@@ -22,8 +22,7 @@ struct RedisCommands {
   std::string_view client;  // see kv::Run::client
   std::string_view user;
 };
-// Returns the Redis commands that a command of the log contains, or nothing if it is of another
-// kind.
+// Returns the Redis commands inside a command from the Raft log, or nullopt if it contains none.
 [[nodiscard]] std::optional<RedisCommands> redis_commands_in(const state::BatchCommand& command);
 
 }  // namespace quorate::server

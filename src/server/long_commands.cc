@@ -39,8 +39,9 @@ void LongCommands::poll(Instant now, const resp::Server* clients) {
                                      {"took_ms", (now - command.since).millis()}});
     at = commands_.erase(at);
   }
-  // A long command pauses in every iteration of the event loop. If no command has paused since the
-  // last poll, none is running, and the groups need not be visited.
+  // A long-running command yields in every iteration of the event loop, which increments `pauses`.
+  // If that counter is unchanged since the last poll, no such command is running, and the groups
+  // need not be visited.
   if (std::exchange(pauses_seen_, node_.counters().pauses) == node_.counters().pauses) {
     return;
   }

@@ -39,7 +39,8 @@ class LongCommands {
   // times a second. `clients` is null if the node has no Redis port.
   void poll(Instant now, const resp::Server* clients);
 
-  // The list in which the HTTP routes must register their Redis commands.
+  // The HTTP routes must register their Redis commands in flight in this list, so that a
+  // long-running command can be traced to its client.
   [[nodiscard]] const std::shared_ptr<http::PendingRuns>& http_runs() const { return http_runs_; }
 
   // These describe the long commands that the last poll() found.

@@ -32,7 +32,8 @@ constexpr uint64_t kDrainReserveBytesMin = 32 * 1024 * 1024;
 constexpr uint64_t kShrinkStepBytes = 256 * 1024 * 1024;
 constexpr Duration kShrinkTimeout = Duration::seconds(2);
 constexpr Duration kConfirmationLifetime = Duration::seconds(1);
-// The time in which the other nodes notice a new limit and report their state again.
+// The time that the other nodes need to notice a new memory limit, and to report whether they
+// exceed it.
 constexpr Duration kLimitSpreadTime = Duration::millis(500);
 constexpr Duration kEvictionLogInterval = Duration::seconds(60);
 
@@ -146,9 +147,9 @@ void MemoryWatch::update_limit() {
   }
 }
 
-// Returns true if a linearizable read has recently returned the limit, and starts the next read
-// when one is needed. Eviction must not rely on the local replica of the meta group: after a
-// restart or a partition it may have an earlier, lower limit.
+// Returns true if a recent linearizable read has confirmed the memory limit, and starts another
+// read when needed. Eviction must not rely on the local replica of the meta group: after a restart
+// or a partition, that replica may still have an old, lower limit.
 bool MemoryWatch::confirm_limit() {
   if (now_ + kConfirmationLifetime / 2 >= confirmed_until_ &&
       !std::exchange(is_confirming_, true)) {
@@ -208,9 +209,9 @@ MemoryWatch::Usage MemoryWatch::measure(const std::vector<GroupId>& groups) cons
   return usage;
 }
 
-// Asks the groups to evict keys, each in proportion to its evictable bytes. The node also asks
-// groups in which it is a follower, because it may have less memory than their leaders. A node that
-// is still replaying its log requests no eviction, because its state is out of date.
+// Asks the groups to evict keys, each in proportion to its evictable bytes. That includes groups in
+// which this node is a follower, because this node may have less memory than their leaders. A node
+// that is still replaying its log requests no eviction, because its state is out of date.
 void MemoryWatch::evict(const std::vector<GroupId>& groups) {
   const bool is_replaying = parts_.node.peers().report_of(parts_.node.id()).is_behind &&
                             parts_.node.replicas().halted().empty();
@@ -290,9 +291,9 @@ void MemoryWatch::refuse_growth() {
                      {{"state_bytes", usage_.used}, {"limit", bytes_max_}, {"what", what}});
 }
 
-// Returns free heap memory to the system after the state has shrunk. A burst of writes and the
-// snapshots that it causes leave free buffers all over the heap, although the state has not shrunk.
-// They are returned when the node has become idle.
+// Returns free heap memory to the system in two cases: when the state has shrunk, and when the node
+// becomes idle after a burst of writes. Such a burst and its snapshots leave free buffers all over
+// the heap, even if the state has not shrunk.
 void MemoryWatch::return_freed() {
   peak_ = std::max(peak_, usage_.allocated);
   const node::Storage& storage = parts_.node.storage();

@@ -2,9 +2,9 @@
 // MemoryWatch: keeps the state of a node within its limit, and returns freed memory to the system.
 //
 // While the state exceeds the limit, the node asks its groups to evict keys (kv::Shrink). If there
-// are not enough keys with an eviction policy, all nodes reject commands that need more memory.
-// A service that uses little memory is exempt, so that a queue's backlog blocks neither locks nor
-// small keys.
+// are not enough keys with an eviction policy, all nodes reject commands that need more memory. A
+// service that uses little memory is exempt, so that a large queue backlog does not block locks or
+// a small key-value store.
 //
 // The limit comes from the node's configuration, unless CONFIG SET has stored one in the catalogue
 // (the replicated state of the meta group).
@@ -52,8 +52,8 @@ class MemoryWatch {
   // Measures the state, and starts or stops refusing writes. Should be called several times a
   // second.
   void poll(Instant now);
-  // Stores a limit for all nodes; zero restores their configured limits. This node uses the new
-  // limit when `done` is called.
+  // Stores a limit for all nodes; zero restores their configured limits. By the time `done` is
+  // called, this node uses the new limit.
   void set_cluster_limit(uint64_t bytes, UniqueFunction<void(const Status&)> done);
 
   [[nodiscard]] uint64_t bytes_max() const { return bytes_max_; }
@@ -106,8 +106,8 @@ class MemoryWatch {
   uint64_t used_peak_ = 0;
   Instant next_eviction_log_at_;
   uint64_t peak_ = 0;  // largest state since memory was last returned
-  // The total bytes written to the log: at the last poll, and when an idle node last returned
-  // memory.
+  // The total bytes written to the log, as of the last poll and as of the last time that the node
+  // returned memory because it was idle.
   uint64_t logged_bytes_ = 0;
   uint64_t logged_at_sweep_ = 0;
   Instant busy_at_;  // when the node last wrote to its log or to a snapshot

@@ -27,7 +27,8 @@ namespace quorate::server {
 inline constexpr uint8_t kAsksForCache = 4;
 // Responds to the usage request of another node.
 [[nodiscard]] std::string answer_usage(const node::Node& node, std::string_view question);
-// Passes `done` the usage of this node and of the peers that respond, sorted by node id.
+// Collects the cache usage of this node and of all peers that respond, and passes it to `done`,
+// sorted by node id.
 void gather_usages(node::Node& node, const std::vector<NodeId>& peers, kv::KeyspaceId region,
                    service::cache::Caches::Usages done);
 

@@ -22,8 +22,8 @@ namespace quorate::server {
 namespace {
 
 constexpr Duration kRestartPause = Duration::seconds(1);
-// If the first process fails this early, a port is probably in use. The supervisor then exits
-// instead of restarting it, so that the user sees the error.
+// If the first process fails within this time after startup, a port is probably in use. The
+// supervisor then exits instead of restarting it, so that the user sees the error.
 constexpr Duration kStartupPeriod = Duration::seconds(2);
 
 std::string removal_mark(const Config& process) { return process.data + "/removed"; }
@@ -33,8 +33,8 @@ bool exists(const std::string& path) {
   return std::filesystem::exists(path, ignored);
 }
 
-// Returns the highest N among the directories process-N of this process, which is `process` unless
-// it has joined again after a removal.
+// Returns the number N of this process's newest data directory, "process-N". Normally N equals
+// `process`. It is higher if the process was removed from the cluster and has joined again.
 uint32_t newest_directory(const Config& machine, uint32_t process) {
   constexpr std::string_view kPrefix = "process-";
   uint32_t newest = process;

@@ -2,12 +2,12 @@
 // Runs several server processes on one machine, from one configuration.
 //
 //   quorate server --node 2 --processes 3     the supervisor: starts them, and passes signals on
-//     node 2       data/                      raft port       founds or joins, as configured
-//     node 1002    data/process-1             raft port + 1   joins by the shared HTTP port
+//     node 2       data/                      raft port       creates or joins the cluster
+//     node 1002    data/process-1             raft port + 1   joins through the shared HTTP port
 //     node 2002    data/process-2             raft port + 2
 //
-// Each process is an ordinary node. They share a host name, so a group has at most one replica
-// among them.
+// Each process is an ordinary node. All have the same `host` setting, so a group never has replicas
+// in two of them.
 //
 // Node ids are never reused. So if node 1002 was removed and its directory deleted, that process
 // joins again as node 1002 + kRejoinStep, at the same port and with data/process-65.
@@ -28,7 +28,8 @@ namespace quorate::server {
 
 inline constexpr uint32_t kRejoinStep = limits::kProcessesMax * limits::kProcessNumberStep;
 
-// Derives the configuration of one process from that of the machine. `process` counts from 0.
+// Derives the configuration of one process from the machine's configuration. `process` counts from
+// 0.
 [[nodiscard]] Config config_of_process(const Config& machine, uint32_t process);
 // Sets the node id of an additional process, and the data directory that belongs to that id.
 void renumber_process(Config& process, uint32_t node);
@@ -40,7 +41,7 @@ void renumber_process(Config& process, uint32_t node);
 // Logs that the node was removed from its cluster. If the machine has several processes, it also
 // leaves a file in the data directory, so that the supervisor does not start this one again.
 void note_removal(const Config& process, const Log& log);
-// Fails if the data directory contains the data of a process that these settings would not run.
+// Fails if the data directory has data for more processes than the setting `processes` would start.
 [[nodiscard]] Status check_process_directories(const Config& machine);
 
 // Forks a child for each process, which calls `serve`, and restarts children that die. Returns the
@@ -52,7 +53,8 @@ struct MetricsOfNode {
   NodeId node;
   std::string text;
 };
-// Merges the texts into one for Prometheus, adding the label `node` to each series.
+// Merges the Prometheus metrics of several processes into one text, adding the label `node` to each
+// series.
 [[nodiscard]] std::string join_metrics(const std::vector<MetricsOfNode>& all);
 
 }  // namespace quorate::server

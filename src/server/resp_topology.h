@@ -40,8 +40,8 @@ class RespTopology final : public resp::Topology {
     NodeId node;
     std::string text;  // empty if the node has not responded
   };
-  // Sends the question to the other live nodes that serve Redis clients. With `takes_first`, it
-  // does not wait for the others once a response is not empty.
+  // Sends the request to the other live nodes that serve Redis clients. If `takes_first` is true,
+  // it calls `done` at the first non-empty response instead of waiting for all nodes.
   void ask_others(std::string_view question, bool takes_first,
                   UniqueFunction<void(const std::vector<Response>&)> done);
   [[nodiscard]] resp::SlotsView slots_of(const meta::Group& group) const;

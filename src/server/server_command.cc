@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// quorate server and quorate config.
+// Implements the commands `quorate server` and `quorate config`.
 #include <sys/resource.h>
 #include <sys/stat.h>
 #include <unistd.h>
@@ -112,7 +112,7 @@ class PidFile {
 };
 
 // Linux distributions limit a process to 1,024 file descriptors by default, which is too few for a
-// server. They allow it to raise that limit up to the hard limit.
+// server. So raise this soft limit to the hard limit.
 void raise_descriptor_limit() {
   rlimit limit{};
   if (::getrlimit(RLIMIT_NOFILE, &limit) == 0 && limit.rlim_cur < limit.rlim_max) {
@@ -228,7 +228,8 @@ StartFiles files_of(const Config& config) {
   return files;
 }
 
-// Warnings about the settings, the files that they name, and variables that have no effect.
+// Returns warnings about the settings, about the files that they refer to, and about environment
+// variables that have no effect.
 std::vector<std::string> doubts_of(const Config& config, const ConfigSources& sources) {
   std::vector<std::string> doubts = doubts_about(config);
   const std::vector<std::string> others = doubts_about_variables(sources.variables);

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Services: owns what a node needs at run time for the services in all_services.h: their APIs with
-// the clients that wait, their background tasks (such as the deadlock detector), and their metrics.
+// Services: owns what a node needs at run time for the services in all_services.h: their APIs and
+// blocked clients, their background tasks (such as the deadlock detector), and their metrics.
 #pragma once
 
 #include <map>
@@ -30,8 +30,8 @@ class Services {
   [[nodiscard]] verb::ApiOf<M>& of() const {
     return verb::api_of<M>(apis_);
   }
-  // Exports the metrics of the groups that this node leads, so that the sum over all nodes is that
-  // of the cluster.
+  // Exports the metrics of the groups that this node leads, so that the sum over all nodes is the
+  // cluster's total.
   void collect(Metrics& metrics);
   // Exports the metrics that have one series for each object, such as a job
   // (ServiceInfo::report_objects). They too cover only the groups that this node leads.

@@ -14,8 +14,9 @@ inline void set_gauge(Metrics& metrics, std::string_view name, std::string_view 
   metrics.gauge(name, help).set(static_cast<int64_t>(value));
 }
 
-// Sets a counter to `value`, which may be lower than before: a counter that sums over the groups
-// that this node leads drops when it loses one. Prometheus treats that like a restart.
+// Sets a counter to `value`, which may be lower than before. Some counters are sums over the groups
+// that this node leads, so they drop when it loses a leadership. Prometheus treats that as a
+// counter reset.
 inline void set_counter(Metrics& metrics, std::string_view name, std::string_view help,
                         uint64_t value) {
   Counter& counter = metrics.counter(name, help);

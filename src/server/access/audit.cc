@@ -42,7 +42,7 @@ std::string shown(std::string_view text) {
   return is_utf8(bounded) ? bounded : percent_encode(bounded);
 }
 
-// A line, split into its body and its chain value.
+// A line of the audit log, split into its body and its hash in the hash chain.
 struct Line {
   std::string_view body;
   std::string_view chain;
@@ -74,7 +74,7 @@ uint64_t number_of(std::string_view body) {
 // End describes the last complete line of an audit file, after which the log continues.
 struct End {
   uint64_t bytes = 0;   // excluding a partial line left by a power cut
-  uint64_t number = 0;  // of the last line; 0 if there is none
+  uint64_t number = 0;  // the last line's number; 0 if there is none
   std::string chain{kAuditStart};
 };
 

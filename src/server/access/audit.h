@@ -8,9 +8,9 @@
 //
 // A line is in the file when note() returns, and durable after the next sync(), at most a second
 // later. Denials are rate-limited, and the excess is only counted, so that failed logins cannot
-// fill the disk. Likewise, any other event that repeats exactly before the next sync() is counted.
-// At kFileBytesMax the file is rotated to audit-<number of its last line>.log, and the chain
-// continues in the new file.
+// fill the disk. Likewise, identical events between two calls of sync() are logged once and then
+// only counted. At kFileBytesMax the file is rotated to audit-<number of its last line>.log, and
+// the chain continues in the new file.
 #pragma once
 
 #include <array>
@@ -42,8 +42,8 @@ class Audit {
   static constexpr uint64_t kFileBytesMax = 64 * 1024 * 1024;
   // The burst size of the rate limit for denials. The sustained rate is one per second.
   static constexpr int64_t kRefusalsAtOnce = 100;
-  // The burst size of each caller's rate limit for requests that are logged before they run
-  // (outcome "asked"). Beyond the limit, such requests are logged without their details.
+  // Each caller has a rate limit for requests that are logged before they run (outcome "asked"),
+  // and this is its burst size. Above the limit, such requests are logged without their details.
   static constexpr int64_t kRequestsAtOnce = 1'000;
 
   // Opens `directory`/audit.log and continues at its end. Returns kCorrupted if the last line is
@@ -85,7 +85,8 @@ class Audit {
   uint64_t left_out_ = 0;
   // For each caller, the second at which its token bucket for requests is full again.
   std::map<std::string, int64_t> requests_full_at_;
-  // Maps the fields of each event since the last sync() to the number of its repeats.
+  // Counts how often each event has repeated since the last sync(). The key is the event's four
+  // fields.
   std::map<std::array<std::string, 4>, uint64_t> repeats_;
   bool unsynced_ = false;
   bool failed_ = false;

@@ -8,7 +8,8 @@
 namespace quorate::server {
 namespace {
 
-// Each failed attempt logs a warning, so attempts must be rare.
+// The interval between attempts to load a certificate that has failed to load. It is long because
+// each failure logs a warning.
 constexpr Duration kCertificateRetryInterval = Duration::seconds(60);
 
 }  // namespace
@@ -17,8 +18,9 @@ CertificateWatch::CertificateWatch(std::vector<std::string> paths)
     : paths_(std::move(paths)), loaded_(fingerprint()), previous_(loaded_) {}
 
 bool CertificateWatch::poll(Instant now) {
-  // A certificate and its key are copied one after the other. Waiting until two polls agree avoids
-  // most warnings about a pair that does not match yet.
+  // Wait until the files have stayed unchanged for two polls. A certificate and its key are
+  // replaced one after the other, and loading them in between would log a warning that they do not
+  // match.
   const std::string current = fingerprint();
   if (std::exchange(previous_, current) != current) {
     return false;

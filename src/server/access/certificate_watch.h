@@ -21,8 +21,8 @@ class CertificateWatch {
 
   // Returns true if the files should be loaded now. Should be called about once a second.
   [[nodiscard]] bool poll(Instant now);
-  // Schedules another attempt. A failure can end without a change of the files, for example if the
-  // certificate was not valid yet.
+  // Schedules another attempt to load the files. It may succeed even though they have not changed,
+  // for example if the certificate was not valid yet.
   void retry_later(Instant now);
 
  private:

@@ -175,10 +175,10 @@ Status write_new_file(const std::string& path, std::string_view content, mode_t 
   return status;
 }
 
-// The host becomes part of an OpenSSL configuration string, so it must contain nothing but a host.
+// Validates the host strictly, because it is inserted into an OpenSSL configuration string.
 Status check_host(const std::string& host) {
   const std::string_view name = std::string_view(host).substr(host.starts_with("*.") ? 2 : 0);
-  // Digits and dots alone are a mistyped address, and not a name.
+  // A string of only digits and dots is a mistyped IP address, so do not accept it as a DNS name.
   const bool is_name = host.size() <= 253 && name.find_first_not_of("0123456789.") != name.npos &&
                        name.find_first_not_of(
                            "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ"
@@ -238,7 +238,8 @@ Status make_certificate(const std::string& directory, const CertificateRequest& 
   RETURN_IF_ERROR(certificate);
   X509* const x509 = certificate->get();
   X509_set_issuer_name(x509, X509_get_subject_name(authority->get()));
-  // A node's certificate must be valid for a client too, because nodes connect to each other.
+  // A node's certificate must also be valid as a TLS client certificate, because nodes connect to
+  // each other.
   const char* const usage = request.server ? "serverAuth,clientAuth" : "clientAuth";
   const bool extended =
       add_extension(x509, authority->get(), NID_basic_constraints, "critical,CA:FALSE") &&

@@ -3,7 +3,7 @@
 // files:
 //
 //   ca.pem, ca.key             the authority; the key need not be on any node
-//   node-N.pem, node-N.key     one node, named "node-N" and by its hosts; as server and as client
+//   node-N.pem, node-N.key     a node, as TLS server and client; valid for "node-N" and its hosts
 //   client-NAME.pem, .key      a client
 //
 // Keys use the curve P-256 and are readable only by their owner. Existing files are never
@@ -26,10 +26,11 @@ inline constexpr int kCertificateDays = 825;
 
 // Creates and syncs a file. Fails if it exists.
 [[nodiscard]] Status write_new_file(const std::string& path, std::string_view content, mode_t mode);
-// Accepts what a certificate can name: an IP address, or a DNS name that may begin with "*.".
+// Checks that `host` can appear in a certificate. It must be an IP address, or a DNS name that may
+// begin with "*.".
 [[nodiscard]] Status check_host(const std::string& host);
 
-// Creates the authority, and `directory`, unless they exist.
+// Creates `directory` and the certificate authority in it, unless they exist.
 [[nodiscard]] Status ensure_authority(const std::string& directory);
 
 struct CertificateRequest {
@@ -43,7 +44,7 @@ struct CertificateRequest {
 
 // Returns a summary such as "node-1  localhost 127.0.0.1  until 2028-03-01".
 [[nodiscard]] Result<std::string> describe_certificate(const std::string& file);
-// True if a client that connects to `host` accepts the names in the certificate.
+// True if the certificate in `file` is valid for the host name or IP address `host`.
 [[nodiscard]] Result<bool> is_valid_for(const std::string& file, const std::string& host);
 [[nodiscard]] Result<Stamp> end_of_certificate(const std::string& file);
 // The whole days from `now` until `end`; negative after `end`.

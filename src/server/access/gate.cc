@@ -13,7 +13,8 @@ namespace {
 constexpr size_t kRememberedMax = 10'000;
 // The maximum numbers of queued password checks: in total, for one client address, and for one user
 // at that address. Behind a load balancer, all clients share an address. The limits are therefore
-// high, so that an attacker behind it only delays other logins, and does not fill the queue.
+// high, so that an attacker at that address delays the other logins instead of getting them
+// refused.
 constexpr size_t kChecksMax = 2'048;
 constexpr size_t kChecksPerAddress = 1'024;
 constexpr size_t kChecksPerUser = 256;

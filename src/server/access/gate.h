@@ -40,8 +40,8 @@ struct TokenParts {
 
 class NodeGate final : public listener::Gate {
  public:
-  // The objects in Parts must outlive the gate. The constructor's `root_token` is empty if there is
-  // none.
+  // The objects in Parts must outlive the gate. The constructor's `root_token` is empty if the node
+  // has no root token.
   struct Parts {
     const env::Clock& clock;
     node::Placement& placement;
@@ -63,7 +63,7 @@ class NodeGate final : public listener::Gate {
  private:
   using Kind = meta::PrincipalKind;
   struct Known {
-    uint64_t generation = 0;  // of the cluster map when this entry was cached
+    uint64_t generation = 0;  // the cluster map's generation when this entry was cached
     CallerRef caller;
     std::string hash;
     Stamp expires_at;
@@ -100,7 +100,7 @@ class NodeGate final : public listener::Gate {
     std::string hash;
     std::vector<Admitted> waiting = {};
   };
-  std::list<Check> checks_;  // a queue; only its first check is with the PasswordWorker
+  std::list<Check> checks_;  // a queue; the PasswordWorker runs only the first check
 };
 
 // Converts a stored user or token to a Caller. Its grants name objects such as keyspaces, and those

@@ -13,7 +13,8 @@ namespace {
 constexpr size_t kTokenBytes = 32;
 constexpr uint32_t kPageMax = 100;
 
-// Names appear in tokens, in headers ("user:password") and in the audit log, so they must be plain.
+// Names appear in tokens, in headers ("user:password") and in the audit log, so only a few special
+// characters are allowed.
 Status check_name(std::string_view name) {
   const bool plain = !name.empty() && name.size() <= 64 &&
                      name.find_first_not_of(
@@ -39,15 +40,17 @@ Status NodeAccess::check_user(std::string_view name, std::string_view password) 
   return check_name(name);
 }
 
-// Logins are checked against this node's replica. A follower read waits until that replica has the
-// change, so the client can use the new credentials at once.
+// Commits the change, and then waits until this node's replica has applied it, by means of a
+// follower read. Logins are checked against that replica, so the client can use the new credentials
+// at once.
 void NodeAccess::propose(const meta::Command& command, UniqueFunction<void(Status)> done) {
   parts_.placement.propose(command,
                            [this, done = std::move(done)](const meta::Answer& answer) mutable {
                              if (!answer.ok()) {
                                return done(answer.status());
                              }
-                             // The change is committed even if the read fails.
+                             // Ignore a failure of the read, because the change is already
+                             // committed.
                              list(Kind::kUser, "", {state::Consistency::kFollower, {}},
                                   [reply = std::move(done)](const Result<AccessPage>&) mutable {
                                     reply(Status::success());

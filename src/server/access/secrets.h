@@ -29,7 +29,7 @@ namespace quorate::server {
 [[nodiscard]] bool equal_in_constant_time(std::string_view left, std::string_view right);
 
 [[nodiscard]] std::string hash_token(std::string_view secret);
-// Both are slow, and must not be called on the event loop.
+// These two functions are slow, and must not be called on the event loop.
 [[nodiscard]] Result<std::string> hash_password(std::string_view password);
 [[nodiscard]] bool password_matches(std::string_view password, std::string_view hash);
 

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// StartFiles: the files that a server needs at startup besides its configuration, and checks of
-// them.
+// StartFiles: validates what a server needs at startup besides its configuration: the TLS files,
+// the root token and the data directory.
 #pragma once
 
 #include <optional>
@@ -20,15 +20,15 @@ struct StartFiles {
   std::string authority = {};  // PEM files, all three or none
   std::string certificate = {};
   std::string key = {};
-  // The path of the root token's file. It is set only if access control is on, and may then be
-  // empty.
+  // The path of the root token file. It is nullopt if access control is off, and an empty string if
+  // access control is on but no file is configured.
   std::optional<std::string> root_token = {};
   NodeId node = NodeId(1);  // the certificate must name this node
 };
 
-// Checks that the certificate and key are acceptable to other nodes, that only its owner can read
-// the root token, and that the data directory is writable. Reports all problems, one per line, and
-// changes nothing.
+// Checks that the certificate and key are acceptable to other nodes, that the root token file is
+// readable only by its owner, and that the data directory is writable. Reports all problems, one
+// per line, and changes nothing.
 [[nodiscard]] Status check_files(const StartFiles& files);
 // Checks only that other nodes accept the certificate. If they do not, a node warns but starts.
 [[nodiscard]] Status check_acceptance(const StartFiles& files);

@@ -16,13 +16,13 @@ constexpr Duration kReadTimeout = Duration::seconds(3);
 constexpr Duration kReadersInterval = Duration::millis(500);
 // A backup may stall for this long, for example behind a slow upload, before its files are closed.
 constexpr Duration kBackupSilenceMax = Duration::seconds(600);
-// The maximum number of concurrent backups, each of which keeps old snapshot files on the disk. One
-// more backup evicts the backup that has been idle for longest.
+// The maximum number of concurrent backups, each of which keeps old snapshot files on the disk. At
+// the limit, a new backup evicts the one that has been idle the longest.
 constexpr size_t kBackupsMax = 8;
 // How long a backup waits for a group to start a new snapshot before it uses the existing one. The
 // wait restarts while the node is writing the snapshot of another group.
 constexpr Duration kSnapshotStartTimeout = Duration::seconds(2);
-// The cluster status has a warning for an archive that lags by this much.
+// The cluster status shows a warning if a backup archive is this far behind the log.
 constexpr Duration kArchiveLagWarned = Duration::seconds(900);
 
 constexpr std::string_view kArchivePrefix = "archive/";
@@ -286,8 +286,8 @@ Result<std::string> Backups::open(const Read& read, node::Group& group) {
     backups_.erase(
         std::ranges::min_element(backups_, {}, [](const auto& each) { return each.second.ends; }));
   }
-  // An archive may have been registered just now. Retain its log first, because the snapshot below
-  // would otherwise let the node compact that log.
+  // An archive may have been registered just now. Mark the log entries that it needs as retained
+  // first, because the snapshot below would otherwise let the node compact them.
   update_readers();
   Backup& backup = backups_[read.backup];
   backup.ends = now_ + kBackupSilenceMax;
@@ -422,8 +422,9 @@ void Backups::poll(Instant now, uint64_t log_bytes_max) {
   update_readers();
 }
 
-// Copies the positions of the archives from the local replica of the meta group. After a restart,
-// it waits until that replica has replayed its log, because an archive could be missing before.
+// Loads each archive's log position from the local replica of the meta group. After a restart, it
+// does nothing until that replica has replayed its log, because the list of archives could still be
+// incomplete.
 void Backups::load_archives() {
   const meta::State* const catalogue = parts_.placement.state();
   const node::Group* const group = parts_.node.group(meta::kMetaGroup);
@@ -529,8 +530,8 @@ void Backups::find_revision(GroupId group, UniqueFunction<void(Result<Revision>)
 }
 
 void Backups::restore(GroupId group, const state::RestoreStep& step, uint8_t level, Done done) {
-  // A restore may exceed the memory limit by a margin (the node's reserve), so that a backup of a
-  // cache that was at the limit can still be restored.
+  // A restore may exceed the memory limit by a margin (the node's reserve). Otherwise the backup of
+  // a full cache could not be restored.
   if (!step.bytes.empty() && parts_.node.is_short_of_memory(state::ServiceId::kKv) &&
       !parts_.node.has_memory_reserve()) {
     return done(Status(Code::kQuotaExceeded,

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Backups: the server's side of backups, archives and restores. It hands out snapshot files and log
-// entries as they are on disk, and keeps the log that their readers still need.
+// entries as they are on disk, and retains the log entries that a backup or archiver has yet to
+// read.
 //
 // A client may talk to any node. That node reads from its own replica if it can, and otherwise
 // forwards the request to a node that has one. There are two kinds of readers:
@@ -76,7 +77,7 @@ class Backups {
   Backups(const Backups&) = delete;
   Backups& operator=(const Backups&) = delete;
 
-  // Finds the current position of the cluster, or with `is_survivor` that of this node's logs.
+  // Finds the cluster's current log position. With `is_survivor`, it uses only this node's logs.
   void find_position(bool is_survivor, UniqueFunction<void(Result<Position>)> done);
   // Reads from `node`, or from any suitable node if that is zero.
   void read(const Read& read, NodeId node, Answered done);
@@ -84,14 +85,14 @@ class Backups {
   [[nodiscard]] std::string answer(std::string_view question);
   void store_archive(const std::string& name, const Archive& archive, Done done);
   void remove_archive(const std::string& name, Done done);
-  // Finds the current revision of a group's keys. That of the meta group is zero.
+  // Finds the current key-value revision of a group. For the meta group, the result is zero.
   void find_revision(GroupId group, UniqueFunction<void(Result<Revision>)> done);
   // Proposes one step of a restore to the group. `level` is the format level of the image (the
   // group's serialized state) that is being restored.
   void restore(GroupId group, const state::RestoreStep& step, uint8_t level, Done done);
 
-  // Releases the log that no backup or archiver still needs. If more than `log_bytes_max` remains,
-  // it also drops log that they have not read. Should be called several times a second.
+  // Releases the log entries that no backup or archiver still needs. If the retained entries exceed
+  // `log_bytes_max`, it drops unread entries too. Should be called several times a second.
   void poll(Instant now, uint64_t log_bytes_max);
 
   void collect(Metrics& metrics) const;
@@ -132,7 +133,7 @@ class Backups {
   meta::Api meta_;
   std::map<uint64_t, Backup> backups_;
   std::map<std::string, Archive> archives_;  // a copy from the local catalogue
-  uint64_t generation_ = 0;                  // of the catalogue from which archives_ was read
+  uint64_t generation_ = 0;                  // the map generation that archives_ reflects
   bool knows_archives_ = false;              // false until the catalogue has been replayed
   uint64_t log_bytes_max_ = 0;
   uint64_t log_drops_ = 0;

@@ -23,7 +23,8 @@ namespace {
 
 constexpr uint64_t kRowsDefault = 100;
 constexpr uint64_t kRowsMax = 1'000;
-// Only this many of the oldest waits are examined, because each costs a microsecond or more.
+// The maximum number of waiting lock requests to examine, oldest first. Each costs a microsecond or
+// more.
 constexpr size_t kWaitsMax = 2'000;
 constexpr size_t kHoldersShown = 20;
 constexpr size_t kWaitersShown = 200;

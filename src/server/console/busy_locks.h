@@ -2,8 +2,8 @@
 // BusyLocks: serves GET /v1/locks:busy, the locks with the most waiters, each with its holders and
 // waiters. One response has all the data for a wait-for graph.
 //
-// A lock domain lives in one group, whose leader knows all waits. Other nodes proxy the request to
-// that leader.
+// A lock domain lives in one group, whose leader knows all waiters. Other nodes proxy the request
+// to that leader.
 #pragma once
 
 #include <cstdint>

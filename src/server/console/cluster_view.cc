@@ -55,7 +55,8 @@ void History::add(int64_t second, const TrafficPoints& points) {
   }
 }
 
-// A minute stores the mean rate but the worst p99, so that a short spike stays visible.
+// Adds the finished minute to the history. It stores the mean request rate, but the worst p99
+// latency of any second, so that a short spike stays visible.
 void History::end_minute() {
   TrafficPoints points = minute_.worst;
   for (size_t service = 0; service < points.size(); ++service) {
@@ -169,7 +170,7 @@ struct Cell {
 
   // Returns the character that encodes the cell for the console. 'n': a group has no leader. 'b': a
   // replica on this node is behind. 'L': the node leads all of the groups. 'f': it leads none. A
-  // digit: the tenths of them that it leads. '.': it has no replica of these groups.
+  // digit: the share that it leads, in tenths. '.': it has no replica of these groups.
   [[nodiscard]] char letter() const {
     if (leaderless || behind) {
       return leaderless ? 'n' : 'b';

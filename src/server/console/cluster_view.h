@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// ClusterView: combines the samples of all nodes into the values that the console shows.
+// ClusterView: combines the metrics that all nodes report (NodeSample) into the values that the
+// console shows.
 //
 // Each value is JSON and has a path, such as "nodes.3.lag" or "services.keys.rate". So a stream can
 // send all values once, and then only the changed ones.
@@ -48,8 +49,8 @@ class History {
   // Adds the points of one second. Skipped seconds become a gap in the history. REQUIRES: `second`
   // (Unix time) increases from call to call.
   void add(int64_t second, const TrafficPoints& points);
-  // Writes the points later than `after`, as
-  // {"seconds":{"step","end","services":{name:{"rate","p99"}}}, "minutes":...}; null in a gap.
+  // Writes the points that are newer than `after`. Missing points are null. The format is
+  // {"seconds":{"step","end","services":{name:{"rate","p99"}}}, "minutes":...}.
   void write(const Names& services, int64_t after, http::JsonWriter& json) const;
 
  private:
@@ -89,8 +90,9 @@ using Values = std::map<std::string, std::string>;
 
 class ClusterView {
  public:
-  // The console shows the groups of a node as a row of at most this many cells. With more groups, a
-  // cell stands for several, and shows their worst state or the share of them that the node leads.
+  // The console draws each node's Raft groups as a row of at most this many cells. With more
+  // groups, one cell covers several. It then shows their worst state, or what share of them the
+  // node leads.
   static constexpr size_t kCellsMax = 120;
 
   void add_sample(NodeSample sample, Instant now);

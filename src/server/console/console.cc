@@ -20,8 +20,9 @@ constexpr Duration kAskAt = Duration::millis(100);
 constexpr Duration kPublishAt = Duration::millis(300);
 // The maximum number of events in one sample. The rest follow in the next ones.
 constexpr size_t kEventsAtOnce = 100;
-// Every node asks every other node for its sample. With more peers than this, it asks only every
-// kRarely seconds, unless a browser shows its console. ClusterView keeps a sample for that long.
+// Every node normally fetches the metrics of every other node once a second. With more peers than
+// this, it only does so every kRarely seconds, unless its web console is open in a browser.
+// ClusterView keeps samples long enough to bridge that interval.
 constexpr size_t kPeersAskedOften = 16;
 constexpr int64_t kRarely = 3;
 

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 // Console: provides live data of the whole cluster on every node, for the web console.
 //
-// At each full second every node samples itself. Shortly afterwards it requests the samples of all
-// other nodes, and then publishes the combined view. So any node can serve the page with the state
-// and recent history of the cluster.
+// At each full second every node takes a sample of its own metrics. Shortly afterwards it requests
+// the samples of all other nodes, and then publishes the combined view. So any node can serve the
+// page with the state and recent history of the cluster.
 //
 //   .000 sample    .100 ask    .300 publish: values, history, events
 #pragma once
@@ -35,8 +35,8 @@ class Console {
           std::span<const verb::AnyApi> services);
 
   [[nodiscard]] const ClusterView& view() const { return view_; }
-  // Sets the handler for other nodes' requests about this node's Redis clients: the lines of CLIENT
-  // LIST (kAsksForClients), and the others that RespTopology sends.
+  // Sets the handler for the requests that other nodes' RespTopology sends, such as the request for
+  // this node's part of CLIENT LIST (kAsksForClients).
   void set_redis(std::function<std::string(std::string_view)> redis) { redis_ = std::move(redis); }
   // Sets the handler for other nodes' requests for snapshots and log entries (kAsksForBackup).
   void set_backups(std::function<std::string(std::string_view)> backups) {

@@ -2,9 +2,9 @@
 // Event: something that happened in the cluster, as text for the operator. EventLog keeps the most
 // recent events.
 //
-// Each event is recorded by one node: events of a group by its leader, events of a node by the
-// leader of the meta group. Nodes exchange their events (console.h), so each of them can show those
-// of the whole cluster. The log lives in memory: a restart begins a new one.
+// Only one node records each event. A group's leader records the events of that group, and the meta
+// group's leader records events about nodes. Nodes exchange their events (console.h), so any node
+// can show them all. The log is kept in memory, and is lost at a restart.
 #pragma once
 
 #include <cstdint>

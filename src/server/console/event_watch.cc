@@ -16,9 +16,8 @@ using Weight = Event::Weight;
 // A group is reported only if it has no leader for this long. That is enough for several elections,
 // so a normal failover is not reported as an outage.
 constexpr Duration kLeaderlessGrace = Duration::seconds(2);
-// The time that the meta group's leader is given to record that a node has died or returned. After
-// it, other nodes assume that the event was recorded. Such changes are also ignored for this long
-// after startup.
+// The meta group's leader records an event when a node dies or returns. The other nodes assume
+// after this time that it has done so. Such changes are also ignored for this long after startup.
 constexpr Duration kOthersRecord = Duration::seconds(5);
 constexpr Duration kBehind = Duration::seconds(1);
 
@@ -122,7 +121,8 @@ void EventWatch::check_leaders(const StatusUpdate& update) {
       std::move(detail));
 }
 
-// A group without a leader is reported by the first of its live voters.
+// Reports groups without a leader. Only a group's first live voter does so, to avoid duplicate
+// events.
 void EventWatch::check_leaderless(const StatusUpdate& update) {
   std::vector<GroupId> lost;
   std::string detail;

@@ -1,9 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
-// EventWatch: finds events by comparing the present view of the cluster with that of a second ago.
+// EventWatch: detects events by comparing the cluster's current status with its status a second
+// ago.
 //
-// An event is recorded by one node: events of a group by its leader, events of a node by the leader
-// of the meta group. That leader may itself be the node that died. So each node remembers for a
-// while what the leader should have recorded, and records it if it becomes the leader.
+// Only one node records each event. A group's leader records the events of that group, and the meta
+// group's leader records events about nodes. But the node that died may be that very leader. So
+// every node remembers such events for a while, and records them if it becomes the leader.
 //
 // The class is pure: it receives the current state and returns events.
 #pragma once
@@ -27,13 +28,14 @@ class EventWatch {
  public:
   // A Place identifies the state machine of one service in one group.
   using Place = std::pair<GroupId, state::ServiceId>;
-  // An incident is a problem that a service reports for an object, such as a deadlock. Totals has a
-  // number for each Place that changes whenever its incidents change (verb/service_info.h).
+  // An incident is a problem that a service reports for an object, such as a deadlock. Totals has
+  // one number per Place, and the number changes whenever that Place's incidents change
+  // (verb/service_info.h).
   using Totals = std::map<Place, uint64_t>;
   struct StatusUpdate {
     const http::ClusterStatus& status;
     const std::map<NodeId, Duration>& lags;  // only nodes that are behind
-    const Totals& incidents;                 // of groups that this node leads
+    const Totals& incidents;                 // only for groups that this node leads
     // Lists the incidents, such as deadlocks, of one service in one group. This is expensive, so it
     // is called only when their entry in Totals has changed.
     UniqueFunction<std::vector<verb::Incident>(Place)> list_incidents;
@@ -46,7 +48,8 @@ class EventWatch {
   struct Node {
     std::string state;
     bool alive = true;  // as of the last change that was handled
-    // Since when the node's real liveness has differed from `alive`; never() if it does not.
+    // The time at which the node died or returned, if `alive` does not reflect that yet. Otherwise
+    // never().
     Instant changed_at = Instant::never();
     Instant behind_since = Instant::never();
     bool is_behind = false;  // as of the previous update()
@@ -68,7 +71,8 @@ class EventWatch {
 
   Instant begun_ = Instant::never();
   std::map<GroupId, NodeId> leaders_;
-  // The time since which each group has had no leader; never() once that has been handled.
+  // The time at which each leaderless group lost its leader. It is set to never() once the outage
+  // has been handled.
   std::map<GroupId, Instant> leaderless_;
   std::map<NodeId, Node> nodes_;
   std::map<Place, Led> led_;

@@ -14,7 +14,7 @@ namespace quorate::server {
 namespace {
 
 constexpr size_t kEventsInSnapshot = 200;
-// How often streams are checked for a change of rights.
+// How often the rights of each stream's client are checked again.
 constexpr int64_t kCheckSeconds = 10;
 
 bool may_see(const Event& event, const Caller* caller) {

@@ -26,12 +26,12 @@ struct ServiceSample {
   // The latencies of the last ten seconds, in nanoseconds. Blocking requests, such as a consume on
   // an empty queue, are excluded.
   Histogram latency;
-  // Named counts of objects in the groups that this node leads, and in its cache. The sum over all
-  // nodes is that of the cluster.
+  // Object counts by name. They cover this node's cache and the groups that it leads, so adding
+  // them up over all nodes gives the cluster's totals.
   std::vector<std::pair<std::string, uint64_t>> counts;
 };
 
-// LagSample describes a follower node that lacks entries of groups that the sampled node leads.
+// LagSample says how far one follower lags in the groups that the reporting node leads.
 struct LagSample {
   NodeId follower;
   Duration behind;
@@ -66,9 +66,10 @@ inline constexpr uint8_t kAsksForSentinel = 8;  // returns the address of the Se
 inline constexpr uint8_t kAsksForPause = 9;
 inline constexpr uint8_t kAsksForBackup = 10;   // server/backup/backups.h
 inline constexpr uint8_t kAsksForSlowLog = 11;  // returns a JSON array
-// CLIENT KILL or UNBLOCK: its words (bytes each). Returns this kind and the count (varint).
+// Forwards CLIENT KILL or CLIENT UNBLOCK. The request has the command's words, each as a byte
+// string. The response is the byte kAsksForInterrupt and the number of affected clients (varint).
 inline constexpr uint8_t kAsksForInterrupt = 12;
-// Kind 4 is kAsksForCache (server/node_caches.h).
+// The value 4 is taken by kAsksForCache (server/node_caches.h).
 
 struct SampleQuestion {
   Stamp started;       // the asked node's start time, since event numbers restart with it

@@ -37,7 +37,7 @@ struct Traffic {
 };
 [[nodiscard]] std::optional<Traffic> traffic_of_command(std::string_view command);
 
-// RecentHistogram extracts the values of the last ten seconds from a cumulative histogram.
+// RecentHistogram turns a cumulative histogram into one that covers only the last ten seconds.
 class RecentHistogram {
  public:
   // Must be called once a second.
@@ -63,8 +63,8 @@ class Meter {
     RecentHistogram latency;
   };
 
-  // Maps the `route` label of the HTTP metrics, which is the method and the path pattern, to its
-  // Traffic.
+  // Says how each HTTP route is counted. The key is the `route` label of the HTTP metrics: the
+  // method and the path pattern.
   using Routes = std::map<std::string, Traffic, std::less<>>;
   [[nodiscard]] static Routes routes_of(const http::Router& router);
   [[nodiscard]] std::optional<Traffic> traffic_of(const Metrics::Series& series) const;
@@ -153,7 +153,7 @@ class Sampler {
   Duration cpu_;  // CPU time used at the last sample
   Instant sampled_at_;
   NodeSample sample_;
-  EventWatch::Totals incidents_;  // of groups that this node leads
+  EventWatch::Totals incidents_;  // only for groups that this node leads
 };
 
 }  // namespace quorate::server

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// The live data of all services (verb/service_info.h) in the groups that this node leads.
+// Collects what the web console shows about each service (verb/service_info.h), from the groups
+// that this node leads.
 #pragma once
 
 #include <map>

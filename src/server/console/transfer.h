@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Transfer: only the leader of a group can transfer its leadership. Another node forwards the
-// request to it, so that a client need not know the leader.
+// Transfer: only the leader of a group can transfer its leadership. Other nodes forward the request
+// to the leader, so that a client can ask any node.
 #pragma once
 
 #include <string>
