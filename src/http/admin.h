@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Admin: the data and actions behind the cluster routes, as plain values. The folder server
-// implements the interface, so this folder does not depend on node.
+// Admin: the interface through which the /cluster routes read and change the cluster. It uses only
+// plain values and is implemented in src/server, so that src/http does not depend on src/node.
 #pragma once
 
 #include <cstdint>
@@ -38,7 +38,7 @@ struct NodeStatus {
   // The reason why this node must not be stopped now. It is empty if every group would keep a
   // majority of ready nodes without this node and the other nodes on its host.
   std::string must_run = {};
-  std::string version = {};  // of its release; empty if it is unknown
+  std::string version = {};  // the release that the node runs; empty if it is unknown
   // The format level (the version of the replicated data formats) that the node's release supports.
   // Unset unless the node is alive.
   std::optional<uint8_t> level = {};
@@ -87,7 +87,7 @@ struct ClusterStatus {
   Duration uptime;
   bool ready = false;
   std::string ready_why = {};  // the reason if it is not ready
-  // The number of damaged places that the node found on its disk at startup.
+  // The number of damaged regions that the node found on its disk at startup.
   uint64_t start_damages = 0;
   uint8_t active_level = 0;  // the format level that the cluster uses
   std::vector<std::string> leader_zones = {};
@@ -162,7 +162,8 @@ class Admin {
   virtual void replace_node(NodeId source, NodeId target, Done done) = 0;
   virtual void transfer_leadership(GroupId group, NodeId target, Done done) = 0;
   virtual void rebalance(Done done) = 0;
-  // Activates the format level of the nodes' release. Older releases cannot run afterwards.
+  // Completes a rolling upgrade by activating the format level that the nodes' release supports.
+  // Older releases cannot run afterwards.
   virtual void finalize_upgrade(Done done) = 0;
   // Sets the replication factor of all groups. A cluster with fewer nodes keeps fewer replicas.
   virtual void set_replication(uint32_t replicas, Done done) = 0;

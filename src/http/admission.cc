@@ -8,10 +8,11 @@
 
 namespace quorate::http {
 
-// Protects against cross-site request forgery. Any web page can make a browser send requests with
-// its stored credentials, or to a node on loopback without access control. The browser reports the
-// page's site in these headers, which other programs do not send. Only writes are rejected, because
-// the page cannot see the response to a read.
+// Protects against cross-site request forgery. Any web page can make a browser send requests to a
+// node. They would succeed if the browser has stored credentials, or if the node runs on localhost
+// without access control. Browsers identify the page's site in Origin and Sec-Fetch-Site, which
+// other clients do not send. Only writes are rejected, because the page cannot see the response to
+// a read.
 bool Connection::is_of_another_site(const Request& request) {
   if (const auto site = request.header("Sec-Fetch-Site")) {
     return *site != "same-origin" && *site != "none";

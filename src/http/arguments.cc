@@ -58,8 +58,8 @@ std::string list_names(std::initializer_list<std::string_view> names) {
   return text.empty() ? "none" : text;
 }
 
-// The limit on names and values in a JSON body. It is enough for the largest batch with a dozen
-// fields per item. Parsing that many takes some tens of milliseconds.
+// The maximum number of field names and values in a JSON body. It is enough for the largest batch
+// with a dozen fields per item. Parsing that many takes some tens of milliseconds.
 constexpr size_t kJsonValuesMax = 250'000;
 
 // Estimates the number of JSON values by counting punctuation outside of strings. A parsed tree
@@ -316,7 +316,8 @@ Result<CallOptions> read_call_options(const Request& request) {
   return options;
 }
 
-// Parses LOCK=TOKEN. The token follows the last =, because a name may contain more of them.
+// Parses LOCK=TOKEN. It splits at the last '=', because the lock's name may contain that character
+// too.
 Result<verb::Fence> read_fence(const Request& request) {
   verb::Fence fence;
   const auto text = request.query_value("fence");

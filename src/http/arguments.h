@@ -51,7 +51,7 @@ class Reading {
   Status status_;
 };
 
-// The options that every call of a service has.
+// The options that are common to all service calls.
 struct CallOptions {
   state::CommandKey key = {};  // Idempotency-Key
   Duration timeout = {};
@@ -126,8 +126,8 @@ void send_object(const Responder& responder, Write write) {
   response.body += '\n';
   responder.send(std::move(response));
 }
-// Responds with an error. If a node has answered the request, it adds the headers that say which:
-// Quorate-Node, Quorate-Group and so on.
+// Responds with an error. If a node has processed the request, headers such as Quorate-Node and
+// Quorate-Group say where that happened.
 void fail_from(const Responder& responder, const Status& status, const state::Origin& origin);
 
 }  // namespace quorate::http

@@ -34,8 +34,8 @@ Result<state::ServiceId> read_service(const std::string& name) {
   std::string known;
   for (const std::string_view& each : verb::kClientServices) {
     if (each == name) {
-      // `each` is an element of the table kNamesOf<ServiceId>, because kClientServices is a view of
-      // that table. Its index there is the ServiceId.
+      // kClientServices is a view into the table kNamesOf<ServiceId>, so the index of `each` in
+      // that table is its ServiceId.
       return static_cast<state::ServiceId>(&each - verb::kNamesOf<state::ServiceId>.data());
     }
     known.append(known.empty() ? "" : ", ").append(each);
@@ -43,7 +43,8 @@ Result<state::ServiceId> read_service(const std::string& name) {
   return wrong("'service' must be one of " + known + ", or be left out");
 }
 
-// Returns the bits of a list of names, or nothing if the value is not a list of these names.
+// Converts a JSON list of names to a bit mask. Returns nullopt if the value is not a list, or if it
+// has a name that is not in `names`.
 std::optional<uint8_t> bits_of(const json::value& list, std::span<const RightName> names) {
   if (!list.is_array()) {
     return std::nullopt;
@@ -238,8 +239,8 @@ Status audit_head(AccessAdmin& access, const Request&, const Responder& responde
   return Status::success();
 }
 
-// Writes the field "may": the rights that the caller has in the service for all names that begin
-// with the query parameter `prefix`.
+// Writes the field "may", which lists the caller's rights in the service. A right is listed if it
+// covers all names that begin with the query parameter `prefix`.
 void write_rights(const Request& request, state::ServiceId id, JsonWriter& json) {
   const std::string prefix(request.query_value("prefix").value_or(""));
   const Caller::Place place = {.service = static_cast<uint8_t>(id)};

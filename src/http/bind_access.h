@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 // The HTTP routes for users, tokens and their rights: /access/...
 //
-// A grant is {"service", "scope", "prefix", "rights"}. It gives the rights for the names that begin
-// with the prefix, in one scope such as a keyspace, in one service or, if that is omitted, in all.
-// Passwords are never returned, and a new token is returned only once. Hashes are exported only for
-// backups, and imported when a backup is restored.
+// A grant is {"service", "scope", "prefix", "rights"}. It gives the rights to all names that begin
+// with the prefix, within one scope (such as a keyspace) of one service. Without "service", it
+// applies to all services. Passwords are never returned, and a new token is returned only once.
+// Hashes are exported only for backups, and imported when a backup is restored.
 #pragma once
 
 #include <string>

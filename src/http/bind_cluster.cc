@@ -71,7 +71,8 @@ void write_group(const GroupStatus& group, JsonWriter& json) {
     json.field("applied", group.applied.value()).field("first", group.first.value());
     json.field("last", group.last.value()).field("pending", group.pending);
     json.field("memory_bytes", group.memory_bytes).field("damaged", group.damaged);
-    // A string, because many JSON parsers cannot hold a 64-bit integer exactly.
+    // The digest is written as a string, because many JSON parsers cannot hold a 64-bit integer
+    // exactly.
     json.field("digest", std::to_string(group.digest));
   }
   if (!group.peers.empty()) {
@@ -212,8 +213,8 @@ Result<NodeId> node_in_path(const Request& request) {
   return NodeId(static_cast<uint32_t>(*number));
 }
 
-// Checks host:port. DNS decides whether the host is valid, but it must contain no blanks or control
-// characters.
+// Checks the syntax host:port. The host must contain no spaces or control characters; any further
+// validation is left to DNS.
 bool is_address(std::string_view text) {
   const size_t colon = text.rfind(':');
   if (colon == std::string_view::npos || colon == 0) {
@@ -293,7 +294,8 @@ Status replace_node(Admin& admin, const Request& request, const Responder& respo
 Status transfer(Admin& admin, const Request& request, const Responder& responder) {
   Reading read;
   const boost::json::object body = read(read_body(request, {"group", "to"}));
-  // The default is out of range, so a missing field gets the same error.
+  // A missing field defaults to an out-of-range number, so that the range check below rejects it
+  // too.
   const uint64_t number = read(number_field(body, "group")).value_or(limits::kGroupsMax);
   RETURN_IF_ERROR(read.status());
   if (number >= limits::kGroupsMax) {

@@ -38,8 +38,8 @@ std::string_view content_type_of(std::string_view name) {
   return "";
 }
 
-// A static file, with a copy for each content coding that makes it smaller. It is compressed once,
-// not for each request.
+// A static file, with a compressed copy for each Content-Encoding that makes it smaller. The file
+// is compressed once, not for each request.
 struct File {
   std::string_view type;
   std::string tag;

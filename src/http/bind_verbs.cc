@@ -110,8 +110,9 @@ void run(const Route& route, const Request& request, const Responder& responder)
                                                        const state::Origin& origin) {
                        send_answer(answer, origin, clock.wall(), responder);
                      });
-  // Cancel the call if the client disconnects while it waits. That includes commands that wait by
-  // themselves without `may_wait`, such as acquiring a lock; they return a call id too.
+  // Cancel the call if the client disconnects while waiting. Some commands, such as acquiring a
+  // lock, can wait although their verb lacks `may_wait`. They also return a call id, so they are
+  // cancelled too.
   const bool is_asked_once = route.verb.may_wait && options->until == Instant();
   if (call != 0 && !is_asked_once) {
     give_up_if_gone(route.api, call, responder);

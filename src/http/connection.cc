@@ -20,12 +20,13 @@ namespace beast = boost::beast::http;
 constexpr size_t kInputBytesIdle = 4 * 1024;
 constexpr size_t kInputBytesBody = 64 * 1024;
 constexpr size_t kInputBytesSmallBody = 8 * 1024;
-// With access control, a larger body is only read after its sender has been authenticated.
+// With access control, a body larger than this is only read after its sender has been
+// authenticated.
 constexpr size_t kBodyBytesOfStrangers = 16 * 1024;
 // When the node shuts down, a client that has begun a request gets this long to finish its headers.
 constexpr Duration kRestOfHead = Duration::seconds(1);
-// The interval at which the rights of a streaming client are checked again. A stream may outlast
-// the rights with which it began.
+// The interval at which the rights of a streaming client are checked again. They may be revoked
+// while the stream is open.
 constexpr Duration kAdmitInterval = Duration::seconds(1);
 
 constexpr char kFull[] =
@@ -56,9 +57,9 @@ Status check_once_each(const Request& request) {
   return Status::success();
 }
 
-// Checks the header Quorate-Cluster, by which a client makes sure that an address still leads to
-// the cluster that it has used before. A node that does not know its cluster yet refuses too;
-// otherwise it would hold the request, and later run it in whichever cluster it joins.
+// Checks the header Quorate-Cluster. A client sends it to make sure that an address still leads to
+// the same cluster as before. A node that does not know its cluster yet also refuses the request.
+// Otherwise it would hold the request, and later run it in whichever cluster it joins.
 Status check_cluster(const Request& request, const ServerOptions& options) {
   const std::string_view wanted = request.header(kClusterHeader).value_or("any");
   const std::string own = wanted == "any" ? std::string() : options.identity();
@@ -183,8 +184,8 @@ bool Connection::after_head() {
   const auto& head = parser_->get();
   const auto codings = head[beast::field::transfer_encoding];
   if (!codings.empty() && !boost::beast::iequals(codings, "chunked")) {
-    // With an unknown coding, we cannot tell where the body ends. If it were treated as empty, its
-    // bytes would be parsed as the next request (request smuggling).
+    // With an unknown Transfer-Encoding, we cannot tell where the body ends. If it were treated as
+    // empty, its bytes would be parsed as the next request (request smuggling).
     fail(501, Code::kInvalidArgument, "Transfer-Encoding must be chunked");
     return false;
   }

@@ -22,7 +22,7 @@ std::string_view place_of(In in) {
   return "query";
 }
 
-// OpenAPI has no parameters of several segments, so "{key...}" becomes "{key}".
+// In OpenAPI, a path parameter cannot span several segments, so "{key...}" becomes "{key}".
 std::string plain_pattern(std::string_view pattern) {
   std::string text(pattern);
   for (size_t at = text.find("...}"); at != std::string::npos; at = text.find("...}")) {
@@ -44,8 +44,8 @@ boost::json::value parsed(std::string_view text) {
 constexpr std::string_view kDuration = R"("pattern":"^[0-9]+(ms|s|m|h|d)?$")";
 constexpr std::string_view kNotNegative = R"("minimum":0)";
 
-// Constraints for the OpenAPI schema of a request field, in addition to its type. They go by the
-// field's name, which has the same meaning in all routes.
+// Constraints for the OpenAPI schema of a request field, in addition to its type. They are looked
+// up by the field's name, because a name has the same meaning in all routes.
 struct Bound {
   std::string_view name;
   std::string_view type;
@@ -115,7 +115,7 @@ std::string_view type_of(const boost::json::value& example) {
 struct Shape {
   bool is_answer = false;
   bool may_be_null = false;
-  std::string_view name = {};  // of the field; empty for the root and for a list item
+  std::string_view name = {};  // the field's name; empty for the root and for a list item
 };
 
 void write_schema(const boost::json::value& example, Shape shape, JsonWriter& json);

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Serves the documentation in the route table: /openapi.json for programs and /docs for people. The
-// pages need no other files.
+// Generates the API documentation from the route table, and serves it as /openapi.json for programs
+// and /docs for people. Both pages are self-contained.
 #pragma once
 
 #include <string>

@@ -35,7 +35,8 @@ bool same_word(std::string_view text, std::string_view lower) {
   });
 }
 
-// Parses "q=0.5", in thousandths; 1,000 if it is missing or invalid.
+// Parses a weight such as "q=0.5", and returns it in thousandths. Returns 1,000 if the weight is
+// missing or invalid.
 int weight_of(std::string_view parameters) {
   constexpr int kWhole = 1'000;
   std::string_view text = trimmed(parameters);
@@ -217,8 +218,8 @@ class Unpacker::Unzstd final : public Decoder {
     if (left == 0) {
       return in_.pos == in_.size ? Said::kEnd : Said::kPartEnds;
     }
-    // The frame is cut off if all input is used, there was room for more output, and the frame has
-    // not ended.
+    // The frame is truncated if all input is used, there was room for more output, and the frame
+    // has not ended.
     const bool is_cut = in_.pos == in_.size && room.pos < room.size;
     return ZSTD_isError(left) != 0 || is_cut ? Said::kBad : Said::kMore;
   }

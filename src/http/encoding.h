@@ -2,9 +2,9 @@
 // Content codings: gzip and zstd, for bodies in both directions.
 //
 // A request body may be a decompression bomb. So it is decompressed only after the request is
-// authorized, only up to the size limit of a body, and with a window of at most 8 MiB, regardless
-// of its header. Compressing a response blocks the event loop, so very large responses are sent
-// uncompressed.
+// authorized, only up to the size limit of a body, and with a window of at most 8 MiB, whatever
+// window size the compressed data asks for. Compressing a response blocks the event loop, so very
+// large responses are sent uncompressed.
 #pragma once
 
 #include <cstddef>
@@ -27,7 +27,8 @@ enum class Coding { kIdentity, kGzip, kZstd };
 inline constexpr std::string_view kCodingsTaken = "gzip, zstd";
 
 // Returns the preferred coding of an Accept-Encoding header: the one with the highest weight, and
-// zstd if two are equal. '*' means gzip, unless that is refused, because every client supports it.
+// zstd if two are equal. '*' selects gzip, which every client supports, unless the header excludes
+// gzip.
 [[nodiscard]] Coding choose_coding(std::string_view accept_encoding);
 
 // Compresses the body. Returns false, and leaves `packed` unspecified, unless the result is at

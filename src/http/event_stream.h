@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// EventStream: the HTTP client of a watch (verb/watch_loop.h). Each event is one JSON object: a
-// line (application/x-ndjson), or a server-sent event. A watch that fails after its start ends with
-// an "error" event.
+// EventStream: sends the events of a watch (verb/watch_loop.h) to an HTTP client. Each event is one
+// JSON object: a line (application/x-ndjson), or a server-sent event. A watch that fails after its
+// start ends with an "error" event.
 #pragma once
 
 #include <memory>

@@ -18,7 +18,8 @@ using verb::Field;
 namespace {
 
 constexpr std::string_view kCodedSuffix = "_base64";
-// Most verbs have at most this many fields, so the list of their names is allocated only once.
+// Most requests have at most this many fields. Reserving this capacity for the field names avoids
+// reallocations.
 constexpr size_t kUsualFieldsMax = 16;
 
 std::string_view view_of(json::string_view text) { return {text.data(), text.size()}; }
@@ -238,7 +239,8 @@ void JsonSink::text(const Field& field, std::string_view value) {
     name(field);
     json_.raw(field.rule.example);
     // A name chosen by a user, such as that of a message header, may itself end in "_base64".
-    // Clients strip that suffix and decode the value, so encode it and add a second suffix.
+    // Clients would strip that suffix and decode the value. So encode the value and append a second
+    // suffix, which gives clients the original name and value.
   } else if (field.name.ends_with("_base64")) {
     json_.field(std::string(field.name) + "_base64", std::string_view(base64_encode(value)));
   } else if (!field.name.empty()) {

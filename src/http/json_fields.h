@@ -50,7 +50,8 @@ class JsonSource final : public verb::FieldSource {
   In in_ = In::kBody;
   boost::json::object body_;
   const boost::json::object* object_ = nullptr;
-  // For an item of a list: the item itself. A field with an empty name refers to it.
+  // If this source reads an item of a list, this points to the item. A field with an empty name
+  // stands for the whole item.
   const boost::json::value* item_ = nullptr;
   std::string_view list_;  // the name of the item's list
   std::vector<std::string_view> asked_;

@@ -66,7 +66,7 @@ class BodyStream {
   [[nodiscard]] virtual bool open() const = 0;
   [[nodiscard]] virtual size_t queued_bytes() const = 0;
   // Calls `wake` once, when the client may have read something or has disconnected. `wake` must
-  // only schedule work. Returns false, and never calls it, if there are no unsent bytes.
+  // only schedule work. Returns false, and never calls `wake`, if there are no unsent bytes.
   [[nodiscard]] virtual bool notify_on_progress(UniqueFunction<void()> wake) = 0;
 };
 
@@ -84,9 +84,10 @@ class Responder {
   [[nodiscard]] const Request& request() const;
   void send(Response response) const;
   void fail(const Status& status, std::string_view details = {}) const;
-  // For a request that may wait for long. `gone` runs at most once: when the client disconnects or
-  // shuts down its side of the connection, or when the server stops. If the server stops, `gone`
-  // should send a response. It does not run after a response was sent.
+  // Registers a cancellation callback for a request that may wait for a long time. `gone` runs at
+  // most once: when the client disconnects or shuts down its side of the connection, or when the
+  // server stops. If the server stops, `gone` should send a response. It does not run after a
+  // response was sent.
   void on_gone(UniqueFunction<void()> gone) const;
   // Sends the head of `response` at once, and its body, if any, as the first piece. `gone` runs at
   // most once, if the client disconnects before finish().

@@ -14,7 +14,7 @@ namespace {
 
 bool has_no_body(int status) { return status < 200 || status == 204 || status == 304; }
 
-// Text from a client must not add headers to the response, so control characters are replaced.
+// Replaces control characters, so that text from a client cannot inject headers into the response.
 void append_header(std::string_view name, std::string_view value, std::string& out) {
   const size_t begin = out.size();
   out.resize(begin + name.size() + value.size() + 4);

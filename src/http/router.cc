@@ -29,8 +29,8 @@ bool parse_query(std::string_view text, Target& target) {
   return true;
 }
 
-// Strips the scheme and host of the absolute form, which clients send to proxies. Every server must
-// accept that form (RFC 9112, 3.2.2). The host is ignored here.
+// Strips the scheme and host from a target such as "http://host/path". Clients send this absolute
+// form to proxies, but every server must accept it (RFC 9112, 3.2.2). The host is ignored here.
 std::string_view without_authority(std::string_view text) {
   for (const std::string_view scheme : {"http://", "https://"}) {
     if (text.starts_with(scheme)) {
@@ -144,8 +144,8 @@ void read_parameters(const Segments& pattern, const Segments& path, Router::Matc
 
 namespace {
 
-// A header that changes the meaning of a request, and the query parameter that it is an alternative
-// to. A route supports the header if it lists that parameter, or the header itself.
+// A header that changes the meaning of a request, and its equivalent query parameter. A route
+// supports the header if the route lists either of the two.
 struct Guard {
   std::string_view header;
   std::string_view parameter = {};

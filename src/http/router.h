@@ -5,8 +5,8 @@
 // "{key...}", may match several segments with their slashes. Literal segments take precedence over
 // parameters, regardless of the order of the routes. A handler must not block.
 //
-// A route must list all its parameters. The list also decides which headers it obeys; see
-// resolve_headers().
+// A route must list all its parameters. The list also determines which headers the route supports;
+// see resolve_headers().
 #pragma once
 
 #include <deque>
@@ -26,7 +26,7 @@ namespace quorate::http {
 // A parsed request target. Percent-encoding (base/text.h) lets a key contain any byte. The path is
 // split at its slashes before it is decoded, so %2F is a slash inside a name and never a separator.
 struct Target {
-  std::vector<std::string_view> segments;  // of the path, still encoded; views into the input
+  std::vector<std::string_view> segments;  // still percent-encoded; they point into the input
   std::vector<std::pair<std::string, std::string>> query;
 };
 
@@ -69,7 +69,8 @@ struct RouteText {
   bool waits = false;        // requests may block, so their latency says nothing about the server
   bool reads = false;        // a POST that modifies nothing
   bool administers = false;  // it configures or removes an object, so the audit log records it
-  // The response is server-sent events. If its example is JSON, it may also be lines of JSON.
+  // True if the response is a stream of server-sent events. If `answer_example` is JSON, the route
+  // can also stream JSON lines.
   bool streams = false;
   bool destroys = false;  // it deletes a whole range of data, so the audit log records it
   // Like `body_more`, for the fields of the response that `answer_example` leaves out.
@@ -124,9 +125,9 @@ class Router {
 
  private:
   std::deque<Route> routes_;
-  // The routes by their second segment, which is the service in "/v1/queues/...". A request is
-  // compared only with the routes of its service, and with those that have no literal second
-  // segment.
+  // An index of the routes by their second path segment, which names the service, as in
+  // "/v1/queues/...". A request is compared only with the routes of its service, and with those
+  // that have no literal second segment.
   std::unordered_map<std::string_view, std::vector<Route*>> by_service_;
   std::vector<Route*> others_;
 };

@@ -9,7 +9,7 @@
 
 namespace quorate::http {
 
-// `Context` holds what the handlers of a table share.
+// `Context` is the state that all handlers in one table share.
 template <class Context>
 struct RouteRow {
   RouteText text;

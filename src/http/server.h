@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 // Server: an HTTP/1.1 server on one event loop. It owns the listeners and their connections.
 //
-// Requests of one connection are handled one after the other, also pipelined ones, so that a client
-// sees its own writes in order. While a handler is busy, its connection is not read, which is the
-// back-pressure. Every slow action of a client has a timeout, and every input a limit; a client
-// that exceeds one gets an error response before the connection is closed.
+// A connection's requests are handled one at a time, even if they are pipelined, so that a client
+// sees its own writes in order. While a handler is busy, the server does not read from its
+// connection (backpressure). Every wait for a client has a timeout, and all input has size limits.
+// A client that exceeds either gets an error response before the connection is closed.
 //
 // With access control, a large body is only read after its sender has been authenticated.
 //
@@ -50,12 +50,12 @@ struct ServerOptions {
   // The limit on unsent responses, for all connections together.
   size_t output_bytes_max = listener::ByteBudget::kBytesMax;
   Duration idle_timeout = Duration::seconds(75);  // between two requests
-  // The time from the first byte of a request to the end of its headers.
+  // The maximum time from the first byte of a request to the end of its headers.
   Duration header_timeout = Duration::seconds(10);
   Duration body_timeout = Duration::seconds(60);   // for the whole body
   Duration write_timeout = Duration::seconds(60);  // how long a write may make no progress
-  // The interval of the comment lines in a stream of server-sent events, which keep proxies from
-  // closing it as idle.
+  // A stream of server-sent events gets a comment line at this interval, so that proxies do not
+  // close it as idle.
   Duration stream_ping = Duration::seconds(15);
   listener::Gate* gate = nullptr;  // null: access is not controlled
   // The names that the Host header may have if access control is off, as a defence against DNS

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Shared: what all connections of one Server have in common. Internal to the folder.
+// Shared: the state that all connections of one Server share. Only this folder uses it.
 #pragma once
 
 #include <deque>
