@@ -22,7 +22,8 @@ namespace quorate::listener {
 
 class ByteBudget {
  public:
-  // Enough for sixteen of the largest requests. A machine with 2 GiB can afford that on each port.
+  // The default budget. It holds sixteen requests of the maximum size, and a machine with 2 GiB can
+  // afford it for each port.
   static constexpr size_t kBytesMax = size_t{256} * 1024 * 1024;
   // Each connection may use this many bytes without counting against the budget. That covers the
   // buffer of a busy connection, or the largest HTTP header with a small body.
@@ -42,7 +43,8 @@ class ByteBudget {
 class ByteShare {
  public:
   explicit ByteShare(std::shared_ptr<ByteBudget> budget) : budget_(std::move(budget)) {}
-  // Takes over the bytes that `other` has counted. `other` stays usable, and counts nothing.
+  // Takes over the reservation of `other`. Afterwards `other` has no bytes reserved, but can still
+  // be used.
   ByteShare(ByteShare&& other) noexcept
       : budget_(other.budget_), counted_(std::exchange(other.counted_, 0)) {}
   ByteShare& operator=(ByteShare&&) = delete;
@@ -69,7 +71,7 @@ class ByteShare {
   size_t counted_ = 0;
 };
 
-// A client that has read nothing for so long is disconnected if others need the memory.
+// A client that has read nothing for this long is disconnected if other clients need the memory.
 inline constexpr Duration kStuckTime = Duration::seconds(1);
 
 }  // namespace quorate::listener

@@ -354,7 +354,8 @@ void Connection::flush() {
     return;
   }
   count_output();
-  // Nearly always the socket takes everything at once, without an asynchronous operation.
+  // Try a synchronous write first. The socket nearly always accepts everything, which saves an
+  // asynchronous operation.
   if (output_.is_single() && output_.bytes() > 0) {
     const size_t size = stream_->write_now(output_.first());
     output_.sent(size);
@@ -435,7 +436,8 @@ void Connection::close() {
   }
   // Keep this object alive, because forget() below may drop the last other reference.
   const std::shared_ptr<Connection> self = shared_from_this();
-  // Record how much the client has received, while the socket is still open and can be asked.
+  // Record how much the client has received. The socket can only be queried for that while it is
+  // still open.
   (void)has_delivered(written_);
   phase_ = Phase::kClosed;
   stream_->close();

@@ -32,7 +32,8 @@
 
 namespace quorate::listener {
 
-// Output: the bytes that a connection has yet to send, in a few pieces.
+// Output: the bytes that a connection has yet to send. They are held in a few buffers, called
+// pieces.
 //
 //   pieces_  [being written ... | open for more]
 //             ^ offset_ bytes of the first one are sent
@@ -48,7 +49,7 @@ class Output {
   // Appends `bytes` to the output, and leaves the argument empty. A long string is moved. A short
   // one is copied, so that the argument keeps its capacity for reuse.
   void add(std::string&& bytes);
-  // Adds bytes that other connections send too, without copying them.
+  // Appends a buffer that is shared with other connections, without copying it.
   void add_shared(std::shared_ptr<const std::string> bytes);
 
   [[nodiscard]] size_t bytes() const;
@@ -178,7 +179,7 @@ class Connection : public std::enable_shared_from_this<Connection> {
 
   [[nodiscard]] Output& output() { return output_; }
   // Updates this connection's share of the server's output budget, to cover the unsent responses
-  // and those that are expected.
+  // and the estimated size of the responses in progress.
   void count_output() { (void)output_share_.hold(output_bytes() + expected_bytes_); }
   [[nodiscard]] bool is_writing() const { return writing_; }
   [[nodiscard]] bool is_closed() const { return phase_ == Phase::kClosed; }
@@ -227,8 +228,8 @@ class Connection : public std::enable_shared_from_this<Connection> {
   const std::string peer_;
   const Instant since_;
   Instant used_at_;
-  // When the current wait times out: the TLS handshake, the lingering close, or a wait for which
-  // the protocol has set a deadline.
+  // The deadline of the current wait. That is the TLS handshake, the lingering close, or a wait
+  // that the protocol has started.
   Instant deadline_ = Instant::never();
   Instant write_deadline_ = Instant::never();
   Phase phase_ = Phase::kHandshake;

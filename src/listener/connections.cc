@@ -106,8 +106,8 @@ void Connections::stop() {
   for (const std::shared_ptr<Connection>& connection : all()) {
     connection->close();
   }
-  // These lists and their connections refer to each other. The callbacks that would empty the lists
-  // may never run now, so break the cycle here.
+  // These lists hold references to connections, which in turn refer to this object. The callbacks
+  // that would empty the lists may never run now, so break the reference cycle here.
   woken_.clear();
   waiting_.clear();
 }

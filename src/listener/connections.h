@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// Connections: all clients of one server. It limits them, schedules them fairly, checks their
-// timeouts and shuts them down. A server derives from it and adds the state that the connections of
-// its protocol share.
+// Connections: manages all client connections of one server. It enforces their limits and timeouts,
+// schedules them fairly, and shuts them down. Each protocol's server derives from it, and adds its
+// own shared state.
 #pragma once
 
 #include <algorithm>
@@ -100,7 +100,8 @@ class Connections : public std::enable_shared_from_this<Connections> {
 
   // ---- for connections ------------------------------------------------------------------------
   void wake(std::shared_ptr<Connection> connection);
-  // Lets a connection that has yielded continue after the others in the queue.
+  // Queues a connection that has yielded. It continues after the connections that are already
+  // queued.
   void queue(std::shared_ptr<Connection> connection);
   // Removes a closed connection from the server. It is destroyed when its pending callbacks have
   // released it.
@@ -136,7 +137,7 @@ class Connections : public std::enable_shared_from_this<Connections> {
 
   EventLoop loop_;
   const env::Clock& clock_;
-  // The metrics that a protocol wants to have updated; each may be null.
+  // A protocol may set these metrics, which this class then updates. Each may be null.
   Gauge* open_gauge_ = nullptr;
   Counter* accepted_total_ = nullptr;
   Counter* refused_total_ = nullptr;

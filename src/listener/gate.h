@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Gate: authenticates a client's credentials and returns its Caller; the same for every protocol.
+// Gate: authenticates a client's credentials and returns its Caller. All protocols use the same
+// Gate.
 //
 // If a listener has no gate, access control is off, and its requests carry no Caller.
 #pragma once

@@ -63,9 +63,9 @@ constexpr auto kPauseAfterError = std::chrono::milliseconds(50);
 // finds the backlog full only tries again after one second, then three, then seven.
 constexpr int kQueueLength = std::numeric_limits<int>::max();
 
-// Turns on TCP keepalive, to detect clients whose machine has died. Such a machine closes no
-// connection, and an idle timeout does not help, because a client may wait for a lock or a message
-// for a day.
+// Turns on TCP keepalive, to detect clients whose machine has died. A dead machine does not close
+// its connections. An idle timeout would not do, because a live client may wait a whole day for a
+// lock or a message.
 void enable_keepalive(tcp::socket& socket) {
   constexpr struct {
     int level;

@@ -2,8 +2,8 @@
 // Listener: a bound port that passes on each accepted connection as a Stream.
 //
 // If accepting fails, for example because the process is out of descriptors, it retries after a
-// short pause. The protocol limits the number of connections, because only the protocol can send an
-// error that its clients understand.
+// short pause. The Listener does not limit the number of connections. That is left to the HTTP or
+// Redis server, which can send an error that its clients understand.
 #pragma once
 
 #include <boost/asio/io_context.hpp>
@@ -30,8 +30,8 @@ namespace quorate::listener {
 struct TlsFiles {
   std::string certificate;  // PEM, with its chain
   std::string key;          // PEM
-  // A PEM file with CA certificates. If set, each client must present a certificate that they
-  // signed.
+  // A PEM file with CA certificates. If set, each client must present a certificate signed by one
+  // of these CAs.
   std::string client_authority;
 };
 

@@ -2,15 +2,15 @@
 // Poller: reports which plaintext connections are ready, with one system call for all of them.
 //
 // Asio tries to read a socket again after every read, because it does not know that the socket is
-// empty. With one command per read, that wastes a system call and an operation for each command. So
-// plaintext connections are in a separate epoll set, which is nested in the epoll set of the event
-// loop. The set is edge-triggered, and a read that does not fill its buffer has emptied the socket.
-// A command and its response then cost one read and one write.
+// empty. With one command per read, that wastes a system call and an asynchronous operation for
+// each command. So plaintext connections are in a separate epoll set, which is nested in the epoll
+// set of the event loop. The set is edge-triggered, and a read that does not fill its buffer has
+// emptied the socket. A command and its response then cost one read and one write.
 //
 // A client may have sent hundreds of commands at once. So a handler serves only a few clients and
 // leaves the rest to the next handler, which lets the loop handle timers and peers in between.
 //
-// All calls must be made on one thread. A watched object removes itself before it closes its
+// All calls must be made on one thread. A watched object must remove itself before it closes its
 // descriptor.
 #pragma once
 

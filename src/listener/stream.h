@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Stream: one accepted connection, in plaintext or with TLS, so that each protocol is written once.
+// Stream: one accepted connection. It hides the difference between plaintext and TLS from the
+// protocols.
 //
 // One read and one write may be in progress at a time. The stream must live until their callbacks
 // have run; close() makes them run soon, with an error. Callbacks run on the loop, never inside the
@@ -44,7 +45,8 @@ class Stream {
   // True if the peer has closed its side, even if input is still unread. A connection that has
   // paused reading uses this to detect that its client has disconnected.
   [[nodiscard]] virtual bool peer_left() = 0;
-  // An upper bound of the written bytes that the peer's machine has not acknowledged.
+  // Returns an upper bound on the number of written bytes that the peer's TCP stack has not
+  // acknowledged.
   [[nodiscard]] virtual size_t unacknowledged() = 0;
   // "address:port" of the other side, for logs.
   [[nodiscard]] virtual std::string peer() const = 0;
@@ -61,7 +63,8 @@ class Poller;
 
 // "address:port" of the other side of a socket, for logs.
 [[nodiscard]] std::string peer_of(const boost::asio::ip::tcp::socket& socket);
-// The bytes in the send queue of a TCP socket, also after a reset. SIZE_MAX if it is closed.
+// Returns the number of bytes in a TCP socket's send queue. This works even after a connection
+// reset. Returns SIZE_MAX if the socket is closed.
 [[nodiscard]] size_t unacknowledged_of(int descriptor);
 
 }  // namespace quorate::listener

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// A clock and a timer that the tests of the protocols control.
+// Test support: a clock and a timer that a protocol test controls by hand.
 #pragma once
 
 #include <utility>
@@ -10,8 +10,8 @@
 
 namespace quorate::listener {
 
-// A clock whose wall time is read from a variable of the test, so that it agrees with the time of
-// the test's state machines.
+// A clock that reads its wall time from a variable in the test, so that it agrees with the test's
+// state machines.
 class StampClock final : public env::Clock {
  public:
   explicit StampClock(const Stamp& wall) : wall_(wall) {}
