@@ -38,7 +38,7 @@ void run_replicaof(Client& client, Arguments arguments, Reply& reply) {
   if (!is_word(arguments[1], "no") || !is_word(arguments[2], "one")) {
     reply.error("ERR a node cannot be a replica of Redis; use quorate kv import --follow");
   } else if (!client.context().has_majority(client.keyspace())) {
-    reply.error("ERR this node cannot be a master, because it does not reach a majority");
+    reply.error("ERR this node cannot be a master, because it cannot reach a majority");
   } else {
     reply.ok();
   }
@@ -344,7 +344,7 @@ void start_config_get(Client& client, Arguments arguments, Ticket ticket) {
   for (const std::string_view pattern : arguments.subspan(2)) {
     std::optional<Glob> glob = Glob::compile(lower_case(pattern));
     if (!glob.has_value() || patterns.size() == kPatternsMax) {
-      return place.fail("TOOLARGE too many or too long patterns");
+      return place.fail("TOOLARGE there are too many patterns, or they are too long");
     }
     patterns.push_back(std::move(*glob));
   }
@@ -473,9 +473,9 @@ constexpr Row kAdministrationCommands[] = {
     {"replicaof", 3, kAnyTime | kAdmin, 0, 0, 0, "server", "5.0.0",
      "Accepts only NO ONE, which confirms that this node is a master.", run_replicaof},
     {"wait", 3, kNoScript, 0, 0, 0, "generic", "3.0.0",
-     "Returns the number of followers that are sure to store an acknowledged write.", run_wait},
+     "Returns how many followers are guaranteed to have every acknowledged write.", run_wait},
     {"waitaof", 4, kNoScript, 0, 0, 0, "generic", "7.2.0",
-     "Returns the numbers of leaders and followers that are sure to have synced a write.",
+     "Returns how many leaders and followers are guaranteed to have synced each write to disk.",
      run_waitaof},
     {"lastsave", 1, kFast | kAnyTime, 0, 0, 0, "server", "1.0.0",
      "Returns the current time, because every acknowledged write is on disk.", run_lastsave},

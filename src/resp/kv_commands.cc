@@ -324,7 +324,8 @@ Taken send_batch(Client& client, const KeyedCommand& command, const Verb& batch,
     if (Route route; !client.write_options().key.none() ||
                      !client.add_route(command.row, command.arguments, route)) {
       return client.refuse(
-          "ERR with NOLOOP, a batch must not follow ONCE or span several partitions");
+          "ERR with NOLOOP tracking, a multi-key write must not use ONCE or span several "
+          "partitions");
     }
     return send_as_run(client, command);
   }
@@ -853,8 +854,8 @@ std::span<const Row> kv_rows() {
           "NOVALUE.",
           scan},
       Row{"kv.find", -2, kReadOnly, 0, 0, 0, "kv", "0.1.0",
-          "Returns a page of keys by an index. Options: EQUALS, FROM, ABOVE, TO, BELOW, AFTER, "
-          "COUNT, REV, NOVALUE.",
+          "Searches a secondary index and returns a page of keys. Options: EQUALS, FROM, ABOVE, "
+          "TO, BELOW, AFTER, COUNT, REV, NOVALUE.",
           find},
       Row{"kv.createindex", -3, kWrite, 0, 0, 0, "kv", "0.1.0",
           "Creates an index on a field of JSON values. Option: UNIQUE.", create_index},

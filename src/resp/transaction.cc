@@ -23,7 +23,7 @@ constexpr size_t kClusterReadsMax = 16;
 constexpr size_t kSlowCommandsMax = 128;
 
 constexpr char kTransactionsBusy[] =
-    "BUSY too many unfinished transactions wait at this node; try again later";
+    "BUSY too many unfinished transactions are buffered on this node; try again later";
 
 }  // namespace
 
@@ -53,7 +53,7 @@ std::string_view Transaction::queue(Table::Entry& entry, Arguments arguments, bo
   }
   if ((is_cluster_read && all.cluster_reads == kClusterReadsMax) ||
       (is_slow && all.slow_commands == kSlowCommandsMax)) {
-    return "TOOLARGE the transaction has too many commands about the server or the whole cluster";
+    return "TOOLARGE the transaction has too many server commands, such as INFO or COMMAND DOCS";
   }
   size_t bytes = all.command_bytes;
   for (const std::string_view argument : arguments) {
@@ -83,7 +83,7 @@ std::string_view Transaction::watch(std::span<const Watched> keys) {
     bytes += watched.key.size() + sizeof(Watched);
   }
   if (bytes > kTransactionBytesMax) {
-    return "TOOLARGE the watched keys must have at most 15 MiB";
+    return "TOOLARGE the names of the watched keys must not exceed 15 MiB in total";
   }
   if (!all.share.hold(all.command_bytes + bytes)) {
     return kTransactionsBusy;

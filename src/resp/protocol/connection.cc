@@ -51,7 +51,7 @@ void Connection::refuse(Refusal why) {
     case Refusal::kTlsExpected: return fail("ERR this port speaks TLS");
     case Refusal::kTooManyConnections: return fail("ERR max number of clients reached");
     case Refusal::kTooMuchInput:
-      return fail("BUSY too many unfinished commands wait at this node; try again later");
+      return fail("BUSY too many unfinished commands are buffered on this node; try again later");
   }
 }
 

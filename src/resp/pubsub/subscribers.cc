@@ -206,7 +206,7 @@ std::string_view Subscribers::limit_error(const Subscriber& subscriber, Kind kin
   const bool is_behind = audience != audiences_.end() &&
                          audience->second.subscriptions != nullptr &&
                          audience->second.subscriptions->batches() > kUnwrittenBatchesMax;
-  return is_behind ? "BUSY too many subscriptions wait at this node; try again later" : "";
+  return is_behind ? "BUSY too many subscriptions are pending on this node; try again later" : "";
 }
 
 void Subscribers::subscribe(Subscriber& subscriber, Kind kind, Arguments names, Ticket ticket) {
