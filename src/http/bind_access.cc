@@ -303,7 +303,8 @@ constexpr RouteRow<AccessAdmin> kAccessRoutes[] = {
     {{.method = Method::kGet,
       .pattern = "/access/self",
       .group = "Access",
-      .summary = "Show who the caller is, and the services that a grant may name.",
+      .summary = "Show the authenticated user or token, and list the services for which rights can "
+                 "be granted.",
       .parameters = kRightsOver,
       .answer_example = R"({"controlled":true,"name":"ada","administers":false,)"
                         R"("services":["kv","lock","queue"]})"},
@@ -345,8 +346,8 @@ constexpr RouteRow<AccessAdmin> kAccessRoutes[] = {
     {{.method = Method::kPost,
       .pattern = "/access/tokens",
       .group = "Access",
-      .summary =
-          "Create a token. Only this response contains it. Send it as Authorization: Bearer.",
+      .summary = "Create an API token. It is returned only once, in this response. Clients send it "
+                 "in the header 'Authorization: Bearer TOKEN'.",
       .body = Body::kJson,
       .body_example = R"({"name":"ci","ttl":"30d","grants":[{"rights":["read"]}]})",
       .answer_example = R"({"token":"qt_ci_..."})",

@@ -396,7 +396,8 @@ constexpr RouteRow<Admin> kClusterRoutes[] = {
     {{.method = Method::kGet,
       .pattern = "/healthz",
       .group = "Cluster",
-      .summary = "200 while the process serves; for supervisors.",
+      .summary = "Liveness check for process supervisors. Returns 200 as long as the process is "
+                 "responsive.",
       .answer_example = "ok",
       .access = Access::kAnyone},
      get_health,
@@ -404,9 +405,9 @@ constexpr RouteRow<Admin> kClusterRoutes[] = {
     {{.method = Method::kGet,
       .pattern = "/readyz",
       .group = "Cluster",
-      .summary = "200 when this node serves linearizable requests and has caught up, else 503 and "
-                 "the reason; "
-                 "for load balancers and rolling restarts.",
+      .summary =
+          "Readiness check for load balancers and rolling restarts. Returns 200 if this node has "
+          "caught up and can serve linearizable requests, and otherwise 503 with the reason.",
       .answer_example = "ready",
       .access = Access::kAnyone},
      get_ready,
@@ -474,16 +475,16 @@ constexpr RouteRow<Admin> kClusterRoutes[] = {
     {{.method = Method::kPost,
       .pattern = "/cluster/upgrade/finalize",
       .group = "Cluster",
-      .summary = "Turn on the features of the release that all nodes run. Afterwards no node can "
-                 "go back to an older release.",
+      .summary = "Finalize a rolling upgrade: enable the new release's features once all nodes run "
+                 "it. Afterwards no node can go back to an older release.",
       .answer_example = R"({"format_level":1})",
       .access = Access::kAdmin},
      finalize_upgrade},
     {{.method = Method::kPost,
       .pattern = "/cluster/backups",
       .group = "Cluster",
-      .summary = "Record that a backup has just completed, for the metric with the time of the "
-                 "last backup.",
+      .summary = "Record that a backup has just completed. This sets the metric "
+                 "quorate_backup_completed_seconds.",
       .answer_example = "{}",
       .access = Access::kAdmin},
      note_backup},

@@ -24,8 +24,8 @@ namespace quorate::http {
 
 // The documentation of two common parameters: the timeout of every call, and the idempotency key of
 // every write.
-inline constexpr Parameter kTimeoutParameter = {"timeout", In::kQuery, "string",
-                                                "Time limit for the request, such as 2s (10s)."};
+inline constexpr Parameter kTimeoutParameter = {
+    "timeout", In::kQuery, "string", "Time limit for the request, such as 2s. Default: 10s."};
 inline constexpr Parameter kKeyParameter = {
     "Idempotency-Key", In::kHeader, "string",
     "Makes retries safe: a write with the same key is executed once, and gets the same response."};

@@ -255,7 +255,8 @@ void write_error_schema(JsonWriter& json) {
   }
   json.end_array().end_object();
   json.key("reason").begin_object().field("type", "string");
-  json.field("description", "Only in some errors. Later releases may add more.");
+  json.field("description",
+             "The specific cause. Only some errors have one, and later releases may add values.");
   json.key("enum").begin_array();
   for (const ReasonRow& row : reason_table().subspan(1)) {
     json.text(row.name);

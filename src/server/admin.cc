@@ -682,7 +682,7 @@ void collect_net(const os::Net::Counters& net, Metrics& metrics) {
               net.bytes_sent);
   set_counter(metrics, "quorate_net_received_bytes_total", "Bytes received from other nodes.",
               net.bytes_received);
-  set_counter(metrics, "quorate_net_links_down_total", "Links to other nodes that broke.",
+  set_counter(metrics, "quorate_net_links_down_total", "Connections to other nodes that were lost.",
               net.links_down);
   set_counter(metrics, "quorate_net_dropped_total",
               "Messages to other nodes dropped for lack of a link or buffer space.",
@@ -716,8 +716,8 @@ void NodeAdmin::collect() {
               node.entries_applied);
   set_counter(metrics, "quorate_node_reads_local_total", "Reads served under a lease or locally.",
               node.reads_local);
-  set_counter(metrics, "quorate_node_reads_by_round_total", "Reads that asked a quorum.",
-              node.reads_by_round);
+  set_counter(metrics, "quorate_node_reads_by_round_total",
+              "Reads that needed a round trip to a quorum.", node.reads_by_round);
   set_counter(metrics, "quorate_node_forwarded_total", "Requests forwarded to another node.",
               node.forwarded);
   set_counter(metrics, "quorate_node_leader_changes_total",
@@ -773,9 +773,10 @@ void NodeAdmin::collect_damage() {
   set_counter(metrics, "quorate_node_replicas_diverged_total",
               "Replicas replaced because their leader lacked writes that were acknowledged.",
               node.replicas_diverged);
-  set_counter(metrics, "quorate_node_states_unequal_total",
-              "Replicas whose state digest matched the leader's and then differed.",
-              node.states_unequal);
+  set_counter(
+      metrics, "quorate_node_states_unequal_total",
+      "Replicas whose state checksum has diverged from the leader's after matching it earlier.",
+      node.states_unequal);
   for (const auto& [work, kind] : parts_.node.retries().kinds) {
     Counter& counter = metrics.counter("quorate_node_retries_total",
                                        "Failures of background work that will be retried.",
@@ -794,7 +795,8 @@ void NodeAdmin::collect_layout() {
   set_gauge(metrics, "quorate_node_format_level", "The format level of this node's release.",
             state::kFormatLevel);
   set_gauge(metrics, "quorate_cluster_format_level",
-            "The active format level. It is lower than a node's until the upgrade is finalized.",
+            "The active format level. It is lower than quorate_node_format_level until the upgrade "
+            "is finalized.",
             parts_.node.active_level());
   set_gauge(metrics, "quorate_node_round_trip_ms",
             "Round-trip time to the farthest node; 0 within a data center.",

@@ -693,8 +693,10 @@ void Assembly::finish_stop(Instant deadline) {
   keep_leading_nothing();
   const auto end = [this] {
     if (const uint64_t unsaved = node_->cache().store().unsaved(); unsaved != 0) {
-      log_.error("cache", {{"lost_writes", unsaved},
-                           {"what", "the node stops with values that write_back could not save"}});
+      log_.error(
+          "cache",
+          {{"lost_writes", unsaved},
+           {"what", "the node is stopping, and some write_back cache values could not be saved"}});
     }
     log_.info("stopped", {{"node", config_.node}, {"leads", node_->replicas().led()}});
     loop_->stop();

@@ -136,12 +136,11 @@ void Chronicle::observe_clock(const env::Clock& clock) {
   }
   const Duration step = offset - std::exchange(clock_offset_, offset).value_or(offset);
   if (step >= kStepMin || step <= Duration() - kStepMin) {
-    log_.warning(
-        "clock",
-        {{"step_ms", step.millis()},
-         {"what",
-          "the system clock has jumped. If most nodes agree, the cluster's time follows within "
-          "eight times the size of the step; until then, absolute expiry times may be refused"}});
+    log_.warning("clock", {{"step_ms", step.millis()},
+                           {"what",
+                            "the system clock has jumped. If the clocks of most nodes agree, the "
+                            "cluster's time adjusts, which takes up to eight times as long as the "
+                            "jump. Until then, absolute expiry times may be refused"}});
   }
 }
 

@@ -126,13 +126,13 @@ constexpr std::string_view kCertsHelp = R"(quorate certs COMMAND
 
 Creates certificates for a cluster, and an authority that signs them.
 
-  node N... [--hosts HOST,...]  certificates of nodes, also for each other
+  node N... [--hosts HOST,...]  node certificates (TLS server and client)
   client NAME...                certificates of clients (tls.clients = required)
   show                          list the certificates
 
-  --dir DIR         directory of the certificates and the authority (certs)
-  --hosts HOST,...  names and addresses by which clients reach the nodes
-                    (localhost,127.0.0.1)
+  --dir DIR         directory for the certificates and the CA. Default: certs
+  --hosts HOST,...  names and addresses by which clients reach the nodes.
+                    Default: localhost,127.0.0.1
 
 'quorate init' creates the certificates of a new cluster. Use this command to
 renew one, or to add a node:

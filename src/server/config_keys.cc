@@ -275,12 +275,12 @@ constexpr ConfigKey kKeys[] = {
      "of one zone.",
      name<&Config::zone>},
     {"host", "word", "",
-     "The machine of this node, if other nodes run on it too. A group gets one replica on each "
-     "host.",
+     "Name of this node's machine. Set it if several nodes share a machine, so that a group gets "
+     "at most one replica there.",
      name<&Config::host>},
     {"processes", "number", "1",
-     "Number of processes, to use more cores. Each additional process is a node: its number is "
-     "1000 higher and its Raft port 1 higher than those of the previous one. All share the client "
+     "Number of server processes to run, to use more cores. Each is a separate node: node 2 also "
+     "runs nodes 1002, 2002 and so on, on consecutive Raft ports. All processes share the client "
      "ports.",
      count<&Config::processes, 1, limits::kProcessesMax>},
     {"pid_file", "path", "", "File for the process id. Default: none.", text<&Config::pid_file>},
@@ -295,57 +295,57 @@ constexpr ConfigKey kKeys[] = {
     {"http.listen", "address", "127.0.0.1:8001", "Address for HTTP.",
      address<&Config::http_listen>},
     {"http.advertise", "address", "",
-     "HTTP address for clients and other nodes. Default: http.listen or, if that is every "
-     "interface, this node's host in cluster.nodes.",
+     "HTTP address advertised to clients and other nodes. Default: http.listen or, if that is a "
+     "wildcard address, this node's host in cluster.nodes.",
      optional_address<&Config::http_advertise>},
     {"http.hosts", "list", "",
-     "Host names that are allowed in requests to a node without access control, besides "
-     "addresses, names without a dot, and the nodes' own. *: any.",
+     "Additional names to accept in the Host header if access control is off. IP addresses, names "
+     "without a dot and the nodes' own names are always accepted. Use * to accept any name.",
      texts<&Config::http_hosts>, true},
     {"http.connections_max", "number", "20000",
-     "Connections beyond this number are refused with status 503.",
+     "Maximum number of HTTP connections. Further ones are refused with status 503.",
      count<&Config::http_connections_max, 1, 1'000'000>},
     {"http.idle_timeout", "duration", "75s",
      "Idle connections are closed after this time. 0s: never.",
      duration<&Config::http_idle_timeout>},
     {"http.page", "path", "",
-     "Directory from which the web console is read at each request, for work on the console. "
-     "Default: the built-in one.",
+     "For developing the web console: a directory from which its files are read at each request. "
+     "Default: the built-in console.",
      text<&Config::http_page>},
 
     {"resp.listen", "address", "127.0.0.1:7001",
      "Address for Redis clients. Empty: the Redis protocol is off.",
      optional_address<&Config::resp_listen>},
     {"resp.advertise", "address", "",
-     "Address for Redis Cluster clients. Default: resp.listen or, if that is every interface, "
-     "this node's host in cluster.nodes.",
+     "Address advertised to Redis Cluster clients. Default: resp.listen or, if that is a wildcard "
+     "address, this node's host in cluster.nodes.",
      optional_address<&Config::resp_advertise>},
     {"resp.connections_max", "number", "20000",
-     "Connections beyond this number are refused with the error that Redis gives.",
+     "Maximum number of Redis connections. Further ones get the same error as in Redis.",
      count<&Config::resp_connections_max, 1, 1'000'000>},
     {"resp.idle_timeout", "duration", "0s",
      "Idle connections are closed after this time. 0s: never.",
      duration<&Config::resp_idle_timeout>},
     {"resp.cluster", "flag", "false",
-     "true: a keyspace with one partition presents itself as a Redis Cluster, for clients that "
-     "require one. One with several partitions always does.",
+     "If true, even a keyspace with one partition appears as a Redis Cluster, for clients that "
+     "require cluster mode. A keyspace with several partitions always does.",
      flag<&Config::resp_cluster>},
 
     {"sentinel.listen", "address", "",
      "Address of a port that acts as a Redis Sentinel. Default: none.",
      optional_address<&Config::sentinel_listen>},
     {"sentinel.advertise", "address", "",
-     "Address at which clients reach the Sentinel port. Default: sentinel.listen or, if that is "
-     "every interface, the host of resp.advertise.",
+     "Address at which clients reach the Sentinel port. Default: sentinel.listen or, if that is a "
+     "wildcard address, the host of resp.advertise.",
      optional_address<&Config::sentinel_advertise>},
     {"sentinel.names", "list", "mymaster", "The master names that the Sentinel port reports.",
      set_sentinel_names, true},
 
-    {"raft.listen", "address", "127.0.0.1:9001", "Address for the other nodes.",
+    {"raft.listen", "address", "127.0.0.1:9001", "Address on which to listen for other nodes.",
      address<&Config::raft_listen>},
     {"raft.advertise", "address", "",
-     "Address at which the other nodes reach this one. Default: raft.listen or, if that is every "
-     "interface, this node's address in cluster.nodes.",
+     "Address at which the other nodes reach this one. Default: raft.listen or, if that is a "
+     "wildcard address, this node's address in cluster.nodes.",
      optional_address<&Config::raft_advertise>},
     {"raft.compress", "flag", "false",
      "Compresses large messages to nodes in other zones. Saves traffic, and costs processor time.",
@@ -354,23 +354,23 @@ constexpr ConfigKey kKeys[] = {
     {"cluster.id", "number", "1", "Nodes with different cluster ids refuse to talk to each other.",
      count<&Config::cluster_id, 1, UINT64_MAX>},
     {"cluster.nodes", "list", "",
-     "The first nodes of a new cluster, including this one: 1=host:port,http=host:port. Default: "
-     "this node alone.",
+     "The initial nodes of a new cluster, including this one, each in the form "
+     "1=host:port,http=host:port. Default: this node alone.",
      set_nodes, true},
     {"cluster.join", "list", "",
-     "HTTP addresses of nodes of a running cluster that this node should join. Replaces "
-     "cluster.nodes.",
+     "To join a running cluster, list the HTTP addresses of some of its nodes here instead of "
+     "setting cluster.nodes.",
      set_join, true},
     {"cluster.groups", "number", "12",
-     "Number of Raft groups of a new cluster. Cannot be changed later.",
+     "Number of Raft groups in a new cluster. Cannot be changed later.",
      count<&Config::cluster_groups, 1, kSlots>},
     {"cluster.partitions", "number", "1",
-     "Number of groups that share the keys of the default keyspace. With 1, a Redis command can "
-     "use any keys. Cannot be changed later.",
+     "Number of Raft groups over which the default keyspace is sharded. With 1, a multi-key Redis "
+     "command can combine any keys. Cannot be changed later.",
      count<&Config::cluster_partitions, 1, kSlots>},
     {"cluster.replication", "number", "3",
-     "Replicas of each group of a new cluster, if there are enough nodes. Change it later with "
-     "'quorate cluster replication'.",
+     "Number of replicas per group in a new cluster, if there are enough nodes. Change it later "
+     "with 'quorate cluster replication'.",
      count<&Config::cluster_replication, 1, 9>},
     {"cluster.replace_after", "duration", "10m",
      "If a node is dead for this long, the other nodes take over its replicas. 0s: never.",
@@ -390,8 +390,8 @@ constexpr ConfigKey kKeys[] = {
     {"tls.key", "path", "", "PEM file with the key of the certificate, instead of node-N.key.",
      text<&Config::tls_key>},
     {"tls.clients", "word", "optional",
-     "required: clients must present a certificate signed by the authority. Other nodes always "
-     "must.",
+     "Set to required to make clients present a certificate signed by the certificate authority. "
+     "Nodes always need one to connect to each other.",
      set_tls_clients},
 
     {"access.control", "flag", "false",
@@ -399,32 +399,33 @@ constexpr ConfigKey kKeys[] = {
      "/docs, /openapi.json and the files of the console stay open.",
      flag<&Config::access_control>},
     {"access.root_token_file", "path", "",
-     "File with a token of at least 32 characters that has all rights: for the first user, and "
-     "for this node to join a cluster.",
+     "File with the root token, a secret of at least 32 characters that has all rights. You need "
+     "it to create the first user, and this node uses it to join a cluster.",
      text<&Config::access_root_token_file>},
 
     {"consensus.preset", "word", "development",
-     "development and testing: elections start after 150-300 ms without a leader; production: "
-     "300-600 ms; all three have a lease of 150 ms. For distant regions, continent: a lease of "
-     "400 ms; global: 1 s. Their elections start after one to two leases.",
+     "Sets the election timeout and the leader's read lease. development and testing: timeout "
+     "150-300 ms, lease 150 ms. production: 300-600 ms, lease 150 ms. For nodes in distant "
+     "regions, use continent (400-800 ms, lease 400 ms) or global (1-2 s, lease 1 s).",
      set_preset},
     {"consensus.election_timeout_min", "duration", "", "Overrides the preset.",
      duration<&Config::election_timeout_min>},
     {"consensus.election_timeout_max", "duration", "", "Overrides the preset.",
      duration<&Config::election_timeout_max>},
     {"consensus.heartbeat_interval", "duration", "50ms",
-     "Must be well below consensus.lease, or some reads have to ask a quorum.",
+     "Time between Raft heartbeats. Keep it well below consensus.lease, or some reads will need a "
+     "round trip to a quorum.",
      duration<&Config::heartbeat_interval>},
     {"consensus.lease", "duration", "",
-     "Overrides the preset: how long a leader may serve reads after a quorum has responded. At "
-     "most election_timeout_min.",
+     "How long a leader may serve reads locally after a quorum has confirmed its leadership. "
+     "Overrides the preset, and must not exceed election_timeout_min.",
      duration<&Config::lease>},
     {"consensus.lease_reads", "flag", "true",
      "true: leaders serve linearizable reads under their lease. false: each read asks a quorum.",
      flag<&Config::lease_reads>},
     {"consensus.minority_reads", "flag", "false",
      "true: a node that is cut off from the majority serves reads of keys from its own replicas, "
-     "which may be old. false: they fail.",
+     "which may be stale. false: such reads fail.",
      flag<&Config::minority_reads>},
     {"consensus.quiet_after", "duration", "5s",
      "An idle group stops its heartbeats after this time. 0s: never.",
@@ -436,30 +437,33 @@ constexpr ConfigKey kKeys[] = {
      set_sync},
     {"storage.sync_interval", "duration", "10ms",
      "Time between two syncs if storage.sync = interval.", duration<&Config::sync_interval>},
-    {"storage.engine", "word", "uring", "uring, or plain if the kernel does not allow io_uring.",
+    {"storage.engine", "word", "uring",
+     "Disk I/O engine: uring or plain. Use plain if the kernel does not allow io_uring.",
      set_engine},
-    {"storage.segment_bytes", "size", "64MiB", "Size of one file of the log.",
+    {"storage.segment_bytes", "size", "64MiB", "Size of each segment file of the write-ahead log.",
      size<&Config::segment_bytes, limits::kWalSegmentBytesMax>},
     {"storage.snapshot_log_bytes", "size", "64MiB",
      "A group takes a snapshot when its log has grown by this size, or by the size of its state "
      "if that is larger.",
      size<&Config::snapshot_log_bytes, uint64_t{1} << 40>},
     {"storage.snapshot_state_percent", "number", "100",
-     "Minimum log size for a snapshot, in percent of the state's size. A smaller number makes "
-     "restarts shorter and writes more to the disk.",
+     "A group only takes a snapshot once its log has reached this percentage of the size of its "
+     "state. A lower value shortens restarts but causes more disk writes.",
      count<&Config::snapshot_state_percent, 0, 1'000>},
     {"storage.backup_log_max", "size", "8GiB",
-     "The most log that the node keeps for backups and archivers that have not read it yet. Beyond "
-     "this size, or if the disk is nearly full, their archives get a gap.",
+     "Maximum size of the log entries that the node retains until backups and archivers have read "
+     "them. Above this size, or if the disk is nearly full, unread entries are dropped, which "
+     "leaves a gap in the archive.",
      size<&Config::backup_log_max, uint64_t{1} << 50>},
     {"memory.state_max", "size", "auto",
-     "Above this size of the state of all services, the node evicts keys or refuses writes that "
-     "need more memory. auto: half of the machine's or container's memory; at most three quarters "
-     "are used. Several processes share it. CONFIG SET maxmemory overrides it.",
+     "Memory limit for stored data. Above it, the node evicts keys or refuses writes that need "
+     "more memory. auto means half of the machine's or container's RAM, and any value is capped at "
+     "three quarters of that RAM. The limit is split evenly among the machine's processes. CONFIG "
+     "SET maxmemory overrides this setting.",
      set_state_memory},
     {"loop.spin", "duration", "200us",
-     "How long an idle node polls before it sleeps. A longer time costs processor time and lowers "
-     "latency.",
+     "How long an idle node busy-polls before it sleeps. A higher value lowers latency but uses "
+     "more CPU.",
      duration<&Config::loop_spin>},
 
     {"log.level", "word", "info", "info, warning or error.", set_level},

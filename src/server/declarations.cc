@@ -188,7 +188,7 @@ Result<Declarations> read_declarations(const Config& config) {
   // is a password, so that it is not printed.
   for (const FileProblem& problem : file.problems) {
     add_problem(problem.origin, problem.name.ends_with(".password")
-                                    ? "'password' must be one text in quotes"
+                                    ? "'password' must be a single quoted string"
                                     : problem.text);
   }
   std::map<std::string, SectionKeys> sections;
@@ -196,7 +196,7 @@ Result<Declarations> read_declarations(const Config& config) {
     const size_t dot = setting.name.rfind('.');
     const std::string heading = setting.name.substr(0, dot == std::string::npos ? 0 : dot);
     if (std::ranges::count(file.sections, heading, &Setting::name) == 0) {
-      add_problem(setting.origin, "a key must be in a section [keyspace.NAME] or [user.NAME]");
+      add_problem(setting.origin, "a setting must be in a section [keyspace.NAME] or [user.NAME]");
     }
     sections[heading].emplace(setting.name.substr(dot + 1), setting);
   }
@@ -253,7 +253,7 @@ void Declarer::declare_keyspace(const Declarations::Keyspace& wanted) {
       parts_.keyspaces.create({wanted.name, wanted.partitions.value_or(1), wanted.wishes},
                               on_stored);
     } else if (status.ok() && wanted.partitions && *wanted.partitions != found.partitions.size()) {
-      end_step(invalid("the keyspace exists with another number of partitions"));
+      end_step(invalid("the keyspace already exists with a different number of partitions"));
     } else if (status.ok() && !has_wishes(found.settings, wanted.wishes)) {
       parts_.keyspaces.change(wanted.name, wanted.wishes, on_stored);
     } else {

@@ -33,7 +33,7 @@ A HOST is the DNS name or IP address at which clients and other nodes reach a
 machine. Further names of that machine may follow after commas; its certificate
 is valid for all of them.
 
-  --dir DIR         the directory to create (quorate-cluster)
+  --dir DIR         the directory to create. Default: quorate-cluster
   --hosts HOST,...  names that every certificate must also cover, such as the
                     name of a load balancer
 

@@ -108,7 +108,8 @@ void collect_cache(const coherence::Front& front, Metrics& metrics) {
               "Write-back values that were still unsaved when another node became the leader.",
               stats.lost_writes);
   set_counter(metrics, "quorate_cache_writes_delayed_total",
-              "Writes that waited for another node to drop a value.", stats.home.delayed);
+              "Writes that waited for another node to invalidate its cached copy.",
+              stats.home.delayed);
 }
 
 NodeCaches::NodeCaches(service::cache::Caches& caches, node::Node& node,

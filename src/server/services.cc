@@ -101,8 +101,8 @@ void Services::collect(Metrics& metrics) {
     }
     const std::string prefix = "quorate_" + std::string(service.name.one) + "_";
     sums.export_to(metrics, prefix);
-    set_gauge(metrics, prefix + "waiting_clients", "Clients that wait at this node.",
-              api.calls().waiting());
+    set_gauge(metrics, prefix + "waiting_clients",
+              "Clients that are blocked in a request on this node.", api.calls().waiting());
   }
 }
 

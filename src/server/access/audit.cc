@@ -354,7 +354,8 @@ Status AuditCheck::add_line(std::string_view whole) {
 
 Status AuditCheck::finish() const {
   if (last_ == 0) {
-    return Status(Code::kCorrupted, "the log is empty, although every start writes a line");
+    return Status(Code::kCorrupted,
+                  "the log is empty, although a node writes a line each time it starts");
   }
   if (!known_.within.empty() && !is_within_) {
     return Status(Code::kCorrupted, "no line has the chain " + known_.within +

@@ -20,11 +20,10 @@ Status check_name(std::string_view name) {
                      name.find_first_not_of(
                          "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789"
                          ".-_@") == std::string_view::npos;
-  return plain && name != "root"
-             ? Status::success()
-             : Status(
-                   Code::kInvalidArgument,
-                   "a name must have from 1 to 64 letters, digits and .-_@ and must not be root");
+  return plain && name != "root" ? Status::success()
+                                 : Status(Code::kInvalidArgument,
+                                          "a name must consist of 1 to 64 letters, digits or "
+                                          "characters from '.-_@', and must not be 'root'");
 }
 
 }  // namespace

@@ -163,7 +163,8 @@ Status restore_step(Backups& backups, const Request& request, const Responder& r
     return http::wrong("'restore' must be a positive number");
   }
   if (step.bytes.size() > (kKind == StepKind::kLoad ? kRestorePieceBytesMax : 0)) {
-    return Status(Code::kTooLarge, "only a piece of an image has a body, of at most 1 MiB");
+    return Status(Code::kTooLarge,
+                  "only /cluster/restore/load accepts a body, and it must not exceed 1 MiB");
   }
   backups.restore(group, step, level, respond_when_done(responder));
   return Status::success();
@@ -171,7 +172,8 @@ Status restore_step(Backups& backups, const Request& request, const Responder& r
 
 // ---- the route table ----------------------------------------------------------------------------
 
-constexpr http::Parameter kOfGroup = {"group", In::kQuery, "integer", "The Raft group (0)."};
+constexpr http::Parameter kOfGroup = {"group", In::kQuery, "integer",
+                                      "The Raft group. Default: 0."};
 constexpr http::Parameter kOfBackup = {"backup", In::kQuery, "integer",
                                        "A random number that identifies the backup."};
 constexpr http::Parameter kOfNode = {"node", In::kQuery, "integer",
@@ -179,7 +181,7 @@ constexpr http::Parameter kOfNode = {"node", In::kQuery, "integer",
 constexpr http::Parameter kOfSurvivor = {"survivor", In::kQuery, "boolean",
                                          "Use only the files of this node, without a majority."};
 constexpr http::Parameter kOfOffset = {"offset", In::kQuery, "integer",
-                                       "The position of the first byte (0)."};
+                                       "The offset of the first byte. Default: 0."};
 constexpr http::Parameter kOfRestore = {"restore", In::kQuery, "integer",
                                         "A random number that identifies the restore."};
 constexpr http::Parameter kPositionParameters[] = {kOfSurvivor};
@@ -207,8 +209,8 @@ constexpr http::Parameter kLoadParameters[] = {
     kOfRestore,
     kOfGroup,
     kOfOffset,
-    {"last", In::kQuery, "boolean", "The image ends with this piece."},
-    {"level", In::kQuery, "integer", "The format level of the image (0)."}};
+    {"last", In::kQuery, "boolean", "True if this is the last piece of the image."},
+    {"level", In::kQuery, "integer", "The format level of the image being restored. Default: 0."}};
 
 constexpr http::RouteText backup_route(http::Method method, std::string_view pattern,
                                        std::string_view summary,
@@ -239,10 +241,11 @@ constexpr http::RouteRow<Backups> kBackupRoutes[] = {
                   kPositionParameters,
                   R"({"cluster":"7","partitions":1,"at_ms":1700000000000,"indexes":[9,4]})"),
      get_position},
-    {routine(backup_route(Method::kPost, "/cluster/backup/open",
-                          "Take a snapshot of a group, and keep it and the log after it for a "
-                          "backup. Repeat with the returned node until ready is true.",
-                          kOpenParameters, R"({"ready":true,"node":1,"index":4,"bytes":120})")),
+    {routine(backup_route(
+         Method::kPost, "/cluster/backup/open",
+         "Take a snapshot of a group for a backup, and retain the snapshot and all later log "
+         "entries. Repeat the request, passing the returned `node`, until `ready` is true.",
+         kOpenParameters, R"({"ready":true,"node":1,"index":4,"bytes":120})")),
      read_backup<ReadKind::kOpen>},
     {backup_route(Method::kGet, "/cluster/backup/snapshot", "Read a piece of an open snapshot.",
                   kSnapshotParameters, ""),
@@ -256,7 +259,8 @@ constexpr http::RouteRow<Backups> kBackupRoutes[] = {
                   "Release the snapshots that a node keeps for a backup.", kOpenParameters),
      read_backup<ReadKind::kClose>},
     {routine(backup_route(Method::kPut, "/cluster/backup/archives/{archive}",
-                          "Record how far an archive has got. All nodes keep the log after that.",
+                          "Record the log position that an archive has reached. All nodes retain "
+                          "the entries after that position.",
                           kArchiveParameters),
              http::Body::kJson, R"({"at_ms":1700000000000,"gap_ms":0,"indexes":[9,4]})"),
      put_archive},
@@ -264,11 +268,13 @@ constexpr http::RouteRow<Backups> kBackupRoutes[] = {
                   "Stop keeping the log for an archive.", kArchiveParameters),
      delete_archive},
     {backup_route(Method::kGet, "/cluster/restore/revision",
-                  "Get the revision of a group. An image must have a higher one.",
+                  "Get the current revision of a group. The state that is restored into the group "
+                  "must have a higher revision.",
                   kRevisionParameters, R"({"revision":12})"),
      get_revision},
     {backup_route(Method::kPost, "/cluster/restore/begin",
-                  "Prepare a group to receive an image. already_exists means that it is not empty.",
+                  "Prepare a group to receive an image (its serialized state from a backup). Fails "
+                  "with already_exists if the group is not empty.",
                   kBeginParameters),
      restore_step<StepKind::kBegin>},
     {routine(backup_route(Method::kPost, "/cluster/restore/load",
@@ -276,7 +282,8 @@ constexpr http::RouteRow<Backups> kBackupRoutes[] = {
              http::Body::kRaw),
      restore_step<StepKind::kLoad>},
     {backup_route(Method::kPost, "/cluster/restore/commit",
-                  "Replace the state of an empty group with its complete image.", kStepParameters),
+                  "Finish restoring an empty group: replace its state with the uploaded image.",
+                  kStepParameters),
      restore_step<StepKind::kCommit>},
     {backup_route(Method::kPost, "/cluster/restore/cancel",
                   "Discard the image that a group has received.", kStepParameters),

@@ -493,7 +493,8 @@ void Backups::collect(Metrics& metrics) const {
         .set(std::max<int64_t>(now.millis() - archive.position.at.millis(), 0) / 1'000);
     metrics
         .gauge("quorate_archive_gap_seconds",
-               "When the archiver last found a gap, in seconds since 1970; 0 if never.",
+               "Unix time at which the archiver last found that it had missed log entries; 0 if "
+               "never.",
                {{"archive", name}})
         .set(archive.gap_at.millis() / 1'000);
   }

@@ -33,17 +33,19 @@ constexpr Duration kQueryTimeout = Duration::seconds(2);
 constexpr http::Parameter kParameters[] = {
     {"prefix", http::In::kQuery, "string",
      "Only locks whose names begin with this prefix. Default: all."},
-    {"limit", http::In::kQuery, "integer", "Maximum number of locks in the response (100)."},
-    {"domain", http::In::kQuery, "integer", "The lock domain; each domain has its own names (0)."}};
+    {"limit", http::In::kQuery, "integer",
+     "Maximum number of locks in the response. Default: 100."},
+    {"domain", http::In::kQuery, "integer",
+     "The lock domain, which is a namespace for locks. Default: 0."}};
 constexpr http::RouteText kText = {
     .method = http::Method::kGet,
     .pattern = "/v1/locks:busy",
     .group = "Locks",
     .summary =
-        "List the locks with the most waiters first, each with its holders and waiters, then other "
-        "locks by name. If there are very many waits, only the oldest are counted. held_p50_ms and "
-        "held_p99_ms are the recent hold times of locks whose names are equal up to the last / or "
-        ":.",
+        "List locks with their holders and waiters. Locks with the most waiters come first, and "
+        "the others follow by name. If very many requests are waiting, only the oldest are "
+        "counted. held_p50_ms and held_p99_ms are recent hold times, over all locks that share the "
+        "name's prefix up to the last '/' or ':'.",
     .parameters = kParameters,
     .answer_example =
         R"({"now_ms":1700000000000,"locks":2,"waits":1,"rows":[{"name":"a","mode":"exclusive",)"

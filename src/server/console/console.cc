@@ -31,8 +31,9 @@ constexpr http::RouteText kSlowLogText = {
     .pattern = "/cluster/slowlog",
     .group = "Cluster",
     .summary =
-        "List the 20 slowest commands in the Redis SLOWLOG of each live node. A node that "
-        "does not respond has no field commands. Words that are not UTF-8 are percent-encoded.",
+        "List the 20 slowest commands in the Redis SLOWLOG of each live node. The field `commands` "
+        "is missing for a node that does not respond. Arguments that are not UTF-8 are "
+        "percent-encoded.",
     .answer_example = R"({"nodes":[{"node":1,"commands":[{"id":7,"at_ms":1700000000000,)"
                       R"("duration_us":12000,"keyspace_id":0,"client":"10.0.0.5:41000",)"
                       R"("words":["KEYS","*"]}]}]})",

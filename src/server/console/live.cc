@@ -63,15 +63,16 @@ constexpr http::Parameter kLiveParameters[] = {
     {"after", http::In::kQuery, "integer",
      "Omit the history up to this Unix time in seconds. Alternative: the header Last-Event-ID."}};
 constexpr http::Parameter kEventsParameters[] = {
-    {"limit", http::In::kQuery, "integer", "Maximum number of events in the response (100)."}};
+    {"limit", http::In::kQuery, "integer",
+     "Maximum number of events in the response. Default: 100."}};
 
 constexpr http::RouteText kLiveText = {
     .method = http::Method::kGet,
     .pattern = "/cluster/live",
     .group = "Cluster",
     .summary =
-        "Stream the data of the web console as server-sent events: a snapshot with the history of "
-        "the last day, then each second the values that have changed.",
+        "Stream the data of the web console as server-sent events: first a snapshot with the last "
+        "24 hours of history, and then the changed values once a second.",
     .parameters = kLiveParameters,
     .answer_example = "event: changes",
     .streams = true};
