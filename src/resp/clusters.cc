@@ -47,9 +47,9 @@ bool is_served(const ClusterView& view, NodeId id) {
   return node != nullptr && !node->host.empty();
 }
 
-// Returns the node that clients are told is the master of these slots. Normally that is the group's
-// leader. During an election it is another replica, and if that node has no Redis port, it is this
-// node. Any node can serve any key, so clients always get a complete slot map.
+// Returns the node to report as the master of these slots. Normally that is the group's leader, and
+// during an election it is another replica. If the chosen node has no Redis port, this node reports
+// itself. That works because any node can serve any key, and it keeps the slot map complete.
 NodeId first_of(const ClusterView& view, const SlotsView& slots) {
   if (is_served(view, slots.leader)) {
     return slots.leader;
@@ -210,7 +210,7 @@ void run_readwrite(Client& client, Arguments, Reply& reply) {
 void run_asking(Client&, Arguments, Reply& reply) { reply.ok(); }
 
 // Client libraries detect cluster mode by whether CLUSTER commands fail. So these commands must
-// return this error exactly if INFO and HELLO report a standalone server.
+// return this error if and only if INFO and HELLO report a standalone server.
 constexpr char kNoCluster[] = "ERR This instance has cluster support disabled";
 
 template <Run kRun>
@@ -247,9 +247,9 @@ constexpr Row kClusterRows[] = {
      "Returns the shard id of this node, which equals its node id.", in_cluster<run_myid>},
     {"keyslot", 3, kEvenStale, 0, 0, 0, "cluster", "3.0.0", "Returns the slot of a key.",
      in_cluster<run_keyslot>},
-    {"countkeysinslot", 3, kEvenStale, 0, 0, 0, "cluster", "3.0.0", "Counts the keys of a slot.",
-     start_in_cluster<start_countkeysinslot>},
-    {"getkeysinslot", 4, kEvenStale, 0, 0, 0, "cluster", "3.0.0", "Lists keys of a slot.",
+    {"countkeysinslot", 3, kEvenStale, 0, 0, 0, "cluster", "3.0.0",
+     "Counts the keys in a hash slot.", start_in_cluster<start_countkeysinslot>},
+    {"getkeysinslot", 4, kEvenStale, 0, 0, 0, "cluster", "3.0.0", "Lists the keys in a hash slot.",
      start_in_cluster<start_getkeysinslot>},
     {"help", 2, kEvenStale, 0, 0, 0, "cluster", "5.0.0", "Lists the subcommands.",
      in_cluster<run_help>},

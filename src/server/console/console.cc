@@ -20,8 +20,9 @@ constexpr Duration kAskAt = Duration::millis(100);
 constexpr Duration kPublishAt = Duration::millis(300);
 // The maximum number of events in one sample. The rest follow in the next ones.
 constexpr size_t kEventsAtOnce = 100;
-// Every node asks every other node for its sample. With more peers than this, it asks only every
-// kRarely seconds, unless a browser shows its console. ClusterView keeps a sample for that long.
+// Every node normally fetches the metrics of every other node once a second. With more peers than
+// this, it only does so every kRarely seconds, unless its web console is open in a browser.
+// ClusterView keeps samples long enough to bridge that interval.
 constexpr size_t kPeersAskedOften = 16;
 constexpr int64_t kRarely = 3;
 
@@ -30,8 +31,9 @@ constexpr http::RouteText kSlowLogText = {
     .pattern = "/cluster/slowlog",
     .group = "Cluster",
     .summary =
-        "List the 20 slowest commands in the Redis SLOWLOG of each live node. A node that "
-        "does not respond has no field commands. Words that are not UTF-8 are percent-encoded.",
+        "List the 20 slowest commands in the Redis SLOWLOG of each live node. The field `commands` "
+        "is missing for a node that does not respond. Arguments that are not UTF-8 are "
+        "percent-encoded.",
     .answer_example = R"({"nodes":[{"node":1,"commands":[{"id":7,"at_ms":1700000000000,)"
                       R"("duration_us":12000,"keyspace_id":0,"client":"10.0.0.5:41000",)"
                       R"("words":["KEYS","*"]}]}]})",
