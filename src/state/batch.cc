@@ -13,7 +13,8 @@
 namespace quorate::state {
 namespace {
 
-// This is added to the format level in a payload's first byte, so that zeroed bytes are invalid.
+// The first byte of a payload is its format level (the version of the command set) plus this value.
+// That byte is thus never zero, and zeroed data cannot pass as a valid payload.
 constexpr uint8_t kFirstLevel = 1;
 constexpr uint8_t kServiceMask = 0x0f;
 constexpr uint8_t kHasSession = 0x10;
@@ -21,8 +22,9 @@ constexpr uint8_t kHasKey = 0x20;
 constexpr uint8_t kKnownBits = kServiceMask | kHasSession | kHasKey;
 static_assert(kServicesMax == kServiceMask + 1);
 
-// The first byte of a command that is wrapped with the hash of its original request (a "stand-in",
-// see batch.h). No ordinary command starts with this byte.
+// Marks a command that the leader logs in place of the client's request, such as the effects of a
+// script. A hash of the original request follows this byte (see "stand-in" in batch.h). No ordinary
+// command starts with it.
 constexpr char kStandInMark = '\xfd';
 constexpr size_t kStandInBytes = 1 + sizeof(uint64_t);
 

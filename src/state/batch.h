@@ -34,19 +34,19 @@ class CommandKey {
   // REQUIRES: bytes.size() == kBytes.
   [[nodiscard]] static CommandKey from_bytes(std::string_view bytes);
 
-  // Derives a separate idempotency key for each version (epoch) of the routing settings; see
-  // routing.h. The result keeps age(). This is needed if the bytes of a command depend on the
-  // epoch: a retry in a new epoch would otherwise be rejected as a different request under the same
-  // key.
+  // Returns a variant of this idempotency key that is specific to `epoch`, the version of the
+  // routing settings (routing.h); age() is preserved. Use it for commands whose encoding includes
+  // the epoch. After an epoch change, a retry has different bytes, and the group would reject it
+  // for reusing the key with a different request.
   [[nodiscard]] CommandKey in_epoch(uint64_t epoch) const;
 
   // All zeros mean that there is no key; of() never returns that.
   [[nodiscard]] bool none() const { return bytes_ == std::array<char, kBytes>{}; }
   [[nodiscard]] std::string_view view() const { return {bytes_.data(), bytes_.size()}; }
-  // The part that identifies the request. It is the same in every retry.
+  // Returns the bytes of the key that identify the request. They are the same in every retry.
   [[nodiscard]] std::string_view name() const { return view().substr(0, kBytes - kAgeBytes); }
-  // The last three bytes. In a retry they hold the time since the first attempt, and otherwise
-  // zeros; see repeated() in sessions.h.
+  // Returns the last three bytes of the key. They are zero in the first attempt. In a retry they
+  // hold the time since the first attempt; see repeated() in sessions.h.
   [[nodiscard]] std::string_view age() const { return view().substr(kBytes - kAgeBytes); }
   auto operator<=>(const CommandKey&) const = default;
 
@@ -70,7 +70,7 @@ class BatchWriter {
   [[nodiscard]] size_t count() const { return count_; }
   [[nodiscard]] size_t bytes() const { return payload_.size(); }
   [[nodiscard]] bool empty() const { return count_ == 0; }
-  // The highest format level that one of the commands needs.
+  // Returns the highest format level (see kFormatLevel) required by any command in the batch.
   [[nodiscard]] uint8_t level() const;
   // Returns the payload; the writer is empty afterwards and may be used again.
   [[nodiscard]] std::string build();
@@ -85,7 +85,8 @@ class BatchWriter {
 class BatchReader {
  public:
   explicit BatchReader(std::string_view payload);
-  // Returns false at the end, and always after a failure; ok() tells which it was.
+  // Reads the next command. Returns false at the end of the batch or after a decoding error; use
+  // ok() to tell the two apart.
   [[nodiscard]] bool next(BatchCommand& command);
   [[nodiscard]] bool ok() const { return reader_.ok(); }
   [[nodiscard]] bool at_end() const { return reader_.left() == 0; }
@@ -107,11 +108,12 @@ class BatchReader {
 //
 // The stand-in follows the routing prefix (routing.h); the bodies passed to the functions below
 // must not have that prefix. An empty replacement means that the leader did not execute the
-// command, because it expected deduplication to stop it. If deduplication lets it pass after all,
-// it fails with kUnavailable.
+// command, because it expected deduplication to stop the command. If the command passes that check
+// after all, it fails with kUnavailable.
 
-// Returns a hash of the command's service and body, which shows whether an idempotency key is being
-// reused for a different request. For a stand-in, returns the hash of the original command.
+// Returns a hash of the command's service and body. It is used to detect that a client has reused
+// an idempotency key for a different request. If the body begins with a prefix from
+// begin_stand_in(), returns the hash stored there.
 [[nodiscard]] uint64_t fingerprint_of(const BatchCommand& command);
 // Returns a prefix that holds the hash of `original`. The caller appends the command that is logged
 // in place of `original`.

@@ -11,7 +11,7 @@ namespace {
 using Wide = unsigned __int128;
 
 constexpr int kFractionDigits = 17;
-// The limits of one number; longer texts are refused.
+// Limits on the numbers that the parser accepts.
 constexpr size_t kTextBytesMax = 64;
 constexpr int kExponentMax = 100;
 

@@ -46,8 +46,9 @@ class Due {
   [[nodiscard]] std::string_view item_at(size_t rank) const {
     return entries_.key(order_.at_rank(rank).ref()).substr(sizeof(uint64_t));
   }
-  // Calls visit(stamp, item) in order for the items due by `through`, until it returns false.
-  // Returns the deadline of the first item that was not accepted, or Stamp::never().
+  // Calls visit(deadline, item) for each item with a deadline up to `through`, earliest first, and
+  // stops if `visit` returns false. Returns the deadline of the item at which the walk stopped, or
+  // Stamp::never() if it reached the end of the queue.
   template <class Visit>
   Stamp walk(Stamp through, Visit&& visit) const {
     for (OrderedIndex::Cursor cursor = order_.first(); cursor.valid(); cursor.next()) {

@@ -46,8 +46,8 @@ class GroupSource final : public SnapshotSource {
       Writer(out).u8(level_);
       begun_ = true;
     }
-    // Stop as soon as a service returns without finishing its part. It has then used up the time
-    // for one call, even if it produced no bytes.
+    // If a service's snapshot is still incomplete after frame(), stop here, even if `out` has room
+    // left. Services return early to avoid blocking the event loop, sometimes with no bytes at all.
     bool is_whole = true;
     while (is_whole && out.size() < end && at_ < parts_.size()) {
       is_whole = frame(parts_[at_], end - out.size(), out);
@@ -117,7 +117,7 @@ class GroupMachine::Ahead {
  public:
   Ahead(const GroupMachine& group, std::string_view payload) : group_(group), reader_(payload) {}
 
-  // Called before the command with this number is applied.
+  // Must be called just before the command at position `ordinal` in the entry is applied.
   void pass(size_t ordinal) {
     BatchCommand command;
     while (begun_ < ordinal + kFar && reader_.next(command)) {
@@ -198,7 +198,8 @@ Status GroupMachine::apply_some(std::string_view payload, const ApplyContext& st
     }
     const Status status = apply_one(command, context, sink != nullptr, pace);
     if (is_paused_) {
-      // A paused command is not finished, so the next call resumes at the same one.
+      // The command has yielded to the event loop before finishing, so the next call must resume
+      // it.
       done = static_cast<uint32_t>(ordinal);
     }
     if (!is_known_ || is_paused_) {
@@ -226,11 +227,12 @@ Status GroupMachine::apply_some(std::string_view payload, const ApplyContext& st
 
 Status GroupMachine::apply_one(BatchCommand& command, const ApplyContext& context, bool is_heard,
                                Pace* pace) {
-  // Strip the routing prefix before deduplication: a retry may carry a different epoch than the
-  // first attempt, and must still be recognised as the same command.
+  // Strip the routing prefix before deduplication. The prefix holds the version of the routing
+  // settings, which may change between attempts, and a retry must still match its first attempt.
   const Routing routing = take_routing(command.body);
   if (command.session == kOwnSession) {
-    // kOwnSession was never replaced by a real session, so no node will retry this command.
+    // kOwnSession is a placeholder, which a node replaces with its session id if it may retry the
+    // command. That has not happened, so treat the command as having no session.
     command.session = SessionId();
   }
   const bool gated = !command.session.none() || !command.key.none();
@@ -252,7 +254,8 @@ Status GroupMachine::apply_one(BatchCommand& command, const ApplyContext& contex
       sessions_.apply(command.body, context, answer_);
     }
   } else {
-    // Deduplication stores the answer for retries, so it is needed even if no client waits here.
+    // A deduplicated (`gated`) command must produce its answer even if no client waits on this
+    // node, because the answer is stored for retries.
     RETURN_IF_ERROR(apply_in_service(command, context, is_heard || gated, pace));
   }
   if (gated && !is_paused_ && !MUTANT(answers_are_not_kept)) {
@@ -330,8 +333,8 @@ void GroupMachine::speculate(BatchCommand command, const ApplyContext& stamped,
   if (machine->effort_of(body) != Effort::kSpeculative) {
     return;
   }
-  // Build the body to log: the original routing prefix, a stand-in prefix if needed (batch.h), and
-  // the replacement.
+  // Build the body that is logged instead of the command: the original routing prefix, a hash of
+  // the original command if needed (see begin_stand_in()), and the replacement command.
   std::string front(whole.substr(0, whole.size() - command.body.size()));
   if (!command.key.none() || result.command.empty()) {
     front += begin_stand_in(command);
@@ -640,9 +643,10 @@ Status GroupMachine::load_staged(const RestoreStep& step) {
   }
   RETURN_IF_ERROR(staged.machine->restore_piece(step.bytes));
   staged.bytes += step.bytes.size();
-  // Reject a backup with a higher format level than this group has applied. Otherwise new replicas
-  // would load it while replicas of an older release fail, and they would diverge. The restore
-  // command must itself carry the backup's level, so that an older replica halts before it.
+  // Reject a backup whose format level is higher than that of every entry applied so far. Otherwise
+  // upgraded replicas would load the backup, older ones would fail to, and their states would
+  // diverge. To pass this check, the restore command must be logged with the backup's level, which
+  // makes an older replica halt instead of applying it.
   if (staged.machine->level_ > level_) {
     return Status(Code::kPreconditionFailed, too_new(staged.machine->level_, level_));
   }

@@ -67,9 +67,9 @@ class Pace {
 
 class GroupMachine {
  public:
-  // The group gets a state machine for each service of the registry, except that group 0 has only
-  // the meta service and other groups lack it. Each machine is created at its first command,
-  // because most groups use one service or none.
+  // Group 0 hosts only the meta service. Every other group hosts the remaining services of the
+  // registry. A service's state machine is created lazily, at its first command, because most
+  // groups use one service or none.
   GroupMachine(const Registry& registry, GroupId group);
 
   // Applies an entry. `sink` may be null if no client waits here. A failure means that the payload
@@ -92,8 +92,8 @@ class GroupMachine {
   // Executes a command on the leader before it is logged, in a way that end_speculation() undoes
   // (see Hosted::speculate()). `context` must be that of the entry that will hold the command. For
   // an Effort::kSpeculative command, `result.command` is the complete body to log in its place.
-  // `result.changes` is then also set if the command changed nothing but must be logged for
-  // deduplication.
+  // `result.changes` then says whether that body must be logged; deduplication may require this
+  // even if the command changed nothing.
   void speculate(BatchCommand command, const ApplyContext& context, SpeculationResult& result);
   void end_speculation(Yielder* yielder);
   // Must be called for the first entry of a new leader. That leader's clock may differ from its
@@ -107,8 +107,9 @@ class GroupMachine {
   [[nodiscard]] Status query(ServiceId service, std::string_view query, Stamp now,
                              std::string& answer) const;
 
-  // Returns true if the request was routed with the settings that this group has now, that is, if
-  // the epochs are equal or the request has none. See routing.h.
+  // Returns true if the request was routed with this group's current settings, that is, if its
+  // settings version (epoch) matches the group's. A request without an epoch always passes. See
+  // routing.h.
   [[nodiscard]] bool is_current(const Routing& routing) const;
 
   // Returns the machine of a service for direct reads, valid until the next command. An unused
@@ -118,9 +119,9 @@ class GroupMachine {
 
   // next_due() returns the earliest deadline in the state, such as a TTL or the end of a lease.
   // When it has passed, the leader calls add_due_commands() and proposes the expiry commands that
-  // this appends to `batch`. Some items may be left for the next call. If nothing is appended,
-  // because nothing is due or client heartbeats (`heard`) have renewed the leases, the result says
-  // how long the caller may wait before it tries again, unless the state changes first.
+  // this appends to `batch`. Some items may be left for the next call. The call appends nothing if
+  // nothing is due, or if client heartbeats (`heard`) have renewed the leases. It then returns how
+  // long the caller may wait before trying again, provided that the state does not change.
   [[nodiscard]] Stamp next_due() const;
   Duration add_due_commands(Stamp now, const Heard& heard, BatchWriter& batch) const;
   // Like the overload above, but assumes that the leader has received no client heartbeats.
@@ -131,8 +132,8 @@ class GroupMachine {
   [[nodiscard]] uint64_t wake_count() const;
 
   // Starts a snapshot of the current state, which may keep changing while the source is read. Only
-  // one source may exist at a time, and it must be destroyed before this object or a call of
-  // restore_begin().
+  // one source may exist at a time, and it must be destroyed before this object is destroyed or
+  // restore_begin() is called.
   [[nodiscard]] std::unique_ptr<SnapshotSource> freeze();
   // These replace the state with a snapshot, passed in pieces of any size. After a failure the
   // state is empty. kPreconditionFailed means that the snapshot is intact, but was written at a
@@ -147,8 +148,8 @@ class GroupMachine {
   [[nodiscard]] size_t staged_bytes() const;
 
   [[nodiscard]] uint64_t digest() const;
-  // The highest format level of the entries that were applied. In the meta group, this is the
-  // active level of the cluster.
+  // Returns the highest format level (see kFormatLevel) of any entry applied so far. The meta
+  // group's value is the level at which the whole cluster operates.
   [[nodiscard]] uint8_t level() const { return level_; }
   void check_invariants() const;
   [[nodiscard]] size_t memory_bytes() const;
@@ -156,7 +157,8 @@ class GroupMachine {
   // speculative execution is in progress.
   [[nodiscard]] bool wants_compaction() const;
   void compact();
-  // The largest amount of work that a single command has needed here; see kCommandWorkMax.
+  // Returns the largest number of table lookups and cursor steps that any one command has needed on
+  // this replica; see kCommandWorkMax.
   [[nodiscard]] uint64_t work_max() const { return work_max_; }
 
  private:
@@ -203,7 +205,8 @@ class GroupMachine {
   [[nodiscard]] std::span<const std::unique_ptr<Hosted>> hosted() const {
     return {machines_.data(), machines_end_};
   }
-  // Sets is_known_ to false if this release does not know the command.
+  // Deduplicates and applies one command. Sets is_known_ to false if this release does not support
+  // the command.
   [[nodiscard]] Status apply_one(BatchCommand& command, const ApplyContext& context, bool is_heard,
                                  Pace* pace);
   // Executes the command in its service's machine, or resumes it if it is paused. `is_heard` says

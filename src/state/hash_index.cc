@@ -11,9 +11,9 @@ namespace {
 constexpr uint64_t kLows = 0x0101010101010101;
 constexpr uint64_t kSevens = 0x7f7f7f7f7f7f7f7f;
 
-// Returns the high bit of each byte of `word` that equals `tag`. The result must be exact, because
-// a free slot (tag 0) still holds a dangling reference. The usual shorter zero-byte trick has false
-// positives, and would match a free slot when `tag` is 1.
+// Compares the eight bytes of `word` with `tag`, and returns a mask with the high bit set in each
+// matching byte. The well-known shorter bit trick has false positives: with `tag` 1, it could match
+// a free slot (tag 0), and the caller would follow that slot's dangling reference.
 uint64_t matches(uint64_t word, uint8_t tag) {
   const uint64_t differing = word ^ (kLows * tag);
   return ~(((differing & kSevens) + kSevens) | differing | kSevens);
@@ -42,8 +42,9 @@ void HashIndex::Buckets::shrink(size_t count) {
   }
 }
 
-// Returns the bucket for a hash. If the low bits name a bucket that does not exist yet, the key is
-// still in the bucket that will be split to create it, whose number has one bit less.
+// Returns the bucket number for a hash, which is given by the hash's low bits. The table grows one
+// bucket at a time, so that bucket may not exist yet. In that case one bit fewer is used, which
+// selects the bucket that has yet to be split.
 size_t HashIndex::address(uint64_t hash) const {
   const size_t mask = std::bit_ceil(bucket_count_) - 1;
   const size_t number = hash & mask;

@@ -39,7 +39,8 @@ class HashIndex {
   }
 
   void prefetch_root() const { buckets_.prefetch(); }
-  // Prefetches the entries that may match, once their bucket is in the cache.
+  // Prefetches the entries that may match `hash`. Call it a little after prefetch(), when their
+  // bucket is in the CPU cache.
   void prefetch_entry(uint64_t hash) const;
 
   // REQUIRES: the key is not in the index.

@@ -3,9 +3,9 @@
 // keep a lease alive, for example on a lock. The thing that is leased is called the subject.
 //
 // Heartbeats are not logged. They are kept only here, and are lost when the leader changes, so a
-// new leader cannot know which owners are alive. It counts their silence from the start of its
-// leadership, which renews every lease in full. A leader that was suspended does the same, because
-// no heartbeat could reach it meanwhile.
+// new leader cannot know which owners are alive. It acts as if every owner had sent a heartbeat at
+// the start of its leadership, which renews every lease in full. A leader that was suspended does
+// the same, because no heartbeat could reach it meanwhile.
 //
 // This class does no I/O and reads no clock: the caller passes the time. It must be used on the
 // event loop's thread.
@@ -33,8 +33,8 @@ class Leases {
   // Must be called several times a second, even if no heartbeats arrive. A gap of a second between
   // calls means that the process was suspended, and renews all leases.
   void listen(Instant now);
-  // Records a heartbeat for `subject`. To bound memory, each time the map has doubled in size, the
-  // subjects for which `is_there` returns false are dropped.
+  // Records a heartbeat for the lease named `subject`. To bound memory, the map is pruned whenever
+  // it has doubled in size: leases for which `is_there` returns false are dropped.
   void hear(ServiceId service, std::string_view subject, Instant now, const IsThere& is_there);
 
   // Returns the time since the subject's last heartbeat, or since begin() if there was none.

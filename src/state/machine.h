@@ -38,7 +38,8 @@ enum class ServiceId : uint8_t {
   kMeta = 7,  // members, groups, placement, catalogue; in group 0 only
 };
 inline constexpr size_t kServicesMax = 16;
-// The service that issues fencing tokens. A fenced write needs a permission in that service.
+// The service that issues fencing tokens. To attach a token to a write, a client needs access
+// rights in this service as well.
 inline constexpr ServiceId kFenceIssuer = ServiceId::kLock;
 
 // The format level is a version number for the set of commands that a release understands. A
@@ -52,8 +53,8 @@ inline constexpr ServiceId kFenceIssuer = ServiceId::kLock;
 //     skipping the entry and differing from the others from then on.
 inline constexpr uint8_t kFormatLevel = 1;
 
-// Returns the message for a request that needs a format level above the active one. `what` names
-// the request.
+// Returns the error message for a request that uses a new feature before the cluster's upgrade has
+// been finalized. `what` names the request, and `level` is the format level that it needs.
 [[nodiscard]] inline std::string not_finalized(std::string_view what, uint8_t level) {
   return std::string(what) + " needs format level " + std::to_string(level) +
          ", which is not active yet; upgrade all nodes, then run 'quorate cluster upgrade "
@@ -120,13 +121,14 @@ struct ApplyContext {
 class Heard {
  public:
   virtual ~Heard() = default;
-  // Returns the time since the subject's last heartbeat, but at most the time since the election. A
-  // new leader cannot know which owners have died, so it renews every lease.
+  // Returns the time since the last heartbeat for the lease named `subject`. If this leader has
+  // received none, returns the time since its election: a new leader cannot know which clients have
+  // died, so it treats every lease as just renewed.
   [[nodiscard]] virtual Duration silence_of(ServiceId service, std::string_view subject) const = 0;
 };
 
-// A special query that makes the leader abort the command, such as a script, that it is executing
-// speculatively. SCRIPT KILL sends it. The answer is ok, or not_found if nothing is running.
+// The special query that SCRIPT KILL sends. It makes the leader abort its current speculative
+// execution, such as a running script. The answer is ok, or not_found if nothing is running.
 inline constexpr std::string_view kStopSpeculationQuery = "\xfe";
 
 // A state machine's response when one of its deadlines has passed: either an expiry command for the
@@ -164,8 +166,9 @@ class Hosted {
   // Speculative execution runs the commands of a batch before it is proposed, and then undoes them.
   // Between begin_speculation() and end_speculation(), nothing else may change, freeze or read the
   // machine. speculate() is called for each command of the service in order, and fills `result` for
-  // those of Effort::kSpeculative. A replacement fails with kUnavailable and has no effect, unless
-  // it is applied to the same state and with the same timestamp as in the speculation.
+  // those of Effort::kSpeculative. The command in `result` is logged instead of the original. It is
+  // valid only for the state and timestamp seen during the speculation; otherwise it fails with
+  // kUnavailable and has no effect.
   virtual void begin_speculation() {}
   virtual void speculate(std::string_view, const ApplyContext&, SpeculationResult&) {}
   virtual void end_speculation(Yielder*) {}
@@ -189,35 +192,35 @@ class Hosted {
   [[nodiscard]] virtual DueStep due_step(Stamp now, const Heard&) const {
     return {.command = due_command(now)};
   }
-  // Given the query that a client sent as a heartbeat, appends the names of the existing leases
-  // ("subjects") that it renews.
+  // Takes a client's heartbeat query, and appends the names ("subjects") of the existing leases
+  // that this heartbeat renews.
   virtual void subjects(std::string_view, std::vector<std::string>&) const {}
   [[nodiscard]] virtual bool has_subject(std::string_view) const { return false; }
-  // A counter that grows whenever a command allows a blocked client to continue, whichever node
-  // that client waits on. It is not part of the replicated state.
+  // Returns a counter that increases whenever a command unblocks a client waiting on any node. The
+  // counter is not part of the replicated state.
   [[nodiscard]] virtual uint64_t wake_count() const { return 0; }
-  // Returns how many of the clients that are blocked on the given subject, such as a queue, could
-  // continue now.
+  // Returns how many blocked clients the given object, such as a queue, could serve now.
   [[nodiscard]] virtual uint64_t ready(std::string_view) const { return 0; }
   // A running total of the table lookups and cursor steps of all commands and queries; see
   // kCommandWorkMax.
   [[nodiscard]] virtual uint64_t work() const { return 0; }
-  // Returns the version (epoch) of the settings of the given subject, such as a keyspace. A request
-  // that was routed with another epoch is rejected; see routing.h.
+  // Returns the current settings version (epoch) of the given object, such as a keyspace. Requests
+  // routed with a different version are rejected; see routing.h.
   [[nodiscard]] virtual uint64_t epoch_of(uint64_t) const { return 0; }
   // Starts a snapshot of the current state. Only one source may exist at a time.
   [[nodiscard]] virtual std::unique_ptr<SnapshotSource> freeze() = 0;
-  // restore_begin() empties the machine; the pieces may have any size; restore_end() returns an
-  // error if the image was incomplete. After a failure the machine is empty.
+  // These load a snapshot. restore_begin() empties the machine, restore_piece() takes the bytes in
+  // pieces of any size, and restore_end() fails if the snapshot was incomplete. After any failure
+  // the machine is empty.
   virtual void restore_begin() = 0;
   [[nodiscard]] virtual Status restore_piece(std::string_view piece) = 0;
   [[nodiscard]] virtual Status restore_end() = 0;
   // True if the machine holds user data, such as a key or a lock, which restoring a backup must not
   // overwrite.
   [[nodiscard]] virtual bool is_in_use() const { return false; }
-  // Merges the meta machine of a backup (`restored`) into this one. The meta machine describes the
-  // running cluster, so it cannot simply be replaced. This copies the users and, unless
-  // `only_users` is set, the catalogue.
+  // Merges cluster metadata from a backup (`restored`) into this machine: the users and, unless
+  // `only_users` is set, the catalogue. Unlike other machines, the meta machine cannot simply be
+  // replaced by the backup, because it also describes the running cluster.
   virtual void adopt(const Hosted& /*restored*/, bool /*only_users*/) {}
   [[nodiscard]] virtual uint64_t digest() const = 0;
   virtual void check_invariants() const = 0;

@@ -10,8 +10,8 @@ namespace state {}
 
 namespace verb {
 using namespace state;
-// The public headers declare a different Fence in namespace `quorate`. A using-directive would not
-// hide that one, so the services below also need `using verb::Fence`.
+// The public headers declare another type named quorate::Fence. `using namespace verb` does not
+// hide that type, so the services below also need an explicit `using verb::Fence`.
 struct Fence;
 }  // namespace verb
 

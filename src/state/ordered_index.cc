@@ -87,8 +87,9 @@ void OrderedIndex::fit_prefix(Node& node, std::string_view key) {
 }
 
 size_t OrderedIndex::lower_bound(const Node& node, std::string_view key) const {
-  // In a node with separators on both sides, any key that leads here has the node's prefix. The
-  // first and last node of a level lack that guarantee, so the prefix must be compared.
+  // Usually the search can skip the node's common prefix, because the separators on both sides of
+  // the node guarantee that `key` shares it. The first and last node of a level (`is_open`) are
+  // unbounded on one side, so there the prefix must be compared.
   if (node.is_open && node.prefix > 0 && node.count > 0) {
     const std::string_view common = entries_.key(node.refs[0]).substr(0, node.prefix);
     if (const int order = key.substr(0, node.prefix).compare(common); order != 0) {
@@ -97,17 +98,17 @@ size_t OrderedIndex::lower_bound(const Node& node, std::string_view key) const {
   }
   const uint32_t head = head_of(key, node.prefix);
   size_t low = 0;
-  // Binary search for the first head that is not less than `head`. It reads no keys, and is written
-  // without a branch on the comparison.
+  // `heads` caches four bytes of each key. Binary-search it for the first element that is not less
+  // than `head`. This reads no full keys, and does not branch on the comparison.
   for (size_t left = node.count; left > 0;) {
     const size_t half = left / 2;
     const bool less = node.heads[low + half] < head;
     low = less ? low + half + 1 : low;
     left = less ? left - half - 1 : half;
   }
-  // Find the end of the range of equal heads. It usually has one or two elements, so try a linear
-  // scan first. If the keys differ only in later bytes, nearly all heads are equal, and a binary
-  // search is faster.
+  // Find the end of the run of keys whose cached four bytes equal `head`. The run usually has one
+  // or two keys, so scan linearly first. Fall back to a binary search for long runs, which occur if
+  // the keys differ only in later bytes.
   constexpr size_t kFew = 4;
   const size_t few = std::min<size_t>(low + kFew, node.count);
   size_t high = low;
@@ -337,7 +338,8 @@ void OrderedIndex::merge_child(Inner& parent, size_t child, const Fences& fences
   // Merging inner nodes also moves their separator down from the parent, hence one more key.
   const size_t sum = left->count + right->count + (left->is_leaf ? 0u : 1u);
   const bool has_empty = left->count == 0 || right->count == 0;
-  // Keys are never moved between neighbours, so a node may stay small, or even empty.
+  // If the two nodes are too large to merge, leave them alone. This tree does not rebalance keys
+  // between neighbours, so a node may stay small, or even empty.
   if (sum > kMergedMax && !(has_empty && sum < kSlots)) {
     return;
   }
@@ -355,7 +357,8 @@ void OrderedIndex::merge_child(Inner& parent, size_t child, const Fences& fences
   std::memmove(parent.sizes + first + 1, parent.sizes + first + 2,
                (parent.count - first) * sizeof(uint32_t));
   // The merged node covers a wider key range, so its common prefix may be shorter. Recompute the
-  // prefix and all of `heads`, which were not copied for the keys from the right node.
+  // prefix and the cached bytes of every key (`heads`); the merge did not copy those of the right
+  // node.
   const Fences around = fences_of(parent, first, fences);
   left->is_open = is_open(around);
   set_prefix(*left, prefix_of(*left, around));

@@ -7,8 +7,8 @@
 //
 // A node's "fences" are the two separators in its ancestors that bound its keys from below and
 // above. Every key between two strings shares their common prefix, so a search can skip that
-// prefix, and it changes only in a split or merge. The first and the last node of each level lack
-// one fence ("open" nodes), and use the common prefix of their own keys instead. A search must
+// prefix. The prefix changes only in a split or merge. The first and the last node of each level
+// lack one fence ("open" nodes), and use the common prefix of their own keys instead. A search must
 // check that prefix first, and an insert may shorten it.
 //
 //   inner   [ sep 1 | sep 2 | ... ]         separators are entries without a record, as short
@@ -18,8 +18,8 @@
 //   1. The keys of a node ascend strictly; child i holds keys k with sep(i) <= k < sep(i+1).
 //   2. node.prefix is the length of the common prefix of its fences; where one is missing, at most
 //      that of the node's own keys.
-//   3. A node has room for one more whenever an insert begins.
-//   4. An inner node knows the number of entries below each child, so that ranks cost a search.
+//   3. Every node has room for one more key when an insert begins.
+//   4. An inner node stores the number of entries below each child, so rank() takes O(log n).
 #pragma once
 
 #include <algorithm>
@@ -84,8 +84,8 @@ class OrderedIndex {
       fetch_ahead(root_->refs, root_->count * sizeof(Ref));
     }
   }
-  // The third stage: prefetches the first key of a root leaf, which a search reads to check the
-  // common prefix.
+  // Call this a little after prefetch_leaf(). If the root is a leaf, it prefetches the root's first
+  // key, which a search reads to check the common prefix.
   void prefetch_first() const {
     if (root_ != nullptr && root_->is_leaf && root_->count > 0) {
       entries_.prefetch(root_->refs[0]);
@@ -130,8 +130,9 @@ class OrderedIndex {
     Node* children[kSlots + 1];
     uint32_t sizes[kSlots + 1];
   };
-  // The separators that bound a node's keys: low <= key < high; kNone at the edge of the tree. They
-  // are passed as references and not as keys, because only a split or a merge reads them.
+  // The two separator keys that bound a node: low <= key < high. At the edge of the tree, the
+  // missing bound is kNone. Only splits and merges need the actual keys, so this holds just their
+  // references.
   struct Fences {
     Ref low = Slab::kNone;
     Ref high = Slab::kNone;

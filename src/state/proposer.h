@@ -51,8 +51,9 @@ enum class Consistency : uint8_t {
 struct ReadMode {
   Consistency consistency = Consistency::kLinearizable;
   Duration bound;
-  // If the query is forwarded to another node, this node's AppliedListeners are notified when the
-  // group applies its next entry there. This lets a node without a replica wait for changes.
+  // If true and the query is forwarded to another node, that node reports back when it applies the
+  // group's next entry, and the local AppliedListeners are then called. This lets a node wait for
+  // changes in a group of which it has no replica.
   bool wants_notification = false;
   // If true, a node that cannot reach a quorum may serve a stale value, provided that its operator
   // has enabled `minority_reads`.
@@ -62,7 +63,8 @@ struct ReadMode {
 // The mode for a key read whose client has not asked for a consistency level.
 inline constexpr ReadMode kUnspecifiedRead = {Consistency::kLinearizable, {}, false, true};
 
-// The mode for a query whose caller waits for a change of the group and then repeats the query.
+// The read mode for long polling: the caller is notified when the group changes, and then repeats
+// the query.
 inline constexpr ReadMode kWithNotification = {Consistency::kLinearizable, {}, true};
 
 struct Query {
@@ -106,18 +108,21 @@ class Proposer {
   // Reports that background work has failed and will be retried. `work` must be a one-word string
   // literal; it names the work in the log and in a metric.
   virtual void note_retry(std::string_view /*work*/, const Status&) {}
-  // The format level at which the cluster was founded or its last upgrade was finalized, as far as
-  // this node knows. propose() refuses a command with a higher level.
+  // Returns the format level (see kFormatLevel) at which the cluster operates, as far as this node
+  // knows. It is set when the cluster is created, and raised when an upgrade is finalized.
+  // propose() rejects commands that need a higher level.
   [[nodiscard]] virtual uint8_t active_level() const { return kFormatLevel; }
-  // True while the cluster's time is far from the median of the system clocks, because most of them
-  // have jumped. An absolute expiry time would be wrong by that difference, so it must be refused.
+  // True if most nodes' system clocks have jumped, so that their median is now far from the time
+  // that the cluster uses. Requests with an absolute expiry time must then be rejected, because the
+  // data would expire too early or too late.
   [[nodiscard]] virtual bool is_clock_skewed() const { return false; }
   // The round trip to the farthest node, for scaling timeouts. Zero within one data center.
   [[nodiscard]] virtual Duration round_trip() const { return {}; }
-  // True while commands that may make the state of this service larger must be refused.
+  // True while the node is short of memory, and must reject commands that may enlarge this
+  // service's state.
   [[nodiscard]] virtual bool is_short_of_memory(ServiceId) const { return false; }
-  // True if the node has not used up the memory reserve beyond its limit. The reserve is for
-  // commands such as LMOVE, which add a little data but are needed to drain queues.
+  // A node may exceed its memory limit by a reserve, for commands such as LMOVE that add a little
+  // data but are needed to drain queues. Returns true if some of that reserve is left.
   [[nodiscard]] virtual bool has_memory_reserve() const { return false; }
   // Gives direct access to the local state machine, without a copy or a callback, if `mode` can be
   // satisfied right now. Otherwise the result's `machine` is null, and the caller must use query().

@@ -6,8 +6,8 @@
 
 namespace quorate::state {
 
-// The first byte of a successful answer, instead of Code::kOk, if the message texts of errors
-// nested in the answer follow; see encode_ok().
+// A successful answer may contain errors, such as those of single operations in a batch. If it
+// includes their messages, it begins with this byte instead of Code::kOk; see encode_ok().
 static constexpr uint8_t kOkWithWords = 0x40;
 // This bit is set in an error's code byte if a Reason byte follows.
 static constexpr uint8_t kWithReason = 0x80;
@@ -24,8 +24,8 @@ void encode_status(const Status& status, std::string& out) {
   }
 }
 
-// An error that was stored for retries has lost its message (see without_words()), so it gets the
-// default text of its reason or code.
+// Answers that are stored for deduplication have no error message (see without_words()). Such an
+// error is decoded with the default message for its reason or code.
 Status decode_status(Reader& reader) {
   const uint8_t first = reader.u8();
   if (first == kOkWithWords) {

@@ -28,8 +28,8 @@ namespace quorate::state {
 
 // The requirements for a service's machine. Commands and queries are decoded as views of the given
 // bytes. An Answer may contain views into the machine, valid until its next change, and must be
-// constructible from a Status. decode_command() fails with kCorrupted if the bytes are no command
-// of this release, and with another code if it refuses a known command.
+// constructible from a Status. decode_command() fails with kCorrupted if this release does not
+// recognise the bytes as a command, and with another code if the command is recognised but invalid.
 template <class M>
 concept Machine = requires(M machine, const M& seen, const typename M::Command& command,
                            const typename M::Query& query, const typename M::Answer& answer,
@@ -135,8 +135,9 @@ void encode_ok(std::string_view words, std::string& out);
 // returns false.
 [[nodiscard]] bool answer_ready_query(std::string_view query, const Hosted& machine,
                                       std::string& answer);
-// Decodes the answer to such a query, which named `subjects` subjects. Returns one count for each,
-// or an empty vector if the answer is an error or malformed.
+// Decodes the answer to a query from encode_ready_query(). `subjects` is the number of objects in
+// that query. Returns one count per object, or an empty vector if the answer is an error or
+// malformed.
 [[nodiscard]] std::vector<uint64_t> decode_ready_answer(std::string_view answer, size_t subjects);
 
 template <Machine M>

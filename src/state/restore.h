@@ -27,8 +27,8 @@ namespace quorate::state {
 // The leader cancels a restore if the client sends no further step for this long.
 inline constexpr Duration kRestoreTimeout = Duration::seconds(300);
 
-// One step of a restore, as a log command for ServiceId::kNode. Kind starts at 1, because a first
-// byte of 0 marks that service's other command, ExpireSessions.
+// One step of a restore, logged as a command for ServiceId::kNode. The encoding begins with the
+// Kind. Its values start at 1, because 0 identifies ExpireSessions, the other command of kNode.
 struct RestoreStep {
   enum class Kind : uint8_t { kBegin = 1, kLoad = 2, kCommit = 3, kCancel = 4 };
 
@@ -44,7 +44,7 @@ struct RestoreStep {
 };
 
 [[nodiscard]] std::string encode(const RestoreStep& step);
-// Returns nothing for any other command of ServiceId::kNode.
+// Decodes a command for ServiceId::kNode. Returns nullopt if it is not a RestoreStep.
 [[nodiscard]] std::optional<RestoreStep> decode_restore_step(std::string_view command);
 
 }  // namespace quorate::state

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Routing: a prefix that tells a group with which version (epoch) of the settings a node has routed
-// a request.
+// Routing: a request prefix that lets a group detect requests routed with outdated settings. It
+// holds the version (epoch) of the settings that the sending node used.
 //
 // Each node has its own copy of the catalogue, which may be stale. So a request that depends on
 // settings carries their epoch, and the group rejects it unless its own epoch is the same. The
@@ -43,8 +43,8 @@ void begin_routed(const Routing& routing, std::string& out);
 [[nodiscard]] inline bool is_misrouted(const Status& status) {
   return status.reason() == Reason::kSettingsChanged;
 }
-// Returns a copy of `failure` with the given code, and with `prefix` before its message. Its Reason
-// is dropped, unless is_misrouted() depends on it.
+// Returns a copy of `failure` with the given code, and with `prefix` prepended to the message. The
+// copy keeps the Reason only if is_misrouted(failure) is true.
 [[nodiscard]] Status recoded(const Status& failure, Code code, std::string_view prefix = {});
 
 }  // namespace quorate::state

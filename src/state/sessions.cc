@@ -24,8 +24,9 @@ constexpr uint8_t kKept = 1;
 
 constexpr int64_t kAgeUnitMillis = 100;
 constexpr int64_t kAgeMax = (1 << 24) - 1;
-// When stored answers must be dropped early, this many are dropped together. Each such step must
-// also update the record kForgottenKey, which costs as much as dropping several answers.
+// The number of stored answers that are evicted at once when there are too many. Evictions are
+// batched because each batch also rewrites the record kForgottenKey, which costs as much as
+// evicting several answers.
 constexpr int kForgottenAtOnce = 16;
 
 // Builds a table key in a fixed buffer. Each command needs several keys, so they must not allocate.
@@ -137,8 +138,9 @@ ApplyContext Sessions::foreseen(const ApplyContext& context) const {
           leaps ? leapt_ + (context.at - leader_since_) : leapt_, nullptr, token_floor_};
 }
 
-// The restored machines remember the backup's total of clock jumps at leader changes
-// (ApplyContext::leapt). That total must never decrease, so keep the larger of the two.
+// `leapt_`, the sum of all clock jumps at leader changes, must never decrease as seen by a state
+// machine. The machines from the backup have already seen the backup's sum, so continue with the
+// larger of the two sums.
 void Sessions::note_restore(uint64_t id, const Sessions& restored, Stamp at) {
   leapt_ = std::max(leapt_, restored.leapt_);
   store_leap();
@@ -209,15 +211,15 @@ Sessions::Verdict Sessions::admit_key(const BatchCommand& command, const ApplyCo
   }
   Reader reader(*kept);
   reader.stamp();
-  // The same key with another request is an error of the client, not a retry.
+  // A different request under the same idempotency key is a client error, not a retry.
   if (reader.u64() != fingerprint_of(command)) {
     return refuse(Code::kInvalidArgument, "this idempotency key was used for another request");
   }
   return repeat(reader, answer);
 }
 
-// Returns true if the answer of a command that was executed at `sent` or later may have been
-// dropped by now, because it expired or to make room.
+// Returns true if a command executed at time `sent` or later might no longer have a stored answer,
+// because the answer has expired or was evicted.
 bool Sessions::may_have_forgotten(Stamp sent, Stamp now) const {
   const auto forgotten = table_.find(kForgottenKey);
   return sent <= now - Duration::millis(limits::kKeyedAnswerMillis) ||
@@ -226,8 +228,9 @@ bool Sessions::may_have_forgotten(Stamp sent, Stamp now) const {
 
 void Sessions::keep(const BatchCommand& command, const ApplyContext& context,
                     std::string_view answer) {
-  // For a node's session, store every answer, even a temporary refusal. If it were not stored, a
-  // delayed duplicate could be executed after the client was told that the command had failed.
+  // If a node may resend this command (it has a session), record every outcome, even a temporary
+  // error such as a full queue. Otherwise a delayed duplicate could be executed after the client
+  // was told that the command had failed.
   if (!command.session.none()) {
     keep_in_slot(command, context, answer);
   }
@@ -281,8 +284,8 @@ void Sessions::make_room(Stamp now) {
   }
 }
 
-// Drops the oldest answers that are stored by idempotency key. It records under kForgottenKey when
-// the newest of them was stored, for may_have_forgotten(). REQUIRES: there is such an answer.
+// Evicts the oldest answers stored under idempotency keys. The execution time of the newest evicted
+// command is saved under kForgottenKey, for may_have_forgotten(). REQUIRES: keyed_ is not empty.
 void Sessions::forget_oldest_keys() {
   Stamp done;
   for (int count = 0; count < kForgottenAtOnce && !keyed_.empty(); ++count) {

@@ -16,8 +16,9 @@
 // may have been dropped. An answer is normally kept for ten minutes. If there are more than
 // limits::kKeyedAnswersMax answers, it is kept for half a minute, which is longer than clients
 // retry. If the answers exceed kSessionBytesMax, it is dropped even sooner. A retry may state the
-// time since its first attempt (repeated()). If its answer may have been dropped (see record "f"
-// below), such a retry is refused, whereas a retry without that time is executed again.
+// time since its first attempt (repeated()). The group then refuses the retry if an answer of that
+// age may have been dropped (see record "f" below). Without this information, a retry whose answer
+// was dropped is executed again.
 //
 // Error messages are not stored, because they may differ between replicas of different releases. A
 // retry gets the same code, with the default text from base/status.h.
@@ -27,10 +28,10 @@
 //   "a" id slot              -> generation varint
 //   "k" key                  -> due stamp, fingerprint of the command u64, kept u8,
 //                               answer without messages
-//   "f"                      -> stamp of the newest keyed command that was forgotten early
+//   "f"                      -> stamp of the newest command whose "k" record was evicted early
 //   "t"                      -> total timestamp jump in microseconds u64; timestamp of a new
 //                               leader's first entry u64, or 0 once a command has followed
-//   "r"                      -> of the last restore: token floor u64, id u64
+//   "r"                      -> lower bound for fencing tokens u64, id of the last restore u64
 // (ids and slots big-endian; kept 0: the answer was too long to be kept)
 //
 // All timestamps in these records exclude the clock jumps at leader changes (see
@@ -69,14 +70,16 @@ namespace quorate::state {
 // Returns the age that repeated() has stored in the key, or zero if there is none.
 [[nodiscard]] Duration age_of(const CommandKey& key);
 
-// A cache of the last answer in each session slot (slots.h), from which a node's retry is answered.
-// Every replica fills it while it applies commands, but it is not replicated state: it is in no
-// digest and no snapshot. When it exceeds limits::kSessionBytesMax, the older half is dropped.
+// Caches the latest answer for each slot of a session (slots.h), so that a command resent by a node
+// gets its original answer. Every replica fills the cache while applying commands, but it is not
+// part of digests or snapshots. When it exceeds limits::kSessionBytesMax, the older half is
+// dropped.
 class SlotAnswers {
  public:
   void keep(SessionId session, const SlotUse& use, std::string_view answer);
   void forget(SessionId session);
-  // Appends the cached answer for this use of the slot, or returns false if there is none.
+  // Appends the cached answer for the slot and generation in `use`, or returns false if there is
+  // none.
   [[nodiscard]] bool find(SessionId session, const SlotUse& use, std::string& answer) const;
   [[nodiscard]] size_t bytes() const { return bytes_; }
 
@@ -120,9 +123,9 @@ class Sessions : private Table::RestoreObserver {
   // timestamp of the next command may be a clock jump, so it is added to ApplyContext::leapt and
   // does not count as elapsed.
   void on_new_leader(const ApplyContext& context);
-  // Returns `context` with its fields `leapt` and `token_floor` filled in (see ApplyContext). It
-  // must be called for each log entry with commands, and the functions below must be given its
-  // result.
+  // Returns a copy of `context` completed with the sum of clock jumps (`leapt`) and the lower bound
+  // for fencing tokens (`token_floor`). Call it for each log entry that has commands, and pass the
+  // result to the functions below.
   [[nodiscard]] ApplyContext attended(const ApplyContext& context) {
     if (leader_since_ != Stamp()) {
       count_leap(context.at);
@@ -130,10 +133,11 @@ class Sessions : private Table::RestoreObserver {
     return {context.at, context.index + token_floor_, leapt_, nullptr, token_floor_};
   }
 
-  // Decides whether the command is new. REQUIRES: it has a session or a key.
+  // The deduplication check: decides whether to execute the command, return its stored answer, or
+  // reject it. REQUIRES: the command has a session or an idempotency key.
   [[nodiscard]] Verdict admit(const BatchCommand& command, const ApplyContext& context,
                               std::string& answer) const;
-  // Returns what attended() would return, without changing the state. For speculative execution.
+  // A read-only version of attended(), for executing a command speculatively before it is logged.
   [[nodiscard]] ApplyContext foreseen(const ApplyContext& context) const;
   // True if admit() would return kRun now. REQUIRES: as for admit().
   [[nodiscard]] bool would_run(const BatchCommand& command, const ApplyContext& context) const;
@@ -197,8 +201,8 @@ class Sessions : private Table::RestoreObserver {
   Due leases_;                // every session
   Due keyed_;                 // every keyed answer, by its age
   SlotAnswers slot_answers_;  // not part of the replicated state
-  // The two values of the table's record "t" (clock jumps), cached because every command needs
-  // them.
+  // The sum of all clock jumps at leader changes, and the timestamp of a new leader's first entry.
+  // Both are stored in table_ (record "t"), and cached here because every command needs them.
   Duration leapt_;
   Stamp leader_since_;  // timestamp of a new leader's first entry; zero once a command has followed
   uint64_t token_floor_ = 0;  // from the record "r"

@@ -108,8 +108,9 @@ void Slab::free(Ref ref, size_t bytes) {
   if (was_full) {
     link(number);
   }
-  // An empty chunk is returned to the heap, unless it is the only chunk of its size class with free
-  // space. Otherwise alternating allocate() and free() would allocate a chunk each time.
+  // Return an empty chunk to the heap, but keep it if no other chunk of its size class has free
+  // space. Without that exception, alternating allocate() and free() calls would create and destroy
+  // a chunk each time.
   const bool is_only_one = chunk.next == kNoChunk && chunk.previous == kNoChunk;
   if (chunk.live == 0 && !is_only_one) {
     release(number);

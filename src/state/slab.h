@@ -4,17 +4,17 @@
 // A block from the general heap costs 8 bytes of header, 16 of rounding and an 8-byte pointer in
 // every index that refers to it. Here a reference has 4 bytes, and sizes are rounded to 8. Blocks
 // of one size class share chunks of 64 KiB; a chunk returns to the heap when its last block is
-// freed. Blocks over kSmallBytesMax are allocated from the heap, with a slot of 8 bytes.
+// freed. Blocks over kSmallBytesMax are allocated from the heap, and their chunk holds only a
+// pointer to them.
 //
 //   reference = chunk number (19 bits) | number of the block in its chunk (13 bits)
 //
 // With chunks of 64 KiB, 19 bits could only address 32 GiB. So the chunks beyond the first 8 GiB
 // are larger ("wide"): they have 8,192 blocks or 1 MiB, whichever is less.
 //
-// Scattered deletions leave chunks that are nearly empty, and whose free space only blocks of the
-// same size class can use. compact() moves the blocks out of such chunks. No other call moves a
-// block. References may differ between replicas, so replicated state must not depend on their
-// values.
+// Scattered deletions leave nearly empty chunks, whose free space cannot be used by other size
+// classes. compact() moves the blocks out of such chunks. No other call moves a block. References
+// may differ between replicas, so replicated state must not depend on their values.
 #pragma once
 
 #include <cstddef>
@@ -73,7 +73,8 @@ class Slab {
 
   // REQUIRES: bytes > 0. The block is not cleared.
   [[nodiscard]] Ref allocate(size_t bytes);
-  // REQUIRES: `bytes` is the size with which the block was allocated, or one of the same capacity.
+  // REQUIRES: `bytes` is the size with which the block was allocated, or another size with the same
+  // capacity().
   void free(Ref ref, size_t bytes);
   void clear();
 

@@ -34,8 +34,8 @@ struct SlotUse {
 
   uint32_t slot = 0;
   uint64_t generation = 0;
-  // True for a retry. An earlier attempt may still arrive, so the retry must be logged even if it
-  // changes nothing: its record in the slot keeps the earlier attempt from being executed.
+  // True if the command is a retry. A retry must be logged even if it changes no data: logging
+  // marks the command as done, so a delayed earlier attempt is not executed when it arrives.
   bool is_repeat = false;
 
   [[nodiscard]] static constexpr SlotUse of(uint64_t sequence) {

@@ -10,20 +10,23 @@
 namespace quorate::state {
 namespace {
 
-// The limit of asynchronous writes in flight, for all machines of a node. Beyond it writes block
-// the loop. This backpressure bounds memory however fast messages arrive.
+// The maximum number of bytes in pending asynchronous writes, across all state machines of a node.
+// Above this limit, writes become synchronous and block the event loop. This backpressure bounds
+// memory use however fast messages arrive.
 constexpr uint64_t kWritingBytesMax = 8 * 1024 * 1024;
 // After a failed file write, the next attempt waits until memory use has grown by this much.
 constexpr uint64_t kRetryBytes = 1024 * 1024;
-// Once at most 1/kSparse of the items of a block on disk are left, its unused pages are freed one
-// by one. Otherwise a few long-lived messages could keep the space of all blocks allocated.
+// A block on disk counts as sparse once at most 1/kSparse of its items remain. The unused pages of
+// a sparse block are freed individually. Otherwise a single long-lived message would keep a whole
+// block allocated.
 constexpr uint32_t kSparse = 8;
 
 constexpr uint64_t rounded_up(uint64_t value, uint64_t unit) {
   return (value + unit - 1) / unit * unit;
 }
 
-// Returns the heap memory of a string, which is zero if it is short enough to be stored inline.
+// Returns the number of bytes that the string has allocated on the heap. A short string is stored
+// inline and allocates none.
 size_t heap_bytes(const std::string& bytes) {
   return bytes.capacity() > std::string().capacity() ? bytes.capacity() : 0;
 }
@@ -141,7 +144,8 @@ void Spill::recall(uint64_t number, Block& block) {
   (void)leave_file(number);  // the range may be written again, so do not discard it
 }
 
-// Adjusts the item counts of the item's pages. Returns true if one of them is now unused.
+// Each page counts the items that overlap it. Adds `change` to the count of every page that `item`
+// overlaps, and returns true if any of those pages is now unused.
 bool Spill::count_pages(Block& block, const Spilled& item, int change) const {
   if (item.bytes > block_bytes_) {
     return false;
@@ -308,9 +312,9 @@ void Spill::written(uint64_t number, bool is_written) {
   if (block.items == 0 && !is_held_) {
     drop(found);
   } else if (block.items == 0) {
-    // The block is empty, but must stay until the running snapshot ends. If its last item was
-    // removed before hold(), removed_ has no record of it, so add one to make release() drop the
-    // block.
+    // The block is empty, but cannot be dropped while a snapshot is in progress. When the snapshot
+    // ends, release() cleans up only the blocks that have an item in removed_. This block may have
+    // become empty before the snapshot began, so add a dummy item for it.
     removed_.push_back({.address = address_of(number), .bytes = 1});
   }
 }

@@ -11,9 +11,9 @@
 // Addresses are part of the state and the same on every replica: place() assigns them in order.
 // Each node decides itself which blocks are in memory.
 //
-//   1. An item lies within one block, which ends where its first large item ends.
+//   1. An item never spans blocks. An item larger than a block gets an oversized block to itself.
 //   2. A block is in memory until it is completely in a file.
-//   3. While the spill is held, removed items can still be read, because a snapshot may need them.
+//   3. Between hold() and release(), removed items stay readable, because a snapshot may need them.
 #pragma once
 
 #include <array>
@@ -59,8 +59,8 @@ class Spill {
   // REQUIRES: !bytes.empty().
   [[nodiscard]] Spilled place(std::string_view bytes, uint64_t& end) const;
 
-  // Validates a handle from a snapshot: returns true if place() could have assigned it before
-  // reaching `end`.
+  // Validates an item's address and size after they were read from a snapshot. Returns true if
+  // place() could have produced them, and the item ends at or before `end`.
   [[nodiscard]] bool is_place(const Spilled& item, uint64_t end) const;
 
   // put() stores an item at the address that place() has assigned, which must be unused. Pass
@@ -68,9 +68,10 @@ class Spill {
   // synchronous because the event loop does not run.
   enum class When : uint8_t { kNow, kRestoring };
   void put(const Spilled& item, std::string_view bytes, When when = When::kNow);
-  // Must follow the last put() of a restore. `end` is the position that place() had reached. The
-  // block at that position is read back into memory, because new items will be added to it, and a
-  // discarded range of a file must not be written again.
+  // Must be called after the last put() of a restore. `end` is the address from which place() will
+  // continue. If the block at that address is in a file, it is read back into memory: new items
+  // will be added to it, and parts of its file range may be discarded, after which they must not be
+  // written again.
   void end_restore(uint64_t end);
   void remove(const Spilled& item);
   void clear();

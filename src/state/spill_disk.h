@@ -30,7 +30,7 @@ struct SpillBudget {
 // The files behind one Spill, presented as a single range of byte addresses.
 class SpillArea {
  public:
-  // File n holds the addresses from n * kFileBytes up to the next file.
+  // The address range of one file. File n begins at address n * kFileBytes.
   static constexpr uint64_t kFileBytes = 256 * 1024 * 1024;
   static constexpr uint64_t kPageBytes = 4096;
   using Done = UniqueFunction<void(bool is_written)>;
@@ -47,8 +47,8 @@ class SpillArea {
   virtual void discard(uint64_t address, uint64_t bytes) = 0;
   virtual void remove_file(uint64_t number) = 0;
   virtual void clear() = 0;
-  // Reports that a read failed or returned other bytes than were written. The process must then
-  // exit. After the restart, it rebuilds the spill from the log and the snapshots.
+  // Reports that a read failed or returned corrupted data. The process must then exit. After the
+  // restart, it rebuilds the spill from the log and the snapshots.
   virtual void on_damage(uint64_t address) = 0;
 };
 

@@ -230,8 +230,8 @@ bool Table::erase(std::string_view key) {
   return place.found();
 }
 
-// Saves the old record when a key that the snapshot has not reached is first changed.
-// REQUIRES: freeze_ is set.
+// Copy-on-write for a snapshot in progress: saves a key's old record before its first change,
+// unless the snapshot has already passed that key. REQUIRES: freeze_ is set.
 void Table::keep_old(const Place& place) {
   if ((freeze_->has_cursor && place.key_ <= freeze_->cursor) || place.key_ > freeze_->last_key ||
       MUTANT(snapshot_misses_changed_entry)) {
@@ -328,8 +328,8 @@ Status Table::restore_entries() {
   return Status::success();
 }
 
-// Restores one entry, or verifies the end marker. Returns false if `reader` does not yet hold a
-// complete one, or after setting `failure`.
+// Reads the next item of a snapshot: restores a table entry, or verifies the end marker. Returns
+// false if more bytes are needed, or if the item is invalid, in which case `failure` is set.
 bool Table::restore_one(Reader& reader, Status& failure) {
   if (reader.left() == 0) {
     return false;

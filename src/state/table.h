@@ -15,8 +15,8 @@
 //      the side table has its old record or marks it as absent. Larger keys are new, so appending
 //      to a queue saves nothing in the side table.
 //
-// Image: the header that the machine gives, if it has any; per entry (key length + 1) varint,
-// record length varint, key, record; at the end 0 varint, the count varint, the digest u64.
+// Snapshot format (the "image"): the state machine's own header, if any; per entry (key length + 1)
+// varint, record length varint, key, record; at the end 0 varint, the count varint, the digest u64.
 #pragma once
 
 #include <cstdint>
@@ -104,8 +104,8 @@ class Table {
  public:
   static constexpr size_t kKeyBytesMax = Entries::kKeyBytesMax;
 
-  // Keys that begin with the byte `unhashed` are only in the ordered index. That saves memory and
-  // makes insertions faster, but a lookup has to search the tree.
+  // Keys whose first byte equals `unhashed` are left out of the hash index. That saves memory and
+  // makes inserts faster, but looking up such a key requires a search of the B+-tree.
   explicit Table(std::optional<char> unhashed = std::nullopt);
   Table(const Table&) = delete;
   Table& operator=(const Table&) = delete;
@@ -163,7 +163,7 @@ class Table {
   bool erase(std::string_view key);
   // REQUIRES: no snapshot is in progress (see freeze()).
   void clear();
-  // Defragments the memory; see Slab::compact(). Like a change, compact() invalidates all views,
+  // Defragments the memory; see Slab::compact(). Like any write, compact() invalidates all views,
   // Place objects and cursors.
   [[nodiscard]] bool wants_compaction() const { return entries_.wants_compaction(); }
   void compact();
@@ -243,9 +243,9 @@ class Table {
     [[nodiscard]] virtual bool on_restored(std::string_view key, std::string_view record) = 0;
   };
 
-  // restore_begin() empties the table; the pieces of the image may have any size; restore_end()
-  // returns an error if they were incomplete. After a failure the table is empty, and so is the
-  // observer.
+  // These load a snapshot. restore_begin() empties the table, restore_piece() takes the bytes in
+  // pieces of any size, and restore_end() fails if the snapshot was incomplete. After any failure,
+  // both the table and the observer's state are cleared.
   void restore_begin(size_t header_bytes = 0);
   [[nodiscard]] Status restore_piece(std::string_view piece, RestoreObserver* observer = nullptr);
   [[nodiscard]] Status restore_end();
@@ -254,8 +254,9 @@ class Table {
 
  private:
   class Source;
-  // The state of a running snapshot. `aside` is the side table: for each key after the cursor that
-  // has changed since freeze(), it holds 1 and the old record, or 0 if the key was absent.
+  // The state of a snapshot in progress. `aside` holds the old state of keys that were changed
+  // before the snapshot reached them: the byte 1 followed by the old record, or the byte 0 if the
+  // key did not exist at freeze().
   struct Freeze {
     std::string cursor;  // last key that was written
     bool has_cursor = false;
