@@ -26,16 +26,17 @@ struct VerbInfo {
   bool is_query = false;
   bool may_wait = false;
   bool can_be_fenced = false;
-  // All objects of a scope, such as a lock domain, are in one Raft group.
+  // True if the service keeps all objects of a scope, such as all locks of a lock domain, in one
+  // Raft group.
   bool is_ordered_by_scope = false;
-  // Reads the verb's fields from `source`, checks that the request has no others, and makes the
-  // call. If the call waits, returns its id for give_up().
+  // Reads the operation's arguments from `source`, rejects unknown ones, and executes it. If the
+  // call blocks, returns an id with which give_up() can cancel it.
   uint64_t (*call)(AnyCalls& api, FieldSource& source, const CallOptions& options,
                    PrintableDone done) = nullptr;
-  // Requests every field of the verb from `source`, without making a call. A source that records
-  // these requests learns the verb's schema (schema.h).
+  // Reads every argument from `source`, but does not execute the operation. schema.h uses this to
+  // discover the arguments, by passing a source that records which fields are read.
   void (*ask)(FieldSource& source) = nullptr;
-  // Writes an example of the answer.
+  // Writes an example response to `sink`.
   void (*show)(FieldSink& sink) = nullptr;
 
   // True if the verb changes settings or removes an object. The audit log records such calls.
@@ -98,8 +99,8 @@ constexpr bool scopes_live_together() {
   return requires { M::kScopesLiveTogether; };
 }
 
-// Returns the table entry for the verb V. For an internal verb, which clients cannot call, the
-// entry is empty.
+// Builds the VerbInfo for the command or query V. The result is empty if V is internal, that is,
+// not available to clients.
 template <class M, class V>
 constexpr VerbInfo verb_info_of() {
   if constexpr (Declared<V>) {

@@ -30,8 +30,8 @@ Status ApiBase::admit_options(const CallOptions& options, bool can_be_fenced, bo
 
 void ApiBase::send_command(GroupId group, Encodable command, const CallOptions& options,
                            Done&& done) {
-  // The reusable buffer is moved out of scratch_, because `done` may run and send another command
-  // before propose() returns.
+  // Take the buffer out of scratch_ while it is in use. `done` may run before propose() returns and
+  // send another command, which would otherwise overwrite the buffer.
   std::string body = std::exchange(scratch_, {});
   body.clear();
   const uint8_t level = command.encode(command.verb, body);

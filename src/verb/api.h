@@ -12,9 +12,9 @@
 // read mode allows that.
 //
 // `done` runs exactly once, possibly before call() returns, unless the call is given up or the Api
-// is destroyed first. The string views in an answer are valid only while `done` runs, so a copy of
-// the answer is not enough to keep them. Everything runs on the loop of the Proposer, which must
-// outlive the Api.
+// is destroyed first. The string views in an answer are valid only while `done` runs, so copy the
+// strings themselves if you need them later. Everything runs on the loop of the Proposer, which
+// must outlive the Api.
 //
 // A verb that runs in steps, waits, or queries all groups declares that with a method (call.h). The
 // Api keeps its own copy of the strings of such a verb.
@@ -120,14 +120,14 @@ class Api : public ApiBase {
 
   explicit Api(Proposer& proposer) : ApiBase(proposer, M::kService), spread_(*this, proposer) {}
 
-  // Sends a command or query. If the call blocks until there is a result (waiters.h), returns its
-  // id for give_up().
+  // Sends a command or query. If it is a blocking call (waiters.h), returns an id with which
+  // give_up() can cancel it.
   template <class V>
   uint64_t call(const V& verb, const CallOptions& options, DoneOf<V> done);
 
   // ---- calls to an explicit group, used to route partitioned objects (M::Spread) ----------------
-  // Sends `command`, which is a V or wraps one, to the given group. The group answers with
-  // V::Answer.
+  // Proposes `command` to the given group, and decodes the response as V::Answer. `command` is
+  // either of type V or a wrapper around a V.
   template <class V, class Command>
   void propose_to(GroupId group, const Command& command, const CallOptions& options,
                   DoneOf<V> done);
@@ -140,9 +140,9 @@ class Api : public ApiBase {
   template <class V>
   [[nodiscard]] std::shared_ptr<Kept<V>> keep(const V& verb, const CallOptions& options,
                                               DoneOf<V> done);
-  // Builds the Wait with which a blocking call waits in `group`. It calls `send(verb, options,
-  // on_answer)` for each attempt. If the client has disconnected by the time an attempt succeeds,
-  // it also calls `send` with the verb's undo() command.
+  // Builds the Wait (waiters.h) for a call that blocks in `group`. Each attempt is made through
+  // `send(verb, options, on_answer)`. If an attempt succeeds after the client has disconnected, the
+  // command from the verb's undo() is sent in the same way, to give back what the attempt took.
   template <class V, class Send>
   [[nodiscard]] Waiters::Wait wait_at(GroupId group, std::shared_ptr<Kept<V>> kept, Send send);
 
@@ -218,8 +218,8 @@ class Api : public ApiBase {
   }
 
   // Wraps `done` in a callback that decodes the answer. If the group answers that the request
-  // belongs to another partition (M::Misplaced), the callback also tells spread_, so that it can
-  // correct its routing.
+  // belongs to another partition (M::Misplaced), the callback also reports this to the partition
+  // router (spread_), which then corrects its routing.
   template <class Answer>
   [[nodiscard, gnu::noinline]] Done reader(OnAnswer<Answer>& done);
 
@@ -315,11 +315,11 @@ template <class V, class Command>
 void Api<M>::propose_to(GroupId group, const Command& command, const CallOptions& options,
                         DoneOf<V> done) {
   if constexpr (requires { command.epoch(); }) {
-    // Derive a separate idempotency key for each routing epoch (for a queue, the number of
-    // partitions). The epoch is part of the command, and a retry through a lagging node may carry
-    // an older one. Under the same key, the group would reject that retry permanently as a
-    // different request. Under a separate key, it only reports a routing error, which can be
-    // retried.
+    // The command includes the version (epoch) of the routing settings; for a queue, that is the
+    // number of partitions. A retry through a lagging node may carry an older epoch, and so differ
+    // from the first attempt. The group would then reject it permanently, for reusing an
+    // idempotency key with a different request. With a separate key for each epoch, the retry gets
+    // a retryable routing error instead.
     const CallOptions keyed = {.timeout = options.timeout,
                                .key = options.key.in_epoch(command.epoch())};
     send_command(group, encodable<typename M::Command>(command), keyed, reader(done));
@@ -414,9 +414,10 @@ std::shared_ptr<typename Api<M>::template Kept<V>> Api<M>::keep(const V& verb,
   const auto kept = std::make_shared<Kept<V>>(
       Kept<V>{OwnedVerb<V>(verb), std::string(options.fence.lock), options, std::move(done)});
   kept->options.fence.lock = kept->lock;
-  // A blocking call drops its idempotency key: with it, every attempt would get the stored, empty
-  // answer of the first one. The Caller is dropped too, because the rights have been checked and it
-  // may be destroyed before the call ends.
+  // A blocking call is repeated until it finds something, so it must not have an idempotency key:
+  // every repetition would just get the stored, empty answer of the first attempt. options.caller
+  // is not kept either. Its rights have already been checked, and it may be destroyed before the
+  // call ends.
   kept->options.key = Waiting<V> && options.until != Instant() ? CommandKey() : options.key;
   kept->options.caller = nullptr;
   return kept;
@@ -525,7 +526,8 @@ void Api<M>::read_all(const V& verb, const CallOptions& options, DoneOf<V> done)
 }
 
 // Selects the Api class of a state machine: M::Api if the machine declares one, and otherwise
-// Api<M>. Such a class derives from Api<M>, as for locks, or directly from AnyCalls, as for caches.
+// Api<M>. A custom M::Api derives either from Api<M> (the lock service) or directly from AnyCalls
+// (the cache).
 template <class M>
 struct ApiChoice {
   using Type = Api<M>;

@@ -13,8 +13,8 @@
 //   answer           status (registry.h), then the variant if it is ok; the same as a field
 //
 // If a field of an answer holds an error, the error's message is stored at the start of the whole
-// answer and not in the field. There it can be cut off before the answer is stored for retries, so
-// that the stored bytes do not depend on a release's wording.
+// answer and not in the field. This makes the message easy to strip before the answer is stored for
+// retries, so that the stored bytes do not depend on a release's wording.
 //
 // A field may depend on earlier ones: fields() may read `self.kind`, which is already decoded.
 //
@@ -95,8 +95,8 @@ template <class T>
 
 class ToBytes {
  public:
-  // If `words` is not null, the message texts of errors in the fields are appended to it and left
-  // out of `out`. Otherwise each message is written with its error.
+  // Fields may contain errors. If `words` is not null, their messages are collected there instead
+  // of being written to `out`. Otherwise each message is written inline with its error.
   explicit ToBytes(std::string& out, std::string* words = nullptr, uint8_t version = 0)
       : writer_(out), words_(words), version_(version) {}
 
@@ -224,8 +224,8 @@ class RecordToBytes {
 
 class FromBytes {
  public:
-  // `words` holds the message texts of the errors in the fields, which the encoding stores
-  // separately; see words_of().
+  // `words` holds the messages for any errors among the fields. The encoding stores these messages
+  // apart from the fields; see words_of().
   explicit FromBytes(Reader& reader, std::string_view words = {}, uint8_t version = 0)
       : reader_(reader), words_(words), version_(version) {}
 
@@ -304,8 +304,8 @@ class FromBytes {
     value = static_cast<T>(kNamesOf<T>[number].empty() ? reader_.fail() : number);
   }
 
-  // No memory is reserved for the stated count. One byte of input can decode to a large struct, so
-  // a false count could cause a huge allocation.
+  // Reads a list without reserving memory for its declared length. One byte of input can decode to
+  // a large struct, so a forged length could otherwise cause a huge allocation.
   template <class T>
   void take_list(std::vector<T>& list) {
     for (uint64_t left = reader_.count(1); left > 0 && reader_.ok(); --left) {
@@ -341,8 +341,8 @@ class FromBytes {
   uint8_t version_;
 };
 
-// Reads the fields of a stored record. Fields that were added in later releases are read only while
-// bytes remain.
+// Reads the fields of a stored record. A record may end before the fields that newer releases have
+// added (Rule::since); those fields are then left unchanged.
 class RecordFromBytes {
  public:
   explicit RecordFromBytes(Reader& reader) : reader_(reader), from_(reader) {}
@@ -357,9 +357,9 @@ class RecordFromBytes {
     }
   }
 
-  // Returns true if the bytes were exactly one valid record. Each record must have only one
-  // encoding, so a trailing field of a later release that has its default value is an error: the
-  // writer would have left it out.
+  // Returns true if all input was consumed and was the canonical encoding of a record. The writer
+  // omits optional trailing fields (Rule::since) whose value is the default. So if the input ends
+  // with such a default value (ends_unset_), it is not canonical and is rejected.
   [[nodiscard]] bool done() const { return reader_.done() && !ends_unset_; }
 
  private:
@@ -368,8 +368,9 @@ class RecordFromBytes {
   bool ends_unset_ = false;
 };
 
-// Appends the encoding of `verb`, which is `Variant` (a service's commands or queries) or one of
-// its alternatives. Returns the format level that a release needs to decode it.
+// Appends the encoding of a command or query, and returns the format level needed to decode it.
+// `Variant` is the std::variant of the service's commands or queries. `verb` may be that variant or
+// one of its alternatives.
 template <class Variant, class T>
 uint8_t write_verb(const T& verb, std::string& out) {
   ToBytes to(out);
@@ -391,7 +392,8 @@ template <class... V>
   return kLevels[position][tag >> verb_tag::kPositionBits];
 }
 
-// Appends any value: a record, or a verb without its tag. read_value() reads it.
+// Appends the encoding of a value, such as a record, or a command without its type tag.
+// read_value() decodes it.
 template <class T>
 void write_value(const T& value, std::string& out) {
   if constexpr (FieldsValue<T>) {
@@ -403,7 +405,7 @@ void write_value(const T& value, std::string& out) {
   }
 }
 
-// Returns false unless the bytes are exactly one T.
+// Decodes a T. Returns false if the bytes are malformed, or if any are left over.
 template <class T>
 [[nodiscard]] bool read_value(std::string_view bytes, T& value) {
   Reader reader(bytes);
@@ -455,9 +457,10 @@ class OwnedVerb {
   V verb_ = {};
 };
 
-// Returns the error that an answer stands for, or success. An answer type with a method refusal()
-// is an error that carries additional fields. Its encoding begins with that Status, so groups and
-// clients treat it like any other error.
+// Some answer types represent an error with additional fields, and have a method refusal() that
+// returns the error. This function returns that error, or success for any other answer. The
+// encoding of such an answer begins with its error, so groups and clients treat it like any other
+// failure.
 template <class T>
 [[nodiscard]] Status refusal_of(const T& chosen) {
   if constexpr (requires { chosen.refusal(); }) {

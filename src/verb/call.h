@@ -15,8 +15,8 @@
 //                             node is short of memory.
 //   kIsHeartbeat              The query renews leases, so only the leader answers it.
 //
-// A verb is sent to the group that would store the name of its first resource as a key. If the
-// machine has a function home_of(verb), its result is used instead of that name.
+// To choose the group for a verb, the name of the first object that it acts on is hashed like a
+// key. If the machine has a function home_of(verb), the result of that function is hashed instead.
 #pragma once
 
 #include <concepts>
@@ -39,7 +39,7 @@ struct CallOptions {
   Fence fence = {};     // a fencing token; only the commands in the service's Fenced::Op accept one
   // For queries.
   ReadMode mode = {};
-  // For verbs that may wait: the deadline of the wait. Zero means no waiting.
+  // For blocking operations: the time at which to stop waiting. Zero makes the call non-blocking.
   Instant until = {};
 };
 

@@ -91,8 +91,8 @@ void Validator::check_value(ConstValue value, const Rule& rule) {
 
 void Validator::check_struct(ConstValue value) {
   value.type->fields(value.address, *this);
-  // A struct's error() method may assume that each field is within its own limits, so it is called
-  // only if they are.
+  // A struct's error() method checks conditions across fields, and assumes that each field is valid
+  // by itself. So call it only if no violation has been found.
   if (status_.ok() && value.type->error != nullptr) {
     if (const FieldError error = value.type->error(value.address); error.code != Code::kOk) {
       status_ = Status(error.code, std::string(error.text));

@@ -21,7 +21,7 @@
 
 namespace quorate::verb {
 
-// The unit in which min and max of a rule count.
+// The unit of Rule::min and Rule::max.
 enum class Measure : uint8_t { kNumber, kBytes, kItems, kMillis };
 
 // Returns the error for a value outside its rule, such as "'priority' must be from 0 to 9".
@@ -31,8 +31,8 @@ enum class Measure : uint8_t { kNumber, kBytes, kItems, kMillis };
 // Compares two strings, ignoring the case of ASCII letters.
 [[nodiscard]] bool is_same_word(std::string_view left, std::string_view right);
 
-// Returns the size of a value in the unit of its rule. A duration that is negative or longer than
-// kTtlMillisMax exceeds every limit.
+// Returns the number to compare with Rule::min and Rule::max, such as the length of a string. For a
+// duration that is negative or longer than kTtlMillisMax, the result exceeds every limit.
 template <class T>
 [[gnu::always_inline]] constexpr uint64_t size_of(const T& value) {
   if constexpr (std::same_as<T, std::string_view> || kIsList<T>) {

@@ -2,12 +2,12 @@
 // Fence: a fencing token on a write. The write is rejected if a later holder of the lock has
 // already written to the same group.
 //
-// A lock cannot stop a holder that was suspended for longer than its lease, but the data that the
-// holder writes to can reject the write. The group stores the largest token that it has seen for
-// each lock, and rejects smaller ones. The lock is usually in another group. That group need not be
-// asked, because only the tokens that were used for writes here matter.
+// A lock cannot stop a holder that was suspended for longer than its lease, but the group that
+// stores the data can reject that holder's writes. The group stores the largest token that it has
+// seen for each lock, and rejects smaller ones. The lock is usually in another group. That group
+// need not be asked, because only the tokens that were used for writes here matter.
 //
-//   holder of 33     paused past his lease ............ write, fence 33: refused
+//   holder of 33     paused past its lease ............ write, fence 33: refused
 //   holder of 34              write, fence 34: done
 //
 // This file defines the fence, the stored record of a lock's largest token (its "mark") and the
@@ -52,8 +52,9 @@ struct Fence {
   bool operator==(const Fence&) const = default;
 };
 
-// How long the largest token is kept after its last use. It must exceed the longest time for which
-// a process can be suspended with a request still to send.
+// How long a group remembers a lock's largest fencing token after its last use. This must be longer
+// than any pause of a client, because a stale write is no longer rejected once the token is
+// forgotten.
 inline constexpr Duration kFenceKept = Duration::seconds(int64_t{7} * 24 * 3'600);
 
 // FenceMark: the largest fencing token that a group has seen for one lock. It expires at `end`, so
@@ -72,9 +73,10 @@ struct FenceMark {
 // REQUIRES: `record` was made by encode_mark().
 [[nodiscard]] FenceMark mark_of(std::string_view record);
 
-// Checks a write's fencing token against the stored mark `before`. Fails with kPreconditionFailed
-// if the mark has a larger token and has not expired. Otherwise returns the mark to store, which
-// often equals `before`. If there is no mark yet, pass one with the token zero.
+// Checks a write's fencing token against `before`, the record of the largest token seen so far.
+// Fails with kPreconditionFailed if `before` has a larger token and has not expired. Otherwise
+// returns the updated record, which often equals `before`. If there is no record yet, pass one with
+// token zero.
 [[nodiscard]] Result<FenceMark> pass(const Fence& fence, const FenceMark& before, Stamp at);
 
 }  // namespace quorate::verb

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Field tables: declared structs (rules.h) as data, for code that is compiled once for all verbs.
+// Field tables: run-time reflection for structs that list their fields in fields() (rules.h). With
+// it, code that handles every command and query need not be a template, and is compiled only once.
 //
 // A struct's fields() passes one "row" for each field to a visitor: the field's name, its rule, its
 // address, and a constant table that describes its type. Functions that are not templates read
@@ -206,9 +207,9 @@ constexpr void add_struct_functions(ConstType& type) {
   }
 }
 
-// A copy of the type's description that also has is_default. It is used only for structs that are
-// fields, because only those are compared with their default. This avoids compiling operator== for
-// every verb and every list item.
+// Like kConstTypeOf<T>, but with the is_default function filled in. Only structs that are fields of
+// another struct need that function. Keeping it separate avoids compiling operator== for every
+// request type and list item.
 template <class T>
 inline constexpr ConstType kComparableTypeOf = [] {
   ConstType type = kConstTypeOf<T>;
@@ -281,8 +282,8 @@ struct MutableType {
 
   // For structs.
   void (*fields)(void* value, MutableVisitor& visitor) = nullptr;
-  // For a struct that clients write in another form, T::Input (rules.h): visits the fields of that
-  // form, and converts the result to T.
+  // Set if clients send this struct in a different form, T::Input (rules.h). Fills a T::Input
+  // through the visitor, and converts it to T.
   void (*input_fields)(void* value, MutableVisitor& visitor) = nullptr;
 
   // For structs that clients write as one string (WordValue). If parse() fails, the value is

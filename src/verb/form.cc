@@ -97,8 +97,8 @@ void FieldInput::read_number(const Field& field, MutableValue value) {
   }
   const MutableValue target = target_of(value);
   target.set_number(*number);
-  // The number may not fit into the field's type. check() later sees only the truncated value, so
-  // that must be detected here.
+  // Detect a number that overflows the field's type. The later validation in check() cannot,
+  // because it sees only the truncated value.
   if (target.number() != *number) {
     source_.note(Status(Code::kInvalidArgument,
                         "'" + std::string(field.name) + "' must be a smaller number"));
@@ -162,8 +162,8 @@ class FieldOutput final : public ConstVisitor {
   FieldSink& sink_;
 };
 
-// Writes the value that it visits as an item of a list. Unlike a field without a name, an item that
-// is a struct gets an enclosing object.
+// A visitor that writes each value as a list item. A struct is written as an object of its own,
+// whereas FieldOutput would flatten an unnamed struct into its parent.
 class ItemOutput final : public ConstVisitor {
  public:
   explicit ItemOutput(FieldOutput& output) : output_(output) {}

@@ -24,7 +24,7 @@
 
 namespace quorate::verb {
 
-// The description of a field for a source or a sink.
+// Describes the field that is being read from a request or written to a response.
 struct Field {
   std::string_view name;  // empty for an item of a list
   const Rule& rule = kAnyValue;
@@ -50,7 +50,8 @@ class FieldSource {
   // otherwise read one field without a name.
   virtual void list(const Field& field, UniqueFunction<void(FieldSource&)> each) = 0;
   virtual void pairs(const Field& field, Pairs each) = 0;
-  // Returns the first error. A field that the client sent and nobody read is an error too.
+  // Call this after reading all fields. Returns the first error, if any. An unknown field, that is,
+  // one that the client sent but that was never read, is an error too.
   [[nodiscard]] virtual Status finish() = 0;
 
   // Records an error for finish(). Only the first one is kept.

@@ -38,8 +38,8 @@ struct Gathered {
 
 using Gather = std::shared_ptr<Gathered>;
 
-// Updates the metadata of the merged answer (group, log index, node, staleness) with that of one
-// group's answer. The merged answer is as stale as its stalest part.
+// Merges the metadata of one group's answer (`part`) into the metadata of the combined answer
+// (`whole`). The combined answer is as stale as its stalest part.
 inline void merge_origin(const Origin& part, Origin& whole) {
   whole.group = part.group;
   whole.index = part.index;

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// MachineVerbs: the base class of a machine with declared verbs (rules.h). It decodes commands and
-// queries and encodes answers, as registry.h requires of a hosted machine.
+// MachineVerbs: a base class for state machines whose commands and queries ("verbs") are declared
+// as described in rules.h. It provides the decoding and encoding functions that registry.h
+// requires.
 #pragma once
 
 #include <string>

@@ -18,8 +18,9 @@
 
 namespace quorate::verb {
 
-// Calls visit(scope, name) for every name in a field that is marked as a resource. `Visit` should
-// not depend on the verb, so that all verbs share the instantiations of this class.
+// Calls visit(scope, name) for each object, such as a queue, that a request names (see
+// Rule::resource). Use the same `Visit` type for all requests, so that this template is not
+// instantiated again for each one.
 template <class Visit>
 class ResourcesOf {
  public:
@@ -84,7 +85,7 @@ template <class V>
   return first.name;
 }
 
-// Returns the id of the scope, such as a lock domain, to which the names in a verb belong.
+// Returns the id of the scope, such as a lock domain, that contains the objects named in a request.
 template <class V>
 [[nodiscard]] uint64_t scope_of(const V& verb) {
   FirstResource first;
@@ -97,7 +98,8 @@ template <class V>
 [[nodiscard]] Status not_permitted(const Caller& caller, std::string_view verb,
                                    std::string_view name);
 
-// Finds out at compile time whether a verb has a field that is marked as a resource.
+// Determines at compile time whether a request has a field that names an access-controlled object
+// (see Rule::resource).
 struct HasResource {
   template <class T>
   constexpr void operator()(std::string_view, const T&, const Rule& rule = kAnyValue) {
@@ -129,10 +131,10 @@ struct RequireRights {
   uint8_t rights;
 };
 
-// Reports to `needs` every right that the verb requires. By default these are the verb's rights on
-// each of its resource fields. A verb that requires different rights for different fields, or
-// rights for a range of names, has a method `void need(auto& needs) const` instead. A verb that
-// requires nothing does not compile, because every caller could use it.
+// Reports to `needs` every access right that a command or query requires. By default, it requires
+// Verb::rights on each object that it names. It can override this with a method `void need(auto&
+// needs) const`, for example to require rights on a range of names. Requiring no rights at all is a
+// compile error, because every caller could then use the operation.
 template <class V, class Sink>
 void state_needs(const V& verb, Sink& needs) {
   if constexpr (requires { verb.need(needs); }) {
@@ -216,7 +218,7 @@ template <class V>
   return needs.status();
 }
 
-// Checks the verb that the variant holds.
+// Checks the caller's rights for whichever command or query the variant holds.
 template <class... V>
 [[nodiscard]] Status permit(const Caller* caller, ServiceId service,
                             const std::variant<V...>& verb) {

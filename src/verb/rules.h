@@ -51,8 +51,8 @@ namespace quorate::verb {
 
 enum class Resource : uint8_t {
   kNone,
-  // The field names an object that the verb acts on, or a prefix of such names, and the caller
-  // needs the verb's rights for it. If the field is a list, the names are in its items.
+  // The field holds the name of an object, such as a queue, or a name prefix. The caller needs
+  // Verb::rights on that name. For a list, this applies to the names in its items.
   kName,
   kScope,  // the field is the id of the scope, such as a lock domain, of the following names
 };
@@ -72,8 +72,8 @@ struct Rule {
   // the field for the remaining time, and `age` the field for the elapsed time.
   std::string_view left = {};
   std::string_view age = {};
-  // The version of the verb that added the field. In a stored record, any value above 0 marks a
-  // field that was added later.
+  // The version of the command or query (Verb::version) in which this field was added. Stored
+  // records have no versions; there, any value above 0 means "added after the first release".
   uint8_t since = 0;
   bool or_zero = false;  // zero is allowed even below `min`, and means "use the default"
   // The value to use if a client omits the field; for a duration, in milliseconds.
@@ -81,7 +81,8 @@ struct Rule {
   // If not empty, an explicit 0 from a client is rejected with this error message. Use it for a
   // field in which 0 means "omitted".
   std::string_view no_zero = {};
-  // The field controls the call on the receiving node. Clients may send it, but it is not encoded.
+  // If true, the field is an option for the node that receives the request. Clients may send it,
+  // but it is not part of the encoded command or query.
   bool is_local = false;
   // If set, the field is exported as the metric of this name, such as quorate_queue_dead_messages.
   std::string_view metric = {};
@@ -108,16 +109,19 @@ struct Verb {
   std::string_view http = {};
   // The name in Redis commands and on the command line, if it differs. "-" hides the verb there.
   std::string_view word = {};
-  // A Redis client gets only this field of the answer. "ok" makes the reply +OK.
+  // If set, the Redis reply consists only of the answer's field with this name. The special value
+  // "ok" makes the reply +OK.
   std::string_view reply = {};
-  // If set instead of `reply`, a Redis client gets a cursor and this list field, as from SCAN.
+  // An alternative to `reply`: the name of a list field in the answer. The Redis reply is then a
+  // cursor and that list, like the reply of SCAN.
   std::string_view page = {};
   std::string_view said = {};  // what the command line prints, such as "removed {count}"
-  // A list field of the answer, with the items that could not be processed. The command-line tool
-  // reports a failure if it is not empty.
+  // The name of the answer's field that lists the items that could not be processed. The
+  // command-line tool reports a failure if that list is not empty.
   std::string_view undone = {};
   uint8_t version = 0;  // the newest version; raise it for each appended field
-  // For each version of the verb, the format level (machine.h) of the release that added it.
+  // levels[v] is the format level (see kFormatLevel) that a cluster needs for version v of this
+  // operation.
   std::array<uint8_t, 4> levels = {};
   std::string_view details = {};  // documentation that follows `text`
   // The call may block, so its latency says nothing about the server.
@@ -145,8 +149,8 @@ struct FieldError {
 template <class Enum>
 inline constexpr std::array<std::string_view, 0> kNamesOf = {};
 
-// The tag with which the first alternative of a variant is encoded. A variant may specialize it to
-// start above 0.
+// A variant is encoded with a tag byte that numbers its alternatives, starting at this value.
+// Specialize it for a variant whose tags start above 0.
 template <class Variant>
 inline constexpr uint8_t kFirstTag = 0;
 
@@ -204,8 +208,9 @@ concept Declared = requires {
 };
 
 inline constexpr Verb kSinceFirst = {};
-// Returns the declaration of a verb. An internal verb has no kVerb. If it was added or extended
-// after the first release, it declares its version and format levels as kInternal instead.
+// Returns the Verb that describes the command or query T. Public operations declare it as kVerb.
+// Internal ones need it only if they were added or extended after the first release, and then
+// declare it as kInternal.
 template <class T>
 constexpr const Verb& verb_of() {
   if constexpr (Declared<T>) {

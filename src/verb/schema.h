@@ -37,8 +37,8 @@ template <class T>
     T::fields(value, input);
   });
 }
-// Returns the first required field that names the object that the verb acts on (Resource::kName),
-// or null.
+// Returns the first required field that holds an object's name (Resource::kName), such as a queue
+// name. Returns null if there is none.
 [[nodiscard]] const FieldInfo* resource_of(const std::vector<FieldInfo>& fields);
 
 // Returns true if the verb is available as a Redis command and on the command line. A verb whose

@@ -23,23 +23,25 @@
 
 namespace quorate::verb {
 
-// LiveView: the data of a state machine that the web console updates live: the numbers of objects,
-// and incidents that operators should know about, such as a failed job.
+// LiveView: a state machine's summary for the live display of the web console. It has object
+// counts, and signals incidents that operators should know about, such as a failed job.
 struct LiveView {
   // Named counts. The console adds them up over all groups.
   std::vector<std::pair<std::string_view, uint64_t>> counts = {};
   uint64_t incidents = 0;  // changes whenever the list of incidents does
 };
 
-// The incidents of one object since its group was created.
+// Counts the incidents, such as failures, that one queue or job has had since its Raft group was
+// created.
 struct Incident {
   std::string name = {};  // the affected queue or job; empty if no single object is affected
   uint64_t count = 0;
   std::string detail = {};
 };
 
-// The texts with which the console reports new incidents of an object. It replaces "{count}" by
-// their number and "{name}" by the name of the object.
+// Message templates for reporting incidents in the web console: `one` for a single new incident,
+// and `many` for several. "{count}" stands for the number of new incidents, and "{name}" for the
+// affected queue or job.
 struct IncidentText {
   std::string_view kind = {};  // a machine-readable name
   bool is_failure = false;     // an operator must act
@@ -69,8 +71,9 @@ struct ServiceInfo {
   // `disk`.
   std::unique_ptr<Hosted> (*make)(SpillDisk* disk) = nullptr;
 
-  // The declared verbs, and the Api through which protocols call them. The key-value service has
-  // its own Api, so it has no verbs here and its make_api is null.
+  // `verbs` lists the service's commands and queries, and `make_api` creates the object through
+  // which the protocols call them. The key-value service has a separate API, so its list is empty
+  // and its make_api is null.
   std::span<const VerbInfo> (*verbs)() = [] { return std::span<const VerbInfo>(); };
   AnyApi (*make_api)(Proposer& proposer) = nullptr;
   // Creates the service's background task that runs on every node (see Companion), or returns null
@@ -89,7 +92,8 @@ struct ServiceInfo {
   LiveView (*live)(const Hosted& machine, Stamp now) = [](const Hosted&, Stamp) {
     return LiveView();
   };
-  // Like `live`, for a service whose data is in the memory of every node and not in its groups.
+  // Returns the console's counts for a service that keeps its data in each node's memory instead of
+  // in Raft groups, such as the cache.
   LiveView (*live_in_memory)(const coherence::Front& memory) = nullptr;
   // Lists the incidents in a state machine, such as failed jobs. This is expensive.
   std::vector<Incident> (*incidents)(const Hosted& machine, Stamp now) = [](const Hosted&, Stamp) {

@@ -10,22 +10,23 @@
 namespace quorate::verb {
 namespace {
 
-// The minimum time between two queries that ask a group's leader for ready items, so that a busy
-// group is not asked after every entry.
+// A node without a replica of a group polls the leader to learn whether blocked clients can be
+// served. This is the minimum interval between polls, so that a busy group is not polled after
+// every log entry.
 constexpr Duration kAskPause = Duration::millis(20);
-// The maximum time between two queries that ask a group's leader for ready items. The leader
-// notifies this node of new entries, but a notification may be lost.
+// The maximum interval between polls of a group's leader. The leader notifies this node of new log
+// entries, but a notification may be lost.
 constexpr Duration kAskPauseMax = Duration::seconds(1);
 // The pause after a failed attempt, so that waits do not spin while a group has no leader.
 constexpr Duration kRetryPause = Duration::millis(100);
-// The number of awaited objects (such as queues) that one scan of a group checks. Each check may
-// take 0.1 ms.
+// The maximum number of objects with blocked clients, such as queues, that are checked in one scan
+// of a group. Each check may take 0.1 ms.
 constexpr size_t kSeenAtOnce = 32;
 // The maximum number of awaited objects (such as queues) in one query to a leader.
 constexpr size_t kAskedAtOnce = 1'000;
-// After a failed attempt, this many clients try other groups first (see Group::passes). The number
-// is small enough that the group is soon preferred again, even if this node does not see it
-// recover.
+// After a request to a group fails, the next kPassesMax clients that have a choice of groups try
+// the others first (see Group::passes). The number is small, so that the group soon returns to
+// normal use even if this node never sees it recover.
 constexpr uint32_t kPassesMax = 100;
 
 }  // namespace
@@ -142,9 +143,9 @@ void Waiters::poll_choice(const Choice& choice) {
   }
 }
 
-// After a group has failed, clients that can also use other groups may have only one attempt in
-// flight there. Otherwise all of them would soon be stuck at a group without a leader, and none
-// would try the other groups.
+// Returns true if this client may send its request now. Some clients can be served by any of
+// several groups. If a group has recently failed, only one of them at a time may try it. Otherwise
+// they would all soon be stuck on a leaderless group, instead of using the healthy ones.
 bool Waiters::may_attempt(const Waiting& waiting) const {
   if (waiting.choice == nullptr) {
     return !waiting.is_asked;
@@ -169,7 +170,8 @@ void Waiters::attempt(uint64_t id) {
   waiting->wait.attempt(id);
 }
 
-// Releases the ready items that were reserved for an attempt, regardless of its outcome.
+// While a client's request is in flight, the items that it may take, such as messages, are reserved
+// for it. This ends the reservation, whatever the outcome of the request.
 void Waiters::release(Waiting& waiting) {
   Group& group = groups_[waiting.wait.group];
   --group.attempts;
@@ -185,9 +187,10 @@ void Waiters::release(Waiting& waiting) {
   }
 }
 
-// For a non-blocking call that can use several groups: returns true if the next group should be
-// tried. The client gets the response of the last group. The first group that fails is tried again
-// at the end, because it may have items, and "nothing is ready" would then be wrong.
+// A non-blocking call, such as a read from a partitioned queue, tries its groups one by one.
+// Returns true if it should go on to the next group, and false if the client gets the current
+// response. The first group that fails is tried again at the end: it may have items, so skipping it
+// could wrongly report that there are none.
 bool Waiters::goes_on(const Waiting& waiting, Outcome outcome) {
   Choice& choice = *waiting.choice;
   const bool may_go_on =
@@ -323,8 +326,9 @@ void Waiters::poll_subject(GroupId id, const std::string& subject) {
   }
 }
 
-// Examines the next `max` awaited objects (subjects) of the group, in round-robin order. Returns
-// those that have a blocked client with no attempt in flight.
+// Scans up to `max` of the group's objects that clients wait for, such as queues, continuing where
+// the last scan stopped. Returns those with a blocked client whose request is not currently in
+// flight.
 std::vector<std::string> Waiters::next_subjects(Group& group, size_t max) {
   std::vector<std::string> subjects;
   auto line = group.lines.lower_bound(group.next_subject);
@@ -364,9 +368,9 @@ void Waiters::poll_group(GroupId id) {
   }
 }
 
-// Lets blocked clients of `subject` (such as a queue) retry, until their demand covers the `ready`
-// items. attempt() may get its response at once and change any wait. So the clients are chosen
-// first, and each is looked up again before its attempt.
+// `subject`, such as a queue, has `ready` items available. Retries the requests of just enough
+// blocked clients to take them. attempt() may complete synchronously and change any wait, so the
+// clients are chosen first, and each is looked up again before its attempt.
 void Waiters::serve(GroupId group, const std::string& subject, uint64_t ready, Index index) {
   const auto line = groups_[group].lines.find(subject);
   if (line == groups_[group].lines.end()) {
@@ -380,15 +384,16 @@ void Waiters::serve(GroupId group, const std::string& subject, uint64_t ready, I
       break;
     }
     Waiting& waiting = *waits_.at(id);
-    // A client that backs off after finding nothing twice may retry early after a new log entry.
+    // A client backs off after an error, or after two empty responses (`has_missed`). Only in the
+    // second case may a new log entry end the backoff early.
     const bool has_missed = waiting.has_failed && waiting.is_second;
     if ((waiting.has_failed && !has_missed) || waiting.index > index || !may_attempt(waiting)) {
       continue;
     }
-    // The client's last attempt may have found nothing at the same log index at which items are now
-    // ready, because a later command in that log entry added them. So allow one immediate retry at
-    // the same index. If that finds nothing too, retry after a pause: retrying at once would spin,
-    // and the next log entry may never come.
+    // Normally a client retries only after the log has advanced. But one log entry holds several
+    // commands, and items may have been added just after the client's command in the same entry. So
+    // allow one immediate retry at the same index. If that finds nothing either, retry after a
+    // pause: retrying at once would spin, and another log entry may never come.
     if (waiting.index < index || !waiting.is_second) {
       chosen.push_back(id);
       reserved += waiting.wait.demand;

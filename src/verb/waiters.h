@@ -80,10 +80,11 @@ class Waiters final : public Polled, private AppliedListener {
   // Removes a client that has disconnected. Neither attempt() nor expire() is called again.
   void give_up(uint64_t id);
   void poll(Instant now) override;
-  // Returns Instant::never() while there is no deadline, no retry and no leader to ask.
+  // Returns Instant::never() if no timeout, retry or poll of a leader is pending.
   [[nodiscard]] Instant next_poll() const override;
   void on_wait(UniqueFunction<void()> wake) override { wake_ = std::move(wake); }
-  // Returns the number of clients with a deadline, including those in their first attempt.
+  // Returns the number of clients in a blocking call, including those whose first attempt is still
+  // in flight.
   [[nodiscard]] size_t waiting() const { return ends_.size() - more_ends_; }
   // Becomes false when this object is destroyed. Responses may arrive after that.
   [[nodiscard]] std::shared_ptr<const bool> alive() const { return alive_; }
@@ -126,9 +127,9 @@ class Waiters final : public Polled, private AppliedListener {
     // only some of them.
     std::string next_subject = {};  // where the next scan begins
     size_t unseen = 0;              // subjects that were not checked since the last entry
-    // A failed attempt suggests that this group has no leader, and starts this countdown. While it
-    // is above zero, clients that can also use other groups try those first, and each such client
-    // decrements it. Only one of them at a time may try this group.
+    // A countdown that steers clients away from this group after a failed request, because the
+    // group may have no leader. While it is above zero, each client with a choice of groups tries
+    // the others first and decrements it. Only one such client at a time may try this group.
     uint32_t passes = 0;
     size_t attempts = 0;  // number of attempts in flight
   };
@@ -168,7 +169,8 @@ class Waiters final : public Polled, private AppliedListener {
   // ones, so that waiting() counts each client once.
   size_t more_ends_ = 0;
   std::shared_ptr<bool> alive_ = std::make_shared<bool>(true);
-  // The id of the newest wait; zero means that the AppliedListener is not registered yet.
+  // The most recently assigned wait id. It is zero before the first wait, when this object has not
+  // yet registered itself as an AppliedListener.
   uint64_t last_id_ = 0;
   Instant now_ = {};  // the time of the last poll
 };

@@ -9,13 +9,13 @@ namespace quorate::verb {
 namespace {
 
 constexpr Duration kWatchCheckInterval = Duration::seconds(1);
-// The retry interval for a client whose output buffer is full and that cannot notify the loop when
-// it has space again.
+// How often to retry a client with a full output buffer, if its connection cannot signal when there
+// is space again.
 constexpr Duration kShortagePause = Duration::millis(20);
 // One poll() sends about this many bytes, or a single larger change. That takes a few milliseconds.
 constexpr size_t kPollBytes = limits::kHttpStreamBytesMax / 2;
-// Each check of a watch for changes counts as this many bytes against kPollBytes, so that a poll()
-// also ends if thousands of watches send nothing.
+// Checking a watch for changes is charged as this many bytes against kPollBytes. This bounds the
+// duration of poll() even if thousands of watches have nothing to send.
 constexpr size_t kTurnBytes = 64;
 
 }  // namespace

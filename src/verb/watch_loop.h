@@ -37,7 +37,8 @@
 
 namespace quorate::verb {
 
-// WatchClient: the protocol's side of a watch. The service adds the functions for its events.
+// WatchClient: the connection to a watching client, implemented by each protocol. Each service
+// extends this interface with functions that send its events.
 class WatchClient {
  public:
   // has_room() returns false while the client's connection has this many unsent bytes.
@@ -134,8 +135,8 @@ class WatchLoop final : public Polled, private AppliedListener {
   [[nodiscard]] bool empty() const { return watches_.empty(); }
 
  private:
-  // Refers to one group of one watch. When the watch is destroyed, the lists drop such references
-  // lazily, the next time they visit them.
+  // Identifies a watch and one of the groups that it watches. A Place may outlive its watch; it is
+  // then removed the next time its list is traversed.
   struct Place {
     std::weak_ptr<Watch> watch;
     size_t number = 0;
@@ -160,7 +161,8 @@ class WatchLoop final : public Polled, private AppliedListener {
   std::deque<Place> ready_;
   std::multimap<Instant, Place> planned_;
   std::map<GroupId, LocalRead> replicas_;  // cached during one poll
-  // The id of the newest watch; zero means that the AppliedListener is not registered yet.
+  // The most recently assigned watch id. It is zero before the first watch, when this object has
+  // not yet registered itself as an AppliedListener.
   uint64_t last_id_ = 0;
   size_t bytes_left_ = 0;  // the number of bytes that the current poll may still send
   Instant now_ = {};       // the time of the last poll

@@ -54,8 +54,9 @@ struct Ran {
   bool operator==(const Ran&) const = default;
 };
 
-// Computes the new lease ends while the command that processes expired timers is applied. That
-// command lists the workers from which the leader has received heartbeats.
+// Computes when the workers' renewed leases expire. Only the leader receives heartbeats, so it
+// lists them in the expiry command (`heard`). Every replica uses this class while applying that
+// command.
 class RenewedLeases {
  public:
   explicit RenewedLeases(const std::vector<HeardWorker>& heard) {
@@ -76,9 +77,10 @@ class RenewedLeases {
   std::map<std::string_view, Duration> silences_;
 };
 
-// Implements Hosted::due_step() for a state machine with workers. If the only passed deadlines are
-// leases that heartbeats have renewed, it returns a time to wait, and nothing is logged. If
-// anything else is due, it returns `command`, with the list of the renewed workers.
+// Implements Hosted::due_step() for a state machine with workers. If all overdue items are leases
+// of workers that are still sending heartbeats, nothing needs to be logged, and the result is a
+// time to wait. Otherwise the result is the expiry command `command`, with those live workers
+// listed in it.
 //
 // Applying the command removes every unlisted worker whose lease ends by `command.through`. So if
 // this function stops early, it lowers `through` to the last deadline that it has examined.
