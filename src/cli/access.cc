@@ -49,8 +49,8 @@ Result<uint8_t> rights_of(std::string_view role) {
 }
 
 // Returns the service in `rest`, the "SERVICE:PREFIX" part of a grant, or an empty string if it
-// names none. An unknown service is an error. Treating it as part of the prefix would grant rights
-// to other names than intended.
+// names none. An unknown service is an error. If a misspelt service were treated as part of the
+// prefix, the grant would cover the wrong names.
 Result<std::string> service_of(std::string_view role, std::string_view rest) {
   const size_t colon = rest.find(':');
   const std::string name(rest.substr(0, colon == std::string_view::npos ? 0 : colon));

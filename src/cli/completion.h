@@ -16,9 +16,9 @@ struct CompletionItem {
   std::string summary = {};
 };
 
-// A word that may follow "quorate", such as "kv" or "server". Either it has a table of `commands`,
-// or it parses its arguments itself and lists them in `words` and `flags`. In the second case, the
-// shell offers the same flags after each of the words.
+// A top-level command, such as "kv" or "server". Its subcommands normally come from the table
+// `commands`. A command with its own argument parser instead lists its subcommands in `words` and
+// its flags in `flags`; the shell then offers the same flags for every subcommand.
 struct CompletionWord {
   std::string_view name;
   std::string_view summary;

@@ -32,7 +32,8 @@ class Lines {
  public:
   // "-" is standard input.
   [[nodiscard]] static Result<Lines> open(const std::string& path);
-  // Returns false at the end; otherwise `line` holds the next one, without its line end.
+  // Reads the next line into `line`, without the line terminator. Returns false at the end of the
+  // file.
   [[nodiscard]] Result<bool> next(std::string& line);
 
  private:
@@ -42,8 +43,8 @@ class Lines {
   std::string path_;
 };
 
-// Opens a file for writing, and truncates it if it exists. Call this before sending the request
-// whose response the file will hold, so that a wrong path is noticed first.
+// Opens a file for writing, and truncates it if it exists. When saving a response, call this before
+// sending the request, so that a bad path is reported before the request takes effect.
 [[nodiscard]] Result<File> create_file(const std::string& path);
 [[nodiscard]] Status write_file(std::FILE* file, std::string_view bytes, const std::string& path);
 // NewFile writes to a temporary file, which finish() renames to the given path. An existing file

@@ -30,8 +30,7 @@ class Target {
   char separator_ = '?';
 };
 
-// Returns the target "/v1/kv/KEY", followed by the suffix `verb` if one is given. It has the query
-// parameters of target_of().
+// Like target_of(), for the path "/v1/kv/KEY". A non-empty `verb` is appended to that path.
 [[nodiscard]] Target target_of_key(const Session& session, std::string_view key,
                                    std::string_view verb = {});
 // Returns a target with `path`, and with the values of --keyspace, --fence and --fence-domain if
@@ -57,7 +56,7 @@ Target& pass_read_flags(const Session& session, Target& target);
 // Returns a JSON list with an object for each key. The object has the field "key", or "key_base64"
 // if the key is not plain text.
 [[nodiscard]] boost::json::array key_list(const std::vector<std::string>& keys);
-// Returns kInvalidArgument, naming the flag, if the text is no number.
+// Parses a non-negative integer. Fails with kInvalidArgument and a message that names `flag`.
 [[nodiscard]] Result<uint64_t> parse_whole(std::string_view text, std::string_view flag);
 // Formats a duration with up to two units, such as "5 s" or "2 h 10 min". A duration below ten
 // seconds that is not a whole number of seconds is shown as "4200 ms".

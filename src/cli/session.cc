@@ -25,7 +25,7 @@
 namespace quorate::cli {
 namespace {
 
-// After this time, a command that retries says what it waits for.
+// If a command is still retrying after this time, it prints the reason for the delay.
 constexpr Duration kSilence = Duration::seconds(1);
 
 constexpr Flag kCommonFlags[] = {
@@ -112,7 +112,7 @@ std::string overview(std::string_view group, std::string_view intro,
          "\n'quorate help " + std::string(group) + " COMMAND' explains a command.\n";
 }
 
-// Returns "kv put", or only the name of a command without a group.
+// Returns the full name of a command, such as "kv put", or "top" if `group` is empty.
 std::string path_of(std::string_view group, const Command& command) {
   return group.empty() ? std::string(command.name)
                        : std::string(group) + " " + std::string(command.name);
@@ -155,8 +155,8 @@ Exit wrong_usage(std::string_view text, std::string_view see, bool json, Io& io)
   return Exit::kUsage;
 }
 
-// Each pair is a word that users are likely to type, and the command that it may mean. They know
-// such words from other tools, or from another group of commands.
+// Pairs of an alias and the command that it stands for. The aliases are names that users know from
+// other tools or from other quorate commands.
 constexpr std::pair<std::string_view, std::string_view> kSynonyms[] = {
     {"set", "put"},        {"set", "change"},  {"change", "set"},     {"delete", "del"},
     {"delete", "rm"},      {"delete", "drop"}, {"delete", "remove"},  {"rm", "remove"},
@@ -183,8 +183,8 @@ std::function<void(const Status&, Duration)> retry_reporter(const client::Option
   };
 }
 
-// Returns an error message if the first argument is required to be a name (the usage begins with a
-// word such as KEY) but is empty. Otherwise returns an empty string.
+// Returns an error message if the command's first argument is a required name, such as KEY, and the
+// user passed an empty string for it. Otherwise returns an empty string.
 std::string missing_name(const Command& command, const std::vector<std::string>& given) {
   const std::string_view usage = command.usage;
   std::string name(usage.substr(0, usage.find_first_not_of("ABCDEFGHIJKLMNOPQRSTUVWXYZ")));

@@ -49,7 +49,7 @@ class RetryTimer {
 
 class Session {
  public:
-  // `see` is the command that usage errors suggest for help, such as "help kv put".
+  // `see` is the help command to suggest after a usage error, such as "help kv put".
   Session(Arguments arguments, client::Options options, std::string see, Io& io);
   ~Session();
 
@@ -116,7 +116,7 @@ struct Command {
 // Finds a command by its name or a synonym: "set" finds put. Returns null if there is none.
 [[nodiscard]] const Command* find_command(std::string_view name, std::span<const Command> commands);
 
-// Runs a command without a group: "quorate top".
+// Runs a top-level command that has no subcommands, such as "quorate top".
 [[nodiscard]] Exit run_single(const Command& command, const std::vector<std::string>& words,
                               Io& io);
 

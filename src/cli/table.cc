@@ -48,7 +48,7 @@ std::vector<std::vector<std::string>> narrowed(std::vector<std::vector<std::stri
                                                std::span<const std::string_view> first_to_go,
                                                size_t width) {
   const auto fits = [&] {
-    // With right alignment, all lines are as wide as the first one.
+    // Right-aligning all columns makes every line equally wide, so only the first needs measuring.
     const std::string text = table(rows, 0);
     return width_of(text.substr(0, text.find('\n'))) <= width;
   };
@@ -70,7 +70,7 @@ namespace {
 
 constexpr size_t kLineWidth = 80;
 
-// In UTF-8, the later bytes of a character begin with the bits 10.
+// UTF-8 continuation bytes have the form 10xxxxxx.
 bool begins_character(char byte) { return (byte & 0xc0) != 0x80; }
 
 // Removes the first line from `text` and returns it.

@@ -100,8 +100,8 @@ constexpr Column kColumns[] = {
 constexpr std::string_view kFirstToGo[] = {"sent/s", "log/s",  "syncs/s", "conns",
                                            "http",   "resp/s", "http/s"};
 
-// A metric of the locks, summed over the whole cluster. A node reports the locks of the groups that
-// it leads, so the numbers of a single node would jump whenever a leadership moves.
+// A lock metric, summed over the whole cluster. Per-node values would jump at every leader change,
+// because each node reports only the locks of the groups that it leads.
 struct LockRow {
   std::string_view title;
   std::string_view name;  // in JSON

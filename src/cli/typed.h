@@ -17,7 +17,8 @@ using client::Received;
 using client::word_for;
 using FlagNames = std::initializer_list<std::string_view>;
 
-// Converts the given flags to fields that the node parses: --time-limit becomes time_limit.
+// Converts command-line flags to request fields; for example, --time-limit becomes time_limit. The
+// values are passed on as text for the node to parse.
 [[nodiscard]] client::Texts passed(const Session& session, FlagNames flags,
                                    client::Texts more = {});
 

@@ -84,8 +84,8 @@ std::string example_word(const FieldInfo& field) {
   return text.find(' ') == std::string::npos ? text : "'" + text + "'";
 }
 
-// Returns an optional flag with a value for the example in the help, if the command changes
-// settings (PUT). Without any flag, the example would change nothing.
+// Returns a flag and a value to append to the example in a command's help. Only commands that
+// change settings (PUT) get one, because their example would do nothing without a flag.
 std::string example_setting(const VerbCommand& command) {
   const auto setting = std::find_if(
       command.fields.begin(), command.fields.end(),
@@ -226,9 +226,9 @@ std::string fill(std::string_view form, const json::object& answer) {
 }
 
 // Formats the fields of the answer as a table, in which "lease_left_ms": 4200 becomes "lease left
-// 4200 ms". Timestamps are omitted, because another field has the time until then.
+// 4200 ms". Absolute timestamps are omitted, because the answer also gives them as relative times.
 std::string list_fields(const json::object& answer) {
-  // A larger number of milliseconds is treated as a timestamp. As Unix time, this limit is in 2001.
+  // Values above this limit are taken to be Unix timestamps (after 2001) instead of durations.
   constexpr uint64_t kLongestSpan = 1'000'000'000'000;
   std::vector<std::vector<std::string>> rows;
   for (const auto& field : answer) {
@@ -248,8 +248,8 @@ std::string list_fields(const json::object& answer) {
   return table(rows);
 }
 
-// Prints the items that the request could not process, from the list in the answer that
-// Verb::undone names. Returns true if there are any; the command then fails.
+// Prints the items that the request could not process, which the answer lists in the field named by
+// Verb::undone. Returns true if there are any; the command then fails.
 bool tell_undone(const verb::Verb& verb, const json::object& answer, Session& session) {
   const json::array& undone = get_list(answer, verb.undone);
   for (const json::value& each : undone) {

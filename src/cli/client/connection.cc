@@ -83,8 +83,7 @@ Answer take_answer(http::response<http::string_body> response, const std::string
   return answer;
 }
 
-// True for the alerts by which a server ends a handshake because of the client's certificate, or
-// the lack of one.
+// True if the error is a TLS alert saying that the client's certificate is missing or was rejected.
 bool refuses_certificate(const Error& error) {
   if (error.category() != asio::error::get_ssl_category()) {
     return false;
@@ -96,13 +95,14 @@ bool refuses_certificate(const Error& error) {
          alert == SSL_AD_ACCESS_DENIED || alert == SSL_AD_CERTIFICATE_REQUIRED;
 }
 
-// How often a waiting call asks its caller whether to continue.
+// How often a blocking call checks whether it should be cancelled.
 constexpr std::chrono::milliseconds kCancelCheckInterval(100);
 // The connect timeout of a call that may block for long (Call::waits).
 constexpr std::chrono::seconds kConnectTimeout(5);
 
-// The completion handler of all asynchronous operations, which stores their result. There is only
-// one type, because each further one would instantiate the templates of Asio and Beast again.
+// The completion handler that stores the result of an asynchronous operation. All operations share
+// this one type, because every additional handler type would instantiate the Asio and Beast
+// templates again.
 struct Done {
   template <class... More>
   void operator()(const Error& error, More&&...) const {
@@ -130,8 +130,8 @@ class SocketConnection : public Connection {
         std::chrono::steady_clock::now() + std::chrono::nanoseconds(timeout.nanos());
     beast::get_lowest_layer(stream_).expires_at(deadline);
     if (!connected_) {
-      // A call that waits has a long timeout, so limit the time for connecting separately. A failed
-      // machine does not even refuse the connection.
+      // A blocking call has a long timeout, so use a shorter one for connecting. A machine that is
+      // down does not respond at all, and the connect would otherwise use up the whole timeout.
       const auto connect_deadline = std::chrono::steady_clock::now() + kConnectTimeout;
       if (const Error error = open(call.waits ? std::min(deadline, connect_deadline) : deadline)) {
         const bool is_tls = error.category() == asio::error::get_ssl_category();
@@ -150,7 +150,7 @@ class SocketConnection : public Connection {
   }
 
  protected:
-  // Starts an operation and runs the loop until it has called back.
+  // Starts an asynchronous operation, and runs the event loop until the operation completes.
   template <class Start>
   Error wait(Start start) {
     Error result = asio::error::would_block;
@@ -251,7 +251,8 @@ class SocketConnection : public Connection {
   }
 
   void read_some(Parser& parser, Done done) {
-    // Beast reads only as much as the buffer has room for, and at least 512 bytes.
+    // Beast sizes each read by the buffer's free capacity, which may mean only 512 bytes. A larger
+    // buffer needs fewer reads.
     constexpr size_t kReadBytes = 64 * 1024;
     buffer_.reserve(kReadBytes);
     http::async_read_some(stream_, buffer_, parser, done);

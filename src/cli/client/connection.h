@@ -16,7 +16,8 @@ enum class Reached : uint8_t { kNothing, kConnected, kSent, kAnswered };
 struct Attempt {
   Reached reached = Reached::kNothing;
   std::string problem;  // empty if answered
-  // Not kOk if this port would reject every request, for example because of a wrong certificate.
+  // An error code if every request to this address would fail, for example because of a wrong
+  // certificate. Otherwise kOk.
   Code refusal = Code::kOk;
   // True if a waiting call timed out or was aborted, for example because the node did not respond
   // to probes. It is not repeated on the same node.
@@ -31,8 +32,8 @@ class Connection {
   // successful response as it arrives, and the timeout applies to each read.
   [[nodiscard]] virtual Attempt attempt(const Call& call, Duration timeout,
                                         const OnPiece* piece = nullptr) = 0;
-  // Sets a function that is run periodically while a call with Call::waits waits for its response.
-  // If the function returns false, the attempt is aborted.
+  // Sets a callback that runs periodically during a blocking call (Call::waits). If the callback
+  // returns false, the attempt is aborted.
   void set_hope(std::function<bool()> hope) { hope_ = std::move(hope); }
   // Returns true if the connection was kept open after the last response. The server may have
   // closed it since, which only the next attempt reveals.

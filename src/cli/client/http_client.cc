@@ -21,10 +21,10 @@ namespace json = boost::json;
 
 constexpr Duration kPauseFirst = Duration::millis(20);
 constexpr Duration kPauseMax = Duration::millis(500);
-// A pause between attempts is slept in steps of this length, so that Call::is_over can end it
-// early.
+// Between attempts, the client sleeps in slices of this length, and checks for cancellation
+// (Call::is_over) after each.
 constexpr Duration kPausePiece = Duration::millis(50);
-// While a call waits, its node is probed at this interval.
+// During a blocking call, the client checks at this interval that the node is still alive.
 constexpr Duration kBetweenProbes = Duration::seconds(2);
 // A node is abandoned after kSilencesMax consecutive probes have timed out.
 constexpr Duration kProbeTimeout = Duration::seconds(1);
@@ -98,15 +98,16 @@ void set_header(std::string_view name, std::string value, Call& call) {
   }
 }
 
-// Tells the node how long it may take. The node gets slightly less time than this attempt has, so
-// that its error, which says why the call failed, arrives while the client still waits.
+// Sets the server-side timeout slightly below the client's timeout for this attempt (`of_try`). The
+// node's error, which explains the failure, then arrives before the client gives up.
 void set_timeout_header(Duration of_try, Call& call) {
   const Duration timeout = of_try - std::min(of_try / 5, Duration::millis(500));
   set_header(kTimeoutHeader, std::to_string(std::max<int64_t>(timeout.millis(), 1)) + "ms", call);
 }
 
-// Sets the header that says how old the idempotency key is, so that a cluster that has forgotten
-// the key rejects the retry. `age` is the key's age at `first`, the time of the first attempt.
+// Sets the header with the time since the idempotency key was first used. If the cluster no longer
+// remembers keys of that age, it rejects the retry instead of possibly executing it twice. `age` is
+// the key's age at the time `first`, when this call began.
 void set_age(Duration age, LeaseClock::time_point first, Call& call) {
   const Duration since = Duration::nanos((LeaseClock::now() - first).count());
   set_header("Idempotency-Age", std::to_string((age + since).millis()), call);
@@ -114,10 +115,10 @@ void set_age(Duration age, LeaseClock::time_point first, Call& call) {
 
 bool is_over(const Call& call) { return call.is_over && call.is_over(); }
 
-// Returns the error of the whole call. If an earlier attempt may have taken effect (`maybe_done`),
-// the outcome is unknown, even if the last error says that its own attempt did nothing. A permanent
-// error (retry "no") is kept: the cluster decided it for the idempotency key, and so for all
-// attempts.
+// Returns the error to report after the last attempt has failed with `last`. If an earlier attempt
+// may have taken effect (`maybe_done`), that is kUnknownOutcome. The exception is a non-retryable
+// error, which is returned as it is: all attempts share one idempotency key, so such an error
+// applies to all of them.
 Status unknown_if(bool maybe_done, const Status& last) {
   const bool decided = row_of(last.code()).retry == Retry::kNo;
   return maybe_done && !decided ? Status(Code::kUnknownOutcome, last.message()) : last;
@@ -241,9 +242,9 @@ struct HttpClient::State {
   }
 
   // Sleeps for the backoff with jitter, so that clients do not retry in lockstep. Returns true if
-  // there is time for another attempt. A write whose attempts were all rejected (`was_refused`)
-  // gives up earlier: a last attempt with too little time would turn a certain failure into an
-  // unknown outcome.
+  // there is time for another attempt. If all attempts of a write were rejected (`was_refused`), it
+  // gives up a little before the deadline. A rushed last attempt could time out, and turn a
+  // definite failure into an unknown outcome.
   [[nodiscard]] bool pause(const Call& call, Instant deadline, bool was_refused) {
     if (was_refused && !changes_nothing(call)) {
       deadline = deadline - std::min(options.timeout / 5, kPauseMax);
@@ -298,7 +299,8 @@ Result<Answer> HttpClient::call(const Call& call) {
   state_->is_wait_cut = false;
   const LeaseClock::time_point first = LeaseClock::now();
   for (int tries = 1;; ++tries) {
-    // The cluster may refuse a retry that has an age, so omit it if no attempt has had an effect.
+    // Send the Idempotency-Age header only if an earlier attempt may have taken effect. The header
+    // lets the cluster reject retries that are too old to deduplicate, which is needless otherwise.
     if (maybe_done || call.age > Duration() || (call.waits && tries > 1)) {
       set_age(call.age, first, sent);
     }
@@ -332,8 +334,8 @@ Result<Answer> HttpClient::call(const Call& call) {
       if (attempt.refusal != Code::kOk) {
         return unknown_if(maybe_done, failure_of(attempt, asked));
       }
-      // Report the connection error only if no node has sent an error response, which is more
-      // informative.
+      // An error response from a node is more informative than a connection error, so do not
+      // overwrite one from an earlier attempt.
       if (!was_told) {
         last = failure_of(attempt, asked);
       }

@@ -5,8 +5,8 @@
 // response says retry "safe", and, for an idempotent call (a read, or one with an Idempotency-Key),
 // if the response was lost. The next attempt goes to the node that a not_leader error names, or
 // else to the next one in the list, with exponential backoff. If the call must not be retried, a
-// lost response is reported as unknown_outcome. A retried write includes its age, so that a cluster
-// that has already forgotten its key rejects it.
+// lost response is reported as unknown_outcome. A retried write states the time since its first
+// attempt, so that the cluster can reject a retry that is too old to deduplicate.
 //
 // One connection is kept open. An HttpClient must not be used by several threads at once.
 #pragma once
@@ -30,8 +30,9 @@ namespace quorate::client {
 
 class OtherNodes;
 
-// Returns true if the error means that a node has cancelled a wait for a lock. That includes "owner
-// ended", because an owner that was created only for the wait ends together with it.
+// Returns true if the error means that a node has cancelled a pending lock request. That includes
+// the error "owner ended": if a lock owner was created just for this request, cancelling the
+// request also removes the owner.
 [[nodiscard]] inline bool is_wait_given_up(const Status& status) {
   return status.reason() == Reason::kWaitCancelled || status.reason() == Reason::kOwnerEnded;
 }
@@ -97,8 +98,9 @@ class HttpClient {
 
   // Returns a 2xx or 3xx response, the error in the server's response, or a connection error.
   [[nodiscard]] Result<Answer> call(const Call& call);
-  // True if a node cancelled the last call's wait for a lock because the connection broke or the
-  // node stopped. No client has cancelled it, so the caller may start a new wait.
+  // True if the last call was waiting for a lock, and was cancelled only because the connection
+  // broke or the node stopped. Nobody cancelled it on purpose, so the caller may request the lock
+  // again.
   [[nodiscard]] bool is_wait_cut() const;
   // Reads a streaming response from the first node that responds. Succeeds if the server or the
   // caller ends the stream. It is not retried, because only the caller knows where to resume. The
@@ -110,12 +112,13 @@ class HttpClient {
   std::unique_ptr<State> state_;
 };
 
-// Returns 128 random bits as hex. They identify one write, so that its repetitions are recognised.
+// Returns a new idempotency key: 128 random bits in hexadecimal.
 [[nodiscard]] std::string new_idempotency_key();
 
-// For a process that runs other people's code. The kernel exposes the initial environment of a
-// process as /proc/PID/environ, which a task or a script could read. This function moves passwords
-// and tokens to memory where only getenv() finds them. Call it before other threads start.
+// Hides credentials from untrusted code that this process runs. The kernel exposes the initial
+// environment of a process as /proc/PID/environ, which a task or a script could read. This function
+// moves passwords and tokens to memory where only getenv() finds them. Call it before other threads
+// start.
 inline void hide_environment() {
   for (char** each = environ; *each != nullptr; ++each) {
     char* const shown = *each;

@@ -25,7 +25,7 @@ class Identity {
   // Returns the value of the header Quorate-Cluster for the next request: the pinned identity, or
   // "any".
   [[nodiscard]] std::string wanted();
-  // Records that `node` has responded with `cluster` in that header.
+  // Records the cluster id that `node` has sent in the Quorate-Cluster header of a response.
   void learn(const Options& options, const std::string& node, std::string_view cluster);
 
  private:
@@ -38,8 +38,9 @@ class OtherNodes {
  public:
   Identity identity;
 
-  // Asks `node`, which has just responded, for the addresses of all nodes. It does so at most once
-  // a minute, and not in the first second, because most commands finish before that.
+  // Asks `node`, which has just responded, for the addresses of all nodes. This happens at most
+  // once a minute. It is skipped during the first second, so that short-lived commands do not pay
+  // for it.
   void learn(const Options& options, const std::string& node);
   // Returns the address of a discovered node that responds, or an empty string. Each call tries
   // only one address, because the addresses that nodes advertise may be unreachable from the

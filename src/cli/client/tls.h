@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The client's side of TLS, for connections of both protocols.
+// Client-side TLS, for both HTTP and Redis connections.
 #pragma once
 
 #include <boost/asio/ip/address.hpp>
@@ -49,8 +49,8 @@ template <class AnyOptions>
          SSL_set1_host(tls, host.c_str()) == 1;
 }
 
-// After a failed handshake, returns ": " and what is wrong with the node's certificate, or an empty
-// string if nothing is.
+// After a failed handshake, returns the certificate verification error as a message suffix, ":
+// REASON". Returns an empty string if the node's certificate was not the problem.
 [[nodiscard]] inline std::string verdict_on(const SSL* tls) {
   const long code = SSL_get_verify_result(tls);
   return code == X509_V_OK ? "" : std::string(": ") + X509_verify_cert_error_string(code);

@@ -17,8 +17,8 @@ namespace {
 
 constexpr std::string_view kCoded = "_base64";
 
-// Given is a node in the tree of a request's values: the request itself, a field, or an item of a
-// list.
+// A request is converted to a tree of values before it is formatted. A `Given` is one element of
+// that tree: the whole request, a field, or a list item.
 struct Given {
   enum class Kind : uint8_t { kText, kNumber, kMillis, kFlag, kList, kStruct, kPairs };
   Kind kind = Kind::kStruct;
@@ -440,8 +440,9 @@ std::optional<Stamp> AnswerInput::stamp(std::string_view name, const verb::Rule&
     return find(key) == nullptr ? std::nullopt : std::optional(Stamp::never());
   }
   const Stamp stamp = Stamp::from_millis(static_cast<int64_t>(*millis));
-  // Compute the node's current time as the timestamp plus its reported age. An age of zero is
-  // unusable, because the node also reports zero for a timestamp in the future.
+  // Derive the node's current time from the response, by adding a timestamp and the age reported
+  // for it. This does not work for an age of zero, which the node also reports for timestamps in
+  // the future.
   const std::optional<Duration> age = rule.age.empty() ? std::nullopt : duration(rule.age);
   if (age && *age > Duration()) {
     body_.now = stamp + *age;

@@ -52,9 +52,9 @@ struct Fields {
   }
 };
 
-// Pairs of a field's name and its value as text, which the node parses. They are for `wait` and for
-// command-line flags, and override the fields of the request struct. In a JSON body, only texts and
-// durations can be given in this way.
+// Additional request fields as (name, text) pairs, which the node parses. They carry `wait` and the
+// values of command-line flags, and override fields of the request struct. If the request has a
+// JSON body, only string and duration fields can be set this way.
 using Texts = std::vector<std::pair<std::string, std::string>>;
 [[nodiscard]] Texts waiting_for(Duration wait);
 
@@ -74,8 +74,8 @@ using Texts = std::vector<std::pair<std::string, std::string>>;
 
 // ---- responses ----------------------------------------------------------------------------------
 
-// Body holds a parsed response. The strings in the answer struct that is read from it point into
-// it.
+// Body holds a parsed response. An answer struct decoded from a Body has string views into it, so
+// the Body must outlive the struct.
 struct Body {
   boost::json::value tree = {};
   std::string text = {};                 // as it arrived over HTTP
@@ -94,9 +94,9 @@ struct Received : T {
   [[nodiscard]] bool has(std::string_view field) const {
     return body->tree.is_object() && body->tree.get_object().contains(field);
   }
-  // These return the time since and the time until a timestamp of the answer, by the node's clock
-  // when it responded. That is known only if a timestamp field of the answer has Rule::age or
-  // Rule::left.
+  // These return the time elapsed since `stamp` and the time remaining until `stamp`, by the node's
+  // clock when it responded. They work only if the response reveals that clock, by reporting a
+  // timestamp together with its age or remaining time (Rule::age, Rule::left).
   [[nodiscard]] Duration age_of(Stamp stamp) const {
     return std::max(body->now - stamp, Duration());
   }
@@ -105,10 +105,10 @@ struct Received : T {
   }
 };
 
-// FormOf is the type into which a client reads an answer. If the answer has a nested type `Shown`,
-// nodes send that form instead, so the client reads it too. If `Shown` only refers to the answer
-// (it has no default constructor), the client uses the answer's own type, and gets the fields that
-// both have.
+// FormOf<T> selects the struct into which a client decodes an answer of type T. If T declares a
+// public form, T::Shown, nodes send that form and the client decodes into it. But a T::Shown
+// without a default constructor is only a view of a T, and cannot be filled. The client then
+// decodes into T, and gets only the fields common to both types.
 template <class T>
 struct FormOf : std::type_identity<T> {};
 template <class T>
@@ -120,7 +120,7 @@ using AnswerOf = typename FormOf<typename V::Answer>::type;
 template <class V>
 using Answered = Result<Received<AnswerOf<V>>>;
 
-// Returns the word by which responses name a value of an enumeration.
+// Returns the name of an enum value as it appears in responses.
 template <class Enum>
 [[nodiscard]] std::string word_for(Enum value) {
   return std::string(verb::kNamesOf<Enum>[static_cast<size_t>(value)]);
@@ -129,7 +129,7 @@ template <class Enum>
 // Fills a struct from the response. Its strings refer to `body`.
 void read_response(verb::MutableValue answer, Body& body);
 
-// Parses the response of a call. Returns the call's error, or kInternal if the body is no JSON
+// Parses the response of a call. Returns the call's error, or kInternal if the body is not a JSON
 // object.
 [[nodiscard]] Result<std::shared_ptr<Body>> body_of(Result<Answer> answer);
 // Parses a text as a JSON object. `origin` names its source in the error message.
