@@ -233,9 +233,9 @@ void Disk::rename_durably(const std::string& source, const std::string& target, 
 
 Status Disk::remove(const std::string& path) {
   RETURN_IF_ERROR(check_path(path));
-  // Unlinking a file that nobody has open blocks while the kernel frees its pages and blocks: 45 ms
-  // for a snapshot of 160 MB that was just written. So a large file is opened first, and truncated
-  // piece by piece after the unlink.
+  // Unlinking a closed file blocks while the kernel frees its pages and blocks: 45 ms for a freshly
+  // written snapshot of 160 MB. Holding the file open defers that work. So a large file is opened
+  // first, then unlinked, and then truncated piece by piece.
   if (const int held = open_large(root_, path); held >= 0) {
     const bool removed = ::unlinkat(root_, path.c_str(), 0) == 0;
     const int error = errno;

@@ -28,7 +28,8 @@ class Disk final : public env::Disk {
   };
 
   struct Options {
-    // docs/decisions/disk.md has measurements. Where the kernel forbids io_uring, kPlain is used.
+    // How writes are submitted. Falls back to kPlain if the kernel forbids io_uring.
+    // docs/decisions/disk.md compares the engines.
     EngineKind engine = EngineKind::kUring;
   };
 

@@ -37,8 +37,8 @@ Code code_of(int error) {
     case ENOTDIR:
     case EISDIR:
       return Code::kInvalidArgument;
-      // These errors may be temporary, so they become kUnavailable, after which reads are retried.
-      // A sync is never retried, whatever its error code.
+      // These errors may be temporary, so they map to kUnavailable, which makes callers retry a
+      // read. A failed sync is never retried, whatever its error code.
     case EIO:
     case ETIMEDOUT: return Code::kUnavailable;
     default: return Code::kInternal;
@@ -47,8 +47,8 @@ Code code_of(int error) {
 
 constexpr uint64_t kBlock = env::File::kBlockBytes;
 constexpr uint64_t kCapacityFirst = 64 * 1024;
-// write_aside() passes this many bytes to the device at once. The size is small, because a write of
-// the log has to wait until the device is done with them.
+// The chunk size for background writes (write_aside()). It is small, because a write to the Raft
+// log may have to wait until the device has finished the current chunk.
 constexpr size_t kAsideBytes = 128 * 1024;
 
 // The zeros that preallocation writes. This array is never modified, so it uses no physical memory.
@@ -241,8 +241,9 @@ bool FileState::lay_batch() {
   return true;
 }
 
-// If the direct write must be repeated, its bytes come from the aligned buffer (`past`). The
-// caller's buffers may have been freed if the File was destroyed meanwhile.
+// If the direct write has to be repeated, the data is taken from our own aligned copy (`past`). The
+// caller's buffers cannot be used, because they may have been freed if the File was destroyed
+// meanwhile.
 Status FileState::finish_laid(int result) {
   laid = false;
   if (result == static_cast<int>(past.bytes().size())) {

@@ -55,9 +55,9 @@ namespace quorate::os {
 //   write                | offset .................... end |
 //   laid out  | head     | bytes                           |
 //
-// The head is the part of the first block before `offset`. It is known from the previous write, or
-// is read, and is written again unchanged, as it is when the page cache writes a page back. A write
-// that does not end at the end of a block goes through the page cache.
+// The head is the part of the first block before `offset`. It is remembered from the previous write
+// or read from the file, and is rewritten unchanged, just as the page cache would rewrite it. A
+// write that does not end at the end of a block goes through the page cache.
 class Direct {
  public:
   ~Direct();
@@ -124,8 +124,8 @@ struct FileState {
 
   // Starts the batch: moves `queued` to `running` and writes its pieces. True if it needs a sync.
   [[nodiscard]] bool write_batch();
-  // Starts the batch as a direct write instead: moves `queued` to `running`, and copies its bytes
-  // into the aligned buffer of `past`. Returns false, and starts nothing, if direct I/O is not
+  // Like write_batch(), but prepares a direct write: moves `queued` to `running`, and copies the
+  // data into the aligned buffer (`past`). Returns false, and starts nothing, if direct I/O is not
   // possible.
   [[nodiscard]] bool lay_batch();
   // Completes a direct write, given the kernel's result: the number of bytes written, or a negative
@@ -190,9 +190,9 @@ class Engine {
 // Creates an engine that uses pwritev and fdatasync at the end of each iteration of the event loop.
 // Every sync blocks the loop.
 [[nodiscard]] std::shared_ptr<Engine> make_plain_engine(Loop& loop);
-// Submits direct writes through io_uring if possible, and otherwise uses pwritev with an fdatasync
-// through io_uring. The loop continues meanwhile. With `in_loop`, a sync that SyncPace expects to
-// be short blocks the loop instead.
+// Creates an engine that syncs asynchronously through io_uring. It uses direct writes where
+// possible, and otherwise pwritev followed by an asynchronous fdatasync. If `in_loop` is true,
+// syncs that are expected to be short (see SyncPace) run synchronously on the event loop instead.
 [[nodiscard]] Result<std::shared_ptr<Engine>> make_uring_engine(Loop& loop, bool in_loop);
 
 // A background thread for disk work that would block the loop and that no client waits for:
@@ -239,7 +239,7 @@ class File final : public env::File {
   ~File() override;
 
   [[nodiscard]] Result<uint64_t> size() override;
-  // A read sees a queued write only once its batch has started.
+  // A read does not see data from write() calls that are still waiting in the queue.
   [[nodiscard]] Result<size_t> read(uint64_t offset, std::span<char> out) override;
   void write(uint64_t offset, std::vector<std::string_view> pieces, env::Sync sync,
              WriteDone done) override;

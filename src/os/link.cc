@@ -34,8 +34,8 @@ constexpr size_t kVectorsPerWrite = 128;
 // The limit on the unsent bytes in the kernel's socket buffer (TCP_NOTSENT_LOWAT): 10 ms at 100
 // Mbit/s.
 constexpr int kUnsentBytesMax = 128 * 1024;
-// A longer frame is sent in parts of this size, which take 20 ms at 100 Mbit/s, so that an urgent
-// frame can be sent between two parts.
+// Large frames are split into parts of this size, so that an urgent frame can be sent between two
+// parts. One part takes 20 ms at 100 Mbit/s.
 constexpr size_t kPartBytes = 256 * 1024;
 // One asynchronous TLS write takes at most this many bytes from the queue, but at least one frame
 // or part.
@@ -227,7 +227,7 @@ void Link::take_frames() {
   setup_.loop.took_for_peers(setup_.loop.clock().now() - begin);
 }
 
-// Passes complete frames to the owner, then reads on.
+// Delivers the complete frames in the receive buffer to the link's owner, then continues reading.
 void Link::give_out_frames() {
   std::string_view frame;
   while (state_ == State::kUp) {
@@ -276,8 +276,8 @@ void Link::queue(Outgoing outgoing) {
   queued_bytes_ += outgoing.size();
   auto place = outgoing_.end();
   if (outgoing.order == Order::kFirst) {
-    // Insert the urgent frame before the first ordinary frame, but never before the hello or before
-    // a frame that is partly sent.
+    // Insert the urgent frame before the first ordinary frame, but never before the handshake
+    // message (hello) or before a frame that is partly sent.
     place = std::find_if(outgoing_.begin(), outgoing_.end(), [this](const Outgoing& other) {
       const bool begun = &other == &outgoing_.front() && sent_of_first_ > 0;
       return other.order == Order::kInTurn && other.header_bytes > 0 && !begun;
@@ -324,8 +324,9 @@ void Link::flush_plain() {
         self->flush();
       });
     } else if (errno != EINTR) {
-      // The connection is broken. It is not closed here, because flush() must not call the owner.
-      // The pending read reports the end, after it has delivered the data that has already arrived.
+      // The connection is broken. Closing it here would invoke the owner's callback, which flush()
+      // must never do. Instead, the pending read delivers any data already received, and then
+      // reports the close.
       error_code ignored;
       socket_.shutdown(Socket::shutdown_both, ignored);
       return;
@@ -430,7 +431,8 @@ bool names_node(X509* certificate, NodeId node) {
                              X509_CHECK_FLAG_ALWAYS_CHECK_SUBJECT | X509_CHECK_FLAG_NO_WILDCARDS,
                              nullptr) == 1;
   };
-  // The processes of one machine (nodes 7, 1007, 2007, ...) all use the certificate of the first.
+  // A machine may run several server processes, with node numbers such as 7, 1007 and 2007. They
+  // all use the certificate of node 7.
   return names(node.value()) || names(node.value() % limits::kProcessNumberStep);
 }
 

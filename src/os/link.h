@@ -8,9 +8,9 @@
 // owner is notified of the hello (and may reject it), of frames, and of the close. on_closed is
 // called exactly once for every link that the owner did not close itself, in any state.
 //
-// Reads go through Asio, which tries the socket only after the kernel has reported it. Writes of
-// plain links go to the socket directly: sendmsg over all queued frames, and a wait for writability
-// only when the kernel's buffer is full.
+// Reads go through Asio, which waits until the kernel reports the socket as readable. Without TLS,
+// writes bypass Asio: all queued frames are passed to sendmsg, and the link waits for writability
+// only if the kernel's buffer is full.
 #pragma once
 
 #include <boost/asio/io_context.hpp>
@@ -52,7 +52,8 @@ enum class LinkEnd : uint8_t {
 class LinkOwner {
  public:
   virtual ~LinkOwner() = default;
-  // Returns nothing to accept the link, or the reason to end it.
+  // Called with the peer's handshake message. Returns nullopt to accept the link, or the reason for
+  // closing it.
   [[nodiscard]] virtual std::optional<LinkEnd> on_hello(Link& link, const Hello& hello) = 0;
   virtual void on_up(Link& link) = 0;
   virtual void on_frame(Link& link, std::string_view frame) = 0;
@@ -83,9 +84,9 @@ class Link final : public std::enable_shared_from_this<Link> {
   // Closes the link and reports `reason` to the owner's on_closed().
   void end(LinkEnd reason);
 
-  // Sends the hello, the identifying message that precedes all frames. If `other` is not empty, the
-  // hello rejects the peer: `other` is then the address of a process that already uses the peer's
-  // node number.
+  // Sends the handshake message (hello), which identifies this node and precedes all frames. To
+  // reject a peer whose node number is already in use, pass the address of the process that uses it
+  // as `other`.
   void greet(const std::string& other = {});
   // With kFirst, a frame is queued ahead of all waiting frames, except earlier ones that were also
   // pushed with kFirst.

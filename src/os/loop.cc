@@ -22,23 +22,23 @@ namespace {
 
 namespace asio = boost::asio;
 
-// These constants bound the time that one iteration of the loop spends reading input. Busy sockets
-// must not delay the groups' work, because followers start an election if their leader is silent
-// for 150 ms. But with thousands of groups, small batches make each command more expensive. So
-// frames from peers may use all of kTakeInMax, and clients get as much time as the other phases of
-// the last iteration took, but at least kClientsMin.
+// These constants limit how long one iteration of the loop reads input. Reading for too long delays
+// Raft, and followers start an election if their leader is silent for 150 ms. Reading too briefly
+// gives small batches, which are expensive with thousands of groups. As a compromise, client input
+// gets as much time as the rest of the previous iteration took, but at least kClientsMin. All input
+// together, including frames from peers, is limited to kTakeInMax.
 constexpr int kHandlersPerTurn = 512;
 constexpr Duration kClientsMin = Duration::millis(5);
 constexpr Duration kTakeInMax = Duration::millis(60);
-// The loop keeps a score of how useful busy-polling is, which starts at this maximum. Polling that
-// finds work adds one, and polling that finds none subtracts one.
+// The initial and maximum value of spin_luck_, a score of how useful busy-polling has been. The
+// score rises by one when polling finds work, and falls by one when it does not.
 constexpr int kSpinLuckMax = 8;
 // If busy-polling keeps finding no work, the loop tries it only once in this many waits.
 constexpr uint32_t kSpinRetryWaits = 64;
 
-// A sched_yield() normally returns within microseconds: the other thread is a kernel thread that
-// completes a sync, or another node on a small machine. If it takes longer than this, a CPU-bound
-// thread shares the processor, and every further yield would cost as much.
+// If sched_yield() takes longer than this, the loop assumes that it shares its processor with a
+// CPU-bound thread, and that further yields would be just as slow. Normally a yield returns within
+// microseconds, after a kernel thread or another node has run briefly.
 constexpr Duration kShortYield = Duration::millis(1);
 // After a yield that took longer than kShortYield, the loop skips this many opportunities to yield
 // or busy-poll, because next to a CPU-bound thread each yield costs a whole time slice.
@@ -92,7 +92,7 @@ void Loop::run() {
 }
 
 void Loop::stop() {
-  // The flag is set by a post, so that a sleeping loop wakes up.
+  // Set the flag through post(), which also wakes the loop if it is sleeping.
   post([this] { stop_ = true; });
 }
 
@@ -181,9 +181,9 @@ void Loop::yield_if_asked() {
   (void)yield();
 }
 
-// Yields the processor to other threads. Returns false if they kept it for long. The loop should
-// then stop yielding: if it has no work, sleeping is better, because the kernel gives preference to
-// a thread that wakes up.
+// Yields the processor to other threads. Returns false if that took kShortYield or longer. An idle
+// loop should then sleep instead of yielding again, because the scheduler favours threads that wake
+// from sleep.
 bool Loop::yield() {
   const Instant begin = clock_.now();
   ::sched_yield();
@@ -251,7 +251,7 @@ bool Loop::spin() {
   } while (!found && yield() && clock_.now() < end);
   spin_permit().clear(std::memory_order_release);
   spin_luck_ = found ? std::min(spin_luck_ + 1, kSpinLuckMax) : std::max(spin_luck_ - 1, 0);
-  // A due timer also ends the wait, but does not count as a success for spin_luck_.
+  // If a timer is due, the loop must not sleep either, even though polling found no work.
   return found || timers_.next() <= end;
 }
 

@@ -12,8 +12,8 @@
 //   yield        if env::Timer::give_way() was called
 //   wait         if nothing is due: polls for Options::spin, and then sleeps in the kernel
 //
-// The phases fix this order, whatever order the callers worked in: the disk works while frames are
-// sent, no frame waits for a sync that blocks the loop, and all writes of a turn share one sync.
+// This order holds no matter in which order the work was queued. As a result, the disk works while
+// frames are sent, no frame waits for a blocking sync, and all writes of a turn share one sync.
 //
 // Thread rule: run(), turn() and every callback run on one thread. post() and stop() may be called
 // on any thread.
@@ -226,7 +226,7 @@ class Loop final : public env::Timer {
   void defer(Phase phase, Callback callback) {
     deferred_[static_cast<size_t>(phase)].push_back(std::move(callback));
   }
-  // True if a callback waits for that phase.
+  // True if any callback is queued for the given phase.
   [[nodiscard]] bool awaits(Phase phase) const {
     return !deferred_[static_cast<size_t>(phase)].empty();
   }

@@ -27,8 +27,8 @@ constexpr Duration kHigherNumberWaits = Duration::millis(30);
 // After accept() has failed, usually because the process is out of file descriptors, it is retried
 // after this time.
 constexpr Duration kAcceptRetry = Duration::millis(100);
-// If a peer rejects this process because another process has the same node number, that is
-// remembered for this long. It covers at least two redials.
+// How long this process remembers that a peer has rejected it for using a duplicate node number.
+// The time spans at least two reconnection attempts.
 constexpr Duration kRefusalStands = Duration::millis(2'000);
 
 struct Address {
@@ -472,8 +472,8 @@ bool Net::Core::send(NodeId id, std::string frame, Link::Order order) {
     return false;
   }
   link->push(std::move(frame), order);
-  // With this much queued, send now and not at the end of the loop's iteration. The iteration
-  // probably has much more to do, and the receiver can begin meanwhile.
+  // Frames are normally sent at the end of the loop's iteration, but a large backlog is sent at
+  // once. This iteration is probably a long one, and the receiver can start working meanwhile.
   if (link->queued_bytes() >= limits::kFrameBytesTarget) {
     link->flush();
     return true;
@@ -516,10 +516,10 @@ void Net::Core::withdraw() {
   }
 }
 
-// Sends keepalives and closes silent links. In a large cluster most links are idle, and keepalives
-// would dominate the traffic, so they are sent less often. The timeout is raised at a smaller
-// cluster size than the interval is, so that two nodes that briefly disagree about the size do not
-// time each other out.
+// Sends keepalives and closes silent links. In a large cluster, keepalives would dominate the
+// traffic, so both their interval and the timeout are longer. The timeout grows first (above 12
+// peers), and the interval later (above 16). So if two nodes briefly disagree about the cluster
+// size, neither combines the short timeout with the other's long interval.
 void Net::Core::tick() {
   const Duration pause = options_.keepalive * (peers_.size() > 16 ? 4 : 1);
   const Duration timeout = options_.dead_after * (peers_.size() > 12 ? 4 : 1);

@@ -13,8 +13,8 @@
 // peer has two addresses, they are tried alternately: a restarted node knows one from its
 // configuration and one from its cluster map, and either may be stale.
 //
-// A node that is not known by set_peer may still connect (a joining node does): its frames arrive,
-// and answers go back over its own connection.
+// A node that was not registered with set_peer(), such as a joining node, may still connect. Its
+// frames are delivered, and responses go back over the connection that it opened.
 //
 // Thread rule: everything runs on the loop's thread.
 #pragma once

@@ -25,8 +25,9 @@ namespace quorate::os {
 
 namespace {
 
-// The lowest limit of a control group and its ancestors. A container may see the path of its group
-// on the host although that group is mounted as the root, so missing directories are skipped.
+// Returns the lowest limit set on a cgroup or any of its ancestors. Missing directories are
+// skipped: inside a container, `group` may be the path on the host, while the container's cgroup is
+// mounted directly at `mount`.
 uint64_t cgroup_limit(const std::string& mount, std::string group, const std::string& file) {
   uint64_t lowest = UINT64_MAX;
   while (true) {
@@ -83,8 +84,8 @@ HeapSweep::~HeapSweep() {
 
 bool HeapSweep::step() {
   constexpr size_t kStepBytes = 8 * 1024 * 1024;
-  // The block size of the second pass. It is small enough to fit into a freed 64 KiB chunk of a
-  // Slab.
+  // The sweep first allocates large blocks, and then blocks of this size, which fit into the holes
+  // left by the Slab allocator's freed 64 KiB chunks.
   constexpr size_t kSmallBlockBytes = 60 * 1024;
   const auto page = static_cast<uintptr_t>(::sysconf(_SC_PAGESIZE));
   for (size_t bytes = 0; bytes < kStepBytes; bytes += block_bytes_) {
@@ -92,8 +93,8 @@ bool HeapSweep::step() {
     const auto begin = reinterpret_cast<uintptr_t>(
         blocks_.emplace_back(std::make_unique_for_overwrite<char[]>(block_bytes_)).get());
     const uintptr_t end = begin + block_bytes_;
-    // The heap grew, so no free block of this size is left. Continue with kSmallBlockBytes, or end
-    // the sweep if this already was the pass with that size.
+    // If malloc had to grow the heap, no free block of this size is left. Switch to the small block
+    // size, or end the sweep if that size is already in use.
     if (end > heap_end) {
       return std::exchange(block_bytes_, kSmallBlockBytes) != kSmallBlockBytes;
     }

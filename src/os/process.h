@@ -75,8 +75,9 @@ struct SyncProbe {
   Duration p99;
 };
 
-// Overwrites 4 KiB and calls fdatasync, `samples` times, within a written file of 1 MiB that is
-// created in `directory` and removed afterwards. Blocks. REQUIRES: samples > 0.
+// Measures sync latency by overwriting 4 KiB and calling fdatasync, `samples` times. It uses a
+// temporary, pre-filled file of 1 MiB in `directory`, and blocks until it is done. REQUIRES:
+// samples > 0.
 [[nodiscard]] Result<SyncProbe> measure_sync(const std::string& directory, int samples);
 
 struct ProcessUsage {

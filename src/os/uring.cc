@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 // The io_uring engine. A batch that is a single synced write of whole blocks is submitted as one
-// direct write (Direct). For other batches only the sync goes through the ring: a buffered write is
-// a copy of microseconds that a kernel worker would not finish sooner, and its errors are known at
-// once. A sync that is expected to be short bypasses the ring too (SyncPace).
-// docs/decisions/disk.md has the measurements.
+// direct write (Direct). For other batches only the sync goes through the ring: a buffered write
+// only copies memory for a few microseconds, so handing it to a kernel worker would gain nothing,
+// and a plain system call reports errors at once. A sync that is expected to be short bypasses the
+// ring too (SyncPace). docs/decisions/disk.md has the measurements.
 #include <fcntl.h>
 #include <liburing.h>
 #include <sys/eventfd.h>
@@ -178,8 +178,8 @@ void UringEngine::start(const std::shared_ptr<FileState>& file, bool alone) {
   }
 }
 
-// Records that `file` has started a direct write. If the previous direct write was to another file,
-// the log has moved on, so that file's buffer is freed.
+// Records that `file` has started a direct write. If the previous direct write went to another
+// file, the log has moved to a new segment, so the previous file's aligned buffer is freed.
 void UringEngine::note_laid(const std::shared_ptr<FileState>& file) {
   ++counters_.past_cache;
   const std::shared_ptr<FileState> before = last_laid_.lock();

@@ -13,8 +13,8 @@
 namespace quorate::os {
 namespace {
 
-// The initial size of the buffer. It is large enough to receive one batch of messages of many
-// groups in a single read.
+// The initial size of the receive buffer. It lets a single read fetch a whole batch of messages
+// from many Raft groups.
 constexpr size_t kUsualBytes = 256 * 1024;
 // A buffer that has grown beyond this size is replaced by one of the initial size once it is empty.
 constexpr size_t kKeptBytesMax = 2 * 1024 * 1024;
@@ -25,8 +25,8 @@ constexpr size_t kRoomBytesMin = 16 * 1024;
 // reallocation.
 constexpr size_t kGrownBytesMax = 1024 * 1024;
 
-// The two highest bits of the size field hold a Piece. kNoPiece is the one combination that is
-// invalid.
+// The two highest bits of the size field say whether this is a whole frame, a part, or the last
+// part (enum Piece). The fourth bit pattern, kNoPiece, is invalid.
 constexpr uint32_t kSizeMask = (1u << 30) - 1;
 constexpr uint32_t kNoPiece = 1u << 30;
 

@@ -41,8 +41,8 @@ struct Hello {
   uint64_t process = 0;  // random for each start; tells two processes with one node number apart
   NodeId from;
   NodeId to;
-  // If not empty, this hello rejects the receiver: the sender is already connected to another
-  // process with the receiver's node number, and this is that process's address.
+  // Normally empty. If the sender is already connected to another process with the receiver's node
+  // number, this holds the address of that process, and the connection is rejected.
   std::string other = {};
   bool operator==(const Hello&) const = default;
 };
@@ -82,7 +82,7 @@ class FrameBuffer {
   // more bytes are needed. After kOversized or kCorrupt the frame boundaries are lost, and the
   // connection must be closed.
   [[nodiscard]] Step next(std::string_view& frame);
-  // True if at least the header of another frame is there.
+  // True if the buffer contains at least the header of another frame.
   [[nodiscard]] bool holds_more() const { return end_ - begin_ >= kFrameHeaderBytes; }
 
  private:
