@@ -8,7 +8,8 @@
 //   a holds /leader token=1    expected output of all the lines above, up to an empty line
 //   b waits for /leader
 //
-// A folder derives a class from Script that implements its verbs, and runs a directory in one TEST:
+// To use transcripts, derive a class from Script that implements their commands, and run all files
+// of a directory in one TEST:
 //
 //   TEST(lock, transcripts) {
 //     quorate::testing::check_transcripts(QUORATE_TESTDATA, [] {
@@ -71,7 +72,7 @@ struct Line {
 // Throws ScriptError on an unterminated quote, a bad escape, or a duplicate option.
 [[nodiscard]] Line parse_line(std::string_view raw, int number);
 
-// The whole word as a decimal number; throws ScriptError otherwise.
+// Parses the whole word as a decimal number. Throws ScriptError if it is not one.
 [[nodiscard]] uint64_t parse_number(std::string_view word);
 
 // Parses a number with a unit (us, ms, s, m, h) into microseconds: "10s" is 10'000'000. Throws
