@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // quorate dev: runs a cluster on this machine, in one terminal. Each node is a separate process of
 // this binary, and its log lines are printed with its name. A node that is killed or fails is
-// restarted as by a supervisor, so that you can watch the effects of a crash or a full disk.
+// restarted automatically, so that you can watch the effects of a crash or a full disk.
 #include <fcntl.h>
 #include <poll.h>
 #include <sys/file.h>
@@ -69,8 +69,8 @@ constexpr int kRespPort = 7000;
 constexpr int kRaftPort = 9000;
 constexpr int kPortOffsetMax = 50'000;
 
-// The signal that makes a node stop without transferring its leaderships. All nodes stop together,
-// so with SIGTERM each would only hand its groups to another node that is about to stop.
+// The signal that stops a node without a leadership transfer. SIGTERM would make each node hand its
+// groups to another one first, which is pointless when all nodes are stopping.
 constexpr int kStopSignal = SIGUSR1;
 
 struct Child {

@@ -259,7 +259,8 @@ std::vector<Topic> other_topics() {
           {"version", "print the version", run_version}};
 }
 
-// Returns the topics in the order of the help. The first topic of each section has the heading.
+// Returns the top-level commands in the order in which the help lists them. A section's heading is
+// stored in its first command.
 const std::vector<Topic>& topics() {
   static const std::vector<Topic> kTopics = [] {
     const std::pair<std::string_view, std::vector<Topic> (*)()> kParts[] = {
@@ -314,7 +315,7 @@ int unknown(const std::string& name) {
 }
 
 // Flags that all commands share may come first, as in "quorate --node a:8001 kv get x". This moves
-// them behind the command and subcommand ("kv get"), where the command's parser expects them.
+// them after the command and subcommand ("kv get"), where the command's parser expects them.
 Words with_flags_behind(Words words) {
   Words flags;
   while (!words.empty() && words[0].starts_with("--")) {

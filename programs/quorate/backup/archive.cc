@@ -19,7 +19,8 @@ std::string numbered(std::string_view prefix, uint64_t number, std::string_view 
          std::string(suffix);
 }
 
-// Returns the number in a name that numbered() has made, or zero.
+// Extracts the sequence number from a file name such as "log-00000003.ql". Returns zero if the name
+// does not match `prefix` and `suffix`.
 uint64_t number_in(std::string_view name, std::string_view prefix, std::string_view suffix) {
   uint64_t number = 0;
   const bool fits =

@@ -17,7 +17,8 @@
 
 namespace quorate::cli {
 
-// The contents of the file `archived`.
+// The contents of the archive's status file, named `archived`, which records how much of the log
+// has been stored durably.
 struct Archived {
   std::string cluster = {};
   std::string name = {};  // the name under which the cluster retains its log for this archive
@@ -30,8 +31,9 @@ struct Archived {
 };
 
 struct Archive {
-  // Lists the files. `archived` is read before the listing, so that it cannot refer to a log file
-  // that a running archiver has added since.
+  // Reads the status file `archived`, and then lists the directory. In the opposite order, a
+  // running archiver could add a log file in between, and the status would refer to a file missing
+  // from the list.
   [[nodiscard]] static Result<Archive> open(const std::string& directory);
 
   // These return the path for a new file, and reserve its number.

@@ -21,7 +21,8 @@ constexpr std::chrono::milliseconds kRetryPause{500};
 // The archiver alternates between copying the log and copying a base backup, in time slices of this
 // length, so that neither starves the other.
 constexpr std::chrono::milliseconds kTurnLength{100};
-// A new log file is started at this size, so that tools which copy the archive skip the old ones.
+// A new log file is started at this size. Finished files never change, so incremental copies of the
+// archive can skip them.
 constexpr uint64_t kLogFileBytesMax = 64ull * 1024 * 1024;
 
 }  // namespace
@@ -262,8 +263,8 @@ Status Archiver::report() {
       session_.call({.method = "PUT",
                      .target = "/cluster/backup/archives/" + percent_encode(written_.name),
                      .body = boost::json::serialize(body)});
-  // These two errors mean that the request raced with an earlier attempt of itself. That is
-  // harmless, because the next round reports again.
+  // These two errors mean that a retry of this request raced with the original. They can be
+  // ignored, because the position is reported again in the next round.
   const Code code = answer.status().code();
   if (code == Code::kPreconditionFailed || code == Code::kAlreadyExists) {
     return Status::success();
@@ -300,8 +301,8 @@ Status Archiver::copy_base() {
     const Result<bool> is_complete = base_->step();
     const Code code = is_complete.status().code();
     if (code == Code::kNotFound || code == Code::kPreconditionFailed || code == Code::kCorrupted) {
-      // A node has lost a snapshot or the log after it. Return a retryable error, because the next
-      // attempt opens a new snapshot.
+      // A node no longer has a snapshot or log entries that this base backup needs. Return a
+      // retryable error, because the next attempt starts from a new snapshot.
       return Status(Code::kUnavailable, is_complete.status().message());
     }
     RETURN_IF_ERROR(is_complete);
@@ -315,9 +316,9 @@ Status Archiver::copy_base() {
   return Status::success();
 }
 
-// Deletes the files that --keep no longer needs. It keeps the newest base backup from before the
-// retention period, and all later files. The oldest files are deleted first, so that an
-// interruption leaves no gap.
+// Deletes the files that are not needed for the retention period (--keep). It keeps the newest base
+// backup from before the retention period, and all later files. The oldest files are deleted first,
+// so that an interruption leaves no gap.
 Status Archiver::prune() {
   if (options_.keep_ms == 0 || written_.reached.at_ms < options_.keep_ms) {
     return Status::success();

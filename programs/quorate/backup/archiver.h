@@ -3,8 +3,9 @@
 // base backup now and then, and removes what is no longer needed.
 //
 // In each round, the archiver asks the cluster for the current log index of every group, and copies
-// the logs up to there. It then writes a mark: a block that records this position and its time. It
-// reports only synced positions to the cluster, which retains the log after them.
+// the logs up to there. It then writes a mark: a block that records this position and its time.
+// Once a position is synced to disk, the archiver reports it to the cluster. The cluster retains
+// all log entries after the last reported position.
 //
 // A timeline is a series of files without a gap. The invariants are:
 //
@@ -36,7 +37,8 @@ class Archiver {
 
   Archiver(Session& session, Options options) : session_(session), options_(std::move(options)) {}
 
-  // Runs until `stop` is set. With `once`, it fails if it has found a gap.
+  // Runs until `stop` is set. With the option `once`, returns when the archive is up to date, and
+  // fails if log entries were found to be missing.
   [[nodiscard]] Status run(const volatile bool& stop);
 
  private:

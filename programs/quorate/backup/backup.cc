@@ -22,7 +22,8 @@ namespace {
 
 namespace json = boost::json;
 
-// Runs the command `kRun` unless its argument is a URL, which would be taken for a file name.
+// Runs the command `kRun`, but rejects a URL as its argument, because the command would mistake it
+// for a file name.
 template <Exit (*kRun)(Session&)>
 Exit with_local_path(Session& session) {
   const std::string& path = session.arguments().words[0];
@@ -177,8 +178,8 @@ Status verify_archive(Session& session, const std::string& path, Progress& progr
         is_last ? std::nullopt : std::optional(std::next(at)->second.as_of_ms());
     const Status status =
         plan.extend(*archive, at->first, until_ms, Plan::Depth::kVerify, progress);
-    // kPreconditionFailed is not a gap: the archiver has not yet copied the log up to the time of
-    // the next base backup.
+    // kPreconditionFailed does not mean that entries were lost, only that the archiver has not yet
+    // copied the log up to the time of the next base backup.
     const bool is_joined = status.ok() || status.code() == Code::kPreconditionFailed;
     problem = is_joined || !problem.ok() ? problem : status;
     if (is_last || !status.ok()) {

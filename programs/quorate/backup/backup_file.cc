@@ -120,8 +120,8 @@ Status BlockWriter::write_header(const FileHeader& header) {
   return write({.kind = BlockKind::kHeader, .body = encode_header(header)});
 }
 
-// The checksum of a block's head begins with the file's random seed, so that a block of another
-// file is never accepted.
+// The checksum of a block header includes a random per-file seed, so that a block from another file
+// is never accepted.
 Status BlockWriter::write(const Block& block) {
   std::string packed(ZSTD_compressBound(block.body.size()), '\0');
   const size_t packed_bytes = ZSTD_compress(packed.data(), packed.size(), block.body.data(),

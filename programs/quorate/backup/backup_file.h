@@ -28,7 +28,8 @@ struct Position {
   [[nodiscard]] boost::json::object to_json() const;
 };
 
-// The first block of every file. A log file has no position and no snapshots.
+// The first block of every file. The fields `position` and `snapshots` are only used in backups,
+// and are empty in log files.
 struct FileHeader {
   struct Snapshot {
     uint64_t index = 0;  // zero if the group has no snapshot, and its log begins at index 1
@@ -65,7 +66,7 @@ struct LogEntry {
   Stamp at = {};
   std::string_view payload = {};
 };
-// Fails unless `body` has at least one entry and nothing else.
+// Decodes the body of a kLog block. Fails if it is empty, malformed or has trailing bytes.
 [[nodiscard]] Result<std::vector<LogEntry>> decode_entries(std::string_view body);
 
 // After a failed write the file may end in part of a block, so the writer must be discarded.
@@ -106,7 +107,8 @@ class BlockReader {
   // Says how much of a block's body next() reads.
   enum class Depth : uint8_t { kSkip, kVerify, kDecompress };
 
-  // Reads the header. "-" is standard input, which supports neither kSkip nor seek().
+  // Opens a file and reads its header. The path "-" means standard input, where Depth::kSkip and
+  // seek() cannot be used.
   [[nodiscard]] static Result<BlockReader> open(const std::string& path);
 
   // Returns the next block, or nullopt at the end of the file. The body of a kMark block is always

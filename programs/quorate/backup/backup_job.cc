@@ -80,10 +80,10 @@ Result<bool> BackupJob::step() {
   return false;
 }
 
-// Sends a small log read to the other nodes once a minute, because a node releases the backup's
-// snapshots after ten minutes without a request. Repeating the "open" request would be wrong: a
-// restarted node would open a different snapshot. Errors are ignored here, because they occur again
-// when that node's groups are copied.
+// Keeps the backup's snapshots open on nodes that are not currently being read. A node releases
+// them after ten idle minutes, so this sends a small log read once a minute. It does not repeat the
+// "open" request, because a restarted node would then open a different snapshot. Errors are
+// ignored: they will occur again when that node's groups are copied.
 void BackupJob::keep_alive() {
   const auto now = std::chrono::steady_clock::now();
   if (now - kept_alive_at_ < std::chrono::minutes(1)) {

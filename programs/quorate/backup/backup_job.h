@@ -24,7 +24,7 @@ namespace quorate::cli {
 // group.
 [[nodiscard]] Result<FileHeader> ask_position(Session& session, bool is_survivor = false);
 
-// A kLog block as a node has sent it, and the timestamp of its last entry.
+// A batch of log entries received from a node, and the timestamp of the last one.
 struct LogPage {
   Block block;
   Stamp last_at;

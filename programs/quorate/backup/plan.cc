@@ -184,8 +184,9 @@ Result<Plan> Plan::of_base(const std::string& path, Depth depth, Progress& progr
   return is_whole ? Result<Plan>(std::move(plan)) : Result<Plan>(file->damaged());
 }
 
-// Returns false if something is missing before the block. Log blocks may overlap, because an
-// archiver that was killed repeats what it had not synced.
+// Adds a block to the plan. Returns false if there is a gap between the earlier blocks and this
+// one. Overlapping log blocks are allowed, because after a crash the archiver writes its unsynced
+// entries again.
 bool Plan::add_block(const Block& block, Place place) {
   if (block.group >= groups()) {
     return false;
@@ -277,8 +278,8 @@ Status Plan::add_log_file(const std::string& path, std::optional<uint64_t> until
   return Status::success();
 }
 
-// Ends the plan at the revisions in `point`. A group for which `point` has no revision stops at the
-// time when the last of the other groups reaches its revision.
+// Makes the restore stop at the per-group revisions in `point`. Groups that are not listed there
+// are restored up to the time at which all listed groups have reached their revisions.
 Status Plan::stop_at_revisions(const RestorePoint& point, const std::string& keyspace,
                                Progress& progress) {
   uint64_t limit_ms = header_.position.at_ms;

@@ -26,7 +26,8 @@ class Rebuilt final : private state::AnswerSink {
   // Creates an empty group.
   explicit Rebuilt(uint32_t group);
 
-  // Applies a command as a further entry, at the time `at` or later. Returns the encoded answer.
+  // Applies a command as if it were the group's next log entry, with a timestamp of at least `at`.
+  // Returns the encoded answer.
   [[nodiscard]] std::string apply(state::ServiceId service, std::string_view command, Stamp at);
   // REQUIRES: the group has this service.
   template <class M>
@@ -48,16 +49,16 @@ class Plan {
  public:
   using Depth = BlockReader::Depth;
 
-  // Plans the restore of a backup file, or of the archive in a directory, to `point`. A revision
-  // without a group refers to the keyspace `keyspace`.
+  // Plans a restore to `point`. `path` is a backup file or an archive directory. If `point` is a
+  // bare revision such as "120", it is taken as a revision of `keyspace`.
   [[nodiscard]] static Result<Plan> make(const std::string& path, const RestorePoint& point,
                                          const std::string& keyspace, Progress& progress);
   // Reads a backup file. The plan ends at the time when that backup was taken.
   [[nodiscard]] static Result<Plan> of_base(const std::string& path, Depth depth,
                                             Progress& progress);
-  // Adds the logs of the archive that follow the base backup with the number `base`, until the plan
-  // has reached `until_ms` or they end. Without `until_ms`, it fails unless they reach the end of
-  // the archive. The plan remains usable after a failure, up to as_of_ms().
+  // Extends the plan with the log files after base backup number `base`, up to the time `until_ms`,
+  // or by default to the end of the archive. Fails if the logs do not reach that far. Even then,
+  // the plan can still restore up to as_of_ms().
   [[nodiscard]] Status extend(const Archive& archive, uint64_t base,
                               std::optional<uint64_t> until_ms, Depth depth, Progress& progress);
 

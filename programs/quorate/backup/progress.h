@@ -26,7 +26,7 @@ class Progress {
   // Erases the line from a terminal, so that other output can follow.
   void clear();
 
-  // If set, add() calls it.
+  // An optional callback that runs on every call of add().
   std::function<void()> on_progress;
 
  private:

@@ -141,8 +141,9 @@ class Installer {
   bool is_reachable_ = true;
 };
 
-// Cancels the stream jobs of a rebuilt group, and returns their number. They must not start by
-// themselves: the topics and files that they write have moved on, or belong to another cluster.
+// Cancels the stream jobs in a group from the backup, and returns their number. Restored jobs must
+// not start automatically, because their output topics and files have changed since the backup, or
+// belong to another cluster.
 uint64_t cancel_jobs(Rebuilt& group) {
   namespace stream = service::stream;
   const stream::Answer answer =
@@ -157,13 +158,13 @@ uint64_t cancel_jobs(Rebuilt& group) {
   return commands.size();
 }
 
-// Raises the revision of a rebuilt group far above the group's current revision in the cluster.
-// Even an empty cluster may have had writes, and may have watchers, subscribers and blocked
-// clients. These need a revision that never decreases, and the jump tells them that they have
-// missed changes.
+// Before a group from the backup is uploaded, raises its revision far above that of the group it
+// will replace. Even an empty cluster may have had writes, and may have watchers, subscribers and
+// blocked clients. They rely on the revision never decreasing, and the jump tells them that they
+// have missed changes.
 Status raise_revision(Session& session, uint32_t number, Rebuilt& group) {
-  // The margin is large, because each PUBLISH until the restore commits raises the cluster's
-  // revision further.
+  // The margin is large, because every PUBLISH during the restore raises the live group's revision
+  // further.
   constexpr uint64_t kRevisionsSkipped = 100'000'000;
   const Result<client::Answer> answer =
       session.call({.target = "/cluster/restore/revision?group=" + std::to_string(number)});
@@ -178,9 +179,9 @@ Status raise_revision(Session& session, uint32_t number, Rebuilt& group) {
   return Status::success();
 }
 
-// Removes all users and tokens from the rebuilt meta group, for a restore into the cluster that the
-// backup came from. If that cluster lacks one of them, an administrator has revoked it since, and
-// the restore must not bring it back.
+// Removes all users and tokens from the backup's metadata. This is used when restoring into the
+// cluster that the backup came from. Any user or token missing there has been revoked since the
+// backup, and must not come back.
 void remove_principals(Rebuilt& group) {
   const auto& catalogue = group.service<meta::State>(state::ServiceId::kMeta);
   for (const auto kind : {meta::PrincipalKind::kUser, meta::PrincipalKind::kToken}) {
@@ -197,12 +198,14 @@ void remove_principals(Rebuilt& group) {
   }
 }
 
-// Counts the keys of a group whose state has been uploaded. The cluster removes expired keys and
-// fields at once, so the same background commands are applied here first.
+// Counts the restored keys of an uploaded group. The cluster will immediately delete keys and
+// fields whose TTL has passed. To get the same count, this first applies those expiry commands to
+// the local copy.
 void count_keys(Rebuilt& group, Progress& progress, Restored& restored) {
   const auto& keys = group.service<kv::State>(state::ServiceId::kKv);
-  // `now` must be a whole millisecond, because due_command() then returns expiry commands before
-  // cleanup commands. A cleanup may leave the digest unchanged, which would end the loop too early.
+  // Use a whole millisecond, for which due_command() returns expiry commands before cleanup
+  // commands. The order matters: the loop stops when a repeated command changes nothing, and a
+  // cleanup could trigger that while expired keys remain.
   const Stamp now =
       Stamp::from_millis(std::max(group.stamp.millis() + 1, static_cast<int64_t>(now_millis())));
   for (std::string previous; keys.next_due() <= now;) {
