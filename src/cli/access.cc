@@ -249,8 +249,9 @@ Exit show_self(Session& session) {
 
 // ---- the tables --------------------------------------------------------------------------------
 
-constexpr Flag kScopeFlag = {"--keyspace", "NAME",
-                             "limit the grants to this keyspace, which AUTH selects; '*': all"};
+constexpr Flag kScopeFlag = {
+    "--keyspace", "NAME",
+    "limit the grants to this keyspace ('*' for all); Redis clients start in it after AUTH"};
 constexpr Flag kDenyFlag = {"--deny", "CATEGORY,...",
                             "'dangerous' forbids FLUSHALL, KEYS and similar commands"};
 

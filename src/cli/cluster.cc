@@ -97,8 +97,8 @@ std::string summary(const json::object& status) {
         "docs/operations/failures.md.\n";
   }
   if (const uint64_t damages = get_number(status, "start_damages"); damages > 0) {
-    text += "when it started, it found " + std::to_string(damages) +
-            " damaged places in its log and snapshots: check its disk\n";
+    text += "at startup, this node found " + std::to_string(damages) +
+            " corrupted sections in its log and snapshots: check its disk\n";
   }
   return text;
 }
@@ -114,7 +114,7 @@ std::string upgrade_note(const json::object& status) {
   const std::string state = text_at(status, "upgrade");
   const std::string text = "format level " + text_at(status, "format_level") + " is active";
   if (state == "in_progress") {
-    return text + "; an upgrade is in progress, and any node can still go back\n";
+    return text + "; an upgrade is in progress, and any node can still be downgraded\n";
   }
   if (state == "ready") {
     return text + "; all nodes are upgraded: run 'quorate cluster upgrade finalize'\n";
@@ -369,10 +369,10 @@ Exit leaders(Session& session) {
 // ---- the table ---------------------------------------------------------------------------------
 
 constexpr Flag kStatusFlags[] = {{"--groups", "", "also show each Raft group"}};
-constexpr Flag kEventsFlags[] = {{"--limit", "N", "show the last N events (20)"}};
+constexpr Flag kEventsFlags[] = {{"--limit", "N", "show the last N events (default: 20)"}};
 constexpr Flag kAddFlags[] = {
-    {"--http", "HOST:PORT", "its HTTP address"},
-    {"--weight", "N", "its relative share of the replicas (100); 0 means no replicas"}};
+    {"--http", "HOST:PORT", "HTTP address of the new node"},
+    {"--weight", "N", "the node's relative share of the replicas; 0 means none (default: 100)"}};
 constexpr Flag kRemoveFlags[] = {
     {"--force", "", "remove it immediately; use this if the machine will not come back"}};
 
@@ -461,7 +461,7 @@ const Command kCommands[] = {
 std::span<const Command> cluster_commands() { return kCommands; }
 
 Exit cluster_main(const std::vector<std::string>& words, Io& io) {
-  return run_command("cluster", "Members, groups and leaders of a running cluster.", kCommands,
+  return run_command("cluster", "Manage the nodes, groups and leaders of a cluster.", kCommands,
                      words, io);
 }
 

@@ -31,18 +31,18 @@ constexpr Duration kSilence = Duration::seconds(1);
 constexpr Flag kCommonFlags[] = {
     {"--node", "HOST:PORT,...",
      "HTTP addresses of the cluster; the first node that responds "
-     "is used (QUORATE_NODES; 127.0.0.1:8001)"},
+     "is used (default: $QUORATE_NODES, or 127.0.0.1:8001)"},
     {"--timeout", "DURATION",
-     "time limit for the command and its retries, in addition to --wait (10s)"},
+     "time limit for the command and its retries, in addition to --wait (default: 10s)"},
     {"--json", "", "print JSON"},
     {"--tls", "", "use TLS"},
     {"--tls-authority", "FILE",
-     "PEM file of the CA that signed the nodes' certificates (QUORATE_TLS_AUTHORITY)"},
+     "PEM file of the CA that signed the nodes' certificates (default: $QUORATE_TLS_AUTHORITY)"},
     {"--tls-certificate", "FILE", "PEM file of your certificate, if the nodes require one"},
     {"--tls-key", "FILE", "PEM file of your certificate's private key"},
     {"--token", "TOKEN",
-     "access token, or @FILE to read it from a file (QUORATE_TOKEN; or set QUORATE_USER and "
-     "QUORATE_PASSWORD)"},
+     "access token, or @FILE to read it from a file (default: $QUORATE_TOKEN); to log in with a "
+     "password, set QUORATE_USER and QUORATE_PASSWORD"},
     {"--help", "", "show this help"},
 };
 

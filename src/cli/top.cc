@@ -344,17 +344,17 @@ Exit run_top(Session& session) {
   return Exit::kDone;
 }
 
-constexpr Flag kFlags[] = {{"--interval", "DURATION", "time between two updates (1s)"},
+constexpr Flag kFlags[] = {{"--interval", "DURATION", "time between updates (default: 1s)"},
                            {"--count", "N", "exit after N updates (default: run until Ctrl-C)"}};
 
 const Command kCommand = {
     "top",
     "",
     "Show live statistics of all nodes.",
-    "writes/s and reads/s count the writes and reads that a node handled, http/s and resp/s the\n"
-    "requests of clients by protocol, and conns their connections. lag is how many log entries\n"
-    "the slowest follower of its groups is behind. Locks are those of the whole cluster;\n"
-    "deadlocks counts those that were found and resolved since the cluster began. Examples:\n"
+    "writes/s and reads/s count the writes and reads that a node handled. http/s and resp/s\n"
+    "count HTTP and Redis requests, and conns counts client connections. lag is how many log\n"
+    "entries the node's slowest follower is behind. Lock statistics cover the whole cluster;\n"
+    "deadlocks is the total number resolved since the cluster was created. Examples:\n"
     "  quorate top --node 10.0.0.1:8001,10.0.0.2:8001\n"
     "  quorate top --count 1 --json",
     kFlags,

@@ -43,7 +43,8 @@ constexpr std::pair<std::string_view, std::string_view> kShellWords[] = {
 
 constexpr Flag kFenceFlag = {"--fence", "LOCK=TOKEN",
                              "reject the write if a later holder of the lock has written here"};
-constexpr Flag kDomainFlag = {"--fence-domain", "N", "the domain of the lock in --fence (0)"};
+constexpr Flag kDomainFlag = {"--fence-domain", "N",
+                              "the domain of the lock in --fence (default: 0)"};
 
 std::string_view name_of(const verb::Verb& verb) {
   const std::string_view name = verb::word_of(verb);
