@@ -32,7 +32,7 @@ inline constexpr uint8_t kToWork = rights::kRead | rights::kWrite;
 // The rule for a field that names a pool. A worker needs access rights on that name.
 inline constexpr Rule kWorkPool = {.min = 1,
                                    .max = limits::kNameBytesMax,
-                                   .text = "Name of the pool that the worker belongs to (default).",
+                                   .text = "Name of the worker's pool. Default: 'default'.",
                                    .example = R"("default")",
                                    .resource = Resource::kName};
 
