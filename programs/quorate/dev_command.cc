@@ -387,7 +387,7 @@ class Cluster {
     if (WIFSIGNALED(status) || (failed && child.was_ready)) {
       say(name +
           (failed ? " failed" : " was killed by signal " + std::to_string(WTERMSIG(status))) +
-          "; it starts again in two seconds");
+          "; restarting it in two seconds");
       child.restart_at = std::chrono::steady_clock::now() + std::chrono::seconds(2);
       return;
     }
@@ -430,7 +430,7 @@ class Cluster {
     welcomed_ = true;
     say("ready: " + count_of_nodes(options_.nodes) + ". " +
         (config_.access_control ? "Access requires a user or token of the cluster"
-                                : "Open on this machine to all its users") +
+                                : "Any local user can access the cluster") +
         "; no other machine can reach it.");
     const std::string where = port(kHttpPort, 1);
     const std::string url = (config_.tls() ? "https://127.0.0.1:" : "http://127.0.0.1:") + where;

@@ -186,7 +186,8 @@ std::vector<Topic> node_topics() {
            quorate::server::init_main,
            {},
            {},
-           {{"--dir", "the directory to create"}, {"--hosts", "names that all nodes share"}}},
+           {{"--dir", "the directory to create"},
+            {"--hosts", "extra host names for every certificate"}}},
           {"server", "run one node", quorate::server::server_main, {}, {}, server_flags()},
           {"config",
            "check a configuration, or show all settings",
@@ -218,7 +219,7 @@ std::vector<Topic> node_topics() {
            {{"core"}, {"kv"}, {"embedded"}, {"lock"}, {"queue"}, {"cache"}, {"tasks"}},
            {{"--quick", "finish within 40 seconds"},
             {"--json", "also write a JSON file"},
-            {"--only", "run only one row"},
+            {"--only", "run only one benchmark"},
             {"--dir", "where the nodes keep their data"}}}};
 }
 

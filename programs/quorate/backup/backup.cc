@@ -61,7 +61,7 @@ Exit create(Session& asked) {
   const bool is_survivor = asked.arguments().has("--survivor");
   client::Options options = asked.client_options();
   if (is_survivor && options.nodes.size() != 1) {
-    return asked.usage_error("--survivor copies one node: name it by --node HOST:PORT");
+    return asked.usage_error("--survivor copies one node; specify it with --node HOST:PORT");
   }
   if (path == "-" && asked.io().out_is_terminal) {
     return asked.usage_error("standard output is a terminal; redirect it, or name a file");
@@ -136,8 +136,8 @@ Exit forget(Session& session) {
       {.method = "DELETE", .target = "/cluster/backup/archives/" + percent_encode(name)});
   if (answer.status().code() == Code::kNotFound) {
     return session.fail(answer.status().saying(
-        "the cluster knows no archive '" + name +
-        "'. The name is in the file 'archived' of the archive, and in the label of the metric "
+        "unknown archive '" + name +
+        "'. To find an archive's name, see the file 'archived' in its directory, or the metric "
         "quorate_archive_lag_seconds"));
   }
   return show(session, answer, [](const json::object&) { return "ok\n"; });
@@ -214,13 +214,13 @@ constexpr Flag kCreateFlags[] = {
     {"--survivor", "", "copy the data of one node after a majority was lost for good"}};
 constexpr Flag kFollowFlags[] = {
     {"--once", "", "exit when the archive is up to date"},
-    {"--base-every", "TIME", "how often to start a new base backup (24h)"},
+    {"--base-every", "TIME", "how often to start a new base backup (default: 24h)"},
     {"--keep", "TIME", "retention period, such as 7d; older data is deleted"}};
 constexpr Flag kRestoreFlags[] = {
-    {"--at", "TIME|REVISION", "restore an archive to this point in time (the newest)"},
+    {"--at", "TIME|REVISION", "restore an archive to this point in time (default: the latest)"},
     {"--keyspace", "NAME", "restore only this keyspace"},
     {"--prefix", "PREFIX", "restore only missing keys with this prefix"},
-    {"--shift-ends", "", "restore keys and messages with the TTL that they had left"},
+    {"--shift-ends", "", "restore keys and messages with the TTL they had left at backup time"},
     {"--no-queues", "", "leave out the queues"},
     {"--force", "", "restore into a non-empty cluster, overwriting its values"}};
 

@@ -188,7 +188,7 @@ Result<BlockReader> BlockReader::open(const std::string& path) {
 Status BlockReader::read_header() {
   const Result<std::string> preamble = read(kPreambleBytes);
   if (!preamble.ok() || !preamble->starts_with(kBackupMagic)) {
-    return Status(Code::kCorrupted, path_ + " is not a backup of Quorate");
+    return Status(Code::kCorrupted, path_ + " is not a Quorate backup");
   }
   Reader reader(std::string_view(*preamble).substr(kBackupMagic.size()));
   if (const uint32_t format = reader.u32(); format != kBackupFormat) {

@@ -16,7 +16,7 @@ Result<FileHeader> ask_position(Session& session, bool is_survivor) {
                     .partitions = get_number(body, "partitions"),
                     .position = Position::from_json(body)};
   if (header.position.indexes.empty()) {
-    return Status(Code::kInternal, "the response is not the position of a cluster");
+    return Status(Code::kInternal, "the response does not contain the cluster's log indexes");
   }
   return header;
 }
@@ -129,7 +129,7 @@ Status BackupJob::fix_position() {
   cluster->timeline = options_.timeline;
   header_ = std::move(*cluster);
   if (header_.position.indexes.size() != nodes_.size()) {
-    return Status(Code::kPreconditionFailed, "another cluster has answered during the backup");
+    return Status(Code::kPreconditionFailed, "a different cluster responded during the backup");
   }
   for (size_t group = 0; group < nodes_.size(); ++group) {
     uint64_t& index = header_.position.indexes[group];

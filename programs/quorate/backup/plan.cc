@@ -155,7 +155,7 @@ Result<Plan> Plan::of_base(const std::string& path, Depth depth, Progress& progr
   Plan plan;
   const FileHeader& header = plan.header_ = file->header();
   if (header.snapshots.size() < 2 || header.snapshots.size() != header.position.indexes.size()) {
-    return Status(Code::kCorrupted, path + " is a part of an archive; name its directory instead");
+    return Status(Code::kCorrupted, path + " is part of an archive; specify its directory instead");
   }
   plan.files_ = {path};
   plan.end_ = header.position;

@@ -117,7 +117,7 @@ class Installer {
     const Status status = send(is_last ? target.add("last", "true") : target, std::move(piece));
     if (status.code() == Code::kInvalidArgument && sent.level > 0 && is_first) {
       return status.saying("the backup has format level " + std::to_string(sent.level) +
-                           ", which the release of the cluster does not know; upgrade it first");
+                           ", which the cluster does not support; upgrade the cluster first");
     }
     return status;
   }
@@ -360,8 +360,8 @@ Status restore_plan(Session& session, const Plan& plan, CopyOptions options, Pro
   if (options.prefix.has_value() &&
       restored.keys + restored.kept + restored.expired + restored.failed == 0) {
     return Status(Code::kNotFound, "no key began with '" + *options.prefix +
-                                       "' at that moment in " + *options.keyspace +
-                                       "; --keyspace chooses another keyspace, or db1 to db15");
+                                       "' at the restore point in keyspace " + *options.keyspace +
+                                       "; use --keyspace to select another one, such as db1");
   }
   return Status::success();
 }
@@ -441,7 +441,7 @@ Exit restore(Session& session) {
   if (status.ok() && restored.failed != 0) {
     status = Status(Code::kPreconditionFailed,
                     std::to_string(restored.failed) +
-                        " key(s) could not be restored, all others were; the first is " +
+                        " key(s) could not be restored (all others were); first failure: " +
                         restored.first_failure);
   }
   if (!status.ok()) {
