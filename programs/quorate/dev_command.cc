@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // quorate dev: runs a cluster on this machine, in one terminal. Each node is a separate process of
 // this binary, and its log lines are printed with its name. A node that is killed or fails is
-// restarted as by a supervisor, so that you can watch the effects of a crash or a full disk.
+// restarted automatically, so that you can watch the effects of a crash or a full disk.
 #include <fcntl.h>
 #include <poll.h>
 #include <sys/file.h>
@@ -69,8 +69,8 @@ constexpr int kRespPort = 7000;
 constexpr int kRaftPort = 9000;
 constexpr int kPortOffsetMax = 50'000;
 
-// The signal that makes a node stop without transferring its leaderships. All nodes stop together,
-// so with SIGTERM each would only hand its groups to another node that is about to stop.
+// The signal that stops a node without a leadership transfer. SIGTERM would make each node hand its
+// groups to another one first, which is pointless when all nodes are stopping.
 constexpr int kStopSignal = SIGUSR1;
 
 struct Child {
@@ -387,7 +387,7 @@ class Cluster {
     if (WIFSIGNALED(status) || (failed && child.was_ready)) {
       say(name +
           (failed ? " failed" : " was killed by signal " + std::to_string(WTERMSIG(status))) +
-          "; it starts again in two seconds");
+          "; restarting it in two seconds");
       child.restart_at = std::chrono::steady_clock::now() + std::chrono::seconds(2);
       return;
     }
@@ -430,7 +430,7 @@ class Cluster {
     welcomed_ = true;
     say("ready: " + count_of_nodes(options_.nodes) + ". " +
         (config_.access_control ? "Access requires a user or token of the cluster"
-                                : "Open on this machine to all its users") +
+                                : "Any local user can access the cluster") +
         "; no other machine can reach it.");
     const std::string where = port(kHttpPort, 1);
     const std::string url = (config_.tls() ? "https://127.0.0.1:" : "http://127.0.0.1:") + where;

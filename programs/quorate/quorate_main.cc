@@ -186,7 +186,8 @@ std::vector<Topic> node_topics() {
            quorate::server::init_main,
            {},
            {},
-           {{"--dir", "the directory to create"}, {"--hosts", "names that all nodes share"}}},
+           {{"--dir", "the directory to create"},
+            {"--hosts", "extra host names for every certificate"}}},
           {"server", "run one node", quorate::server::server_main, {}, {}, server_flags()},
           {"config",
            "check a configuration, or show all settings",
@@ -218,7 +219,7 @@ std::vector<Topic> node_topics() {
            {{"core"}, {"kv"}, {"embedded"}, {"lock"}, {"queue"}, {"cache"}, {"tasks"}},
            {{"--quick", "finish within 40 seconds"},
             {"--json", "also write a JSON file"},
-            {"--only", "run only one row"},
+            {"--only", "run only one benchmark"},
             {"--dir", "where the nodes keep their data"}}}};
 }
 
@@ -259,7 +260,8 @@ std::vector<Topic> other_topics() {
           {"version", "print the version", run_version}};
 }
 
-// Returns the topics in the order of the help. The first topic of each section has the heading.
+// Returns the top-level commands in the order in which the help lists them. A section's heading is
+// stored in its first command.
 const std::vector<Topic>& topics() {
   static const std::vector<Topic> kTopics = [] {
     const std::pair<std::string_view, std::vector<Topic> (*)()> kParts[] = {
@@ -314,7 +316,7 @@ int unknown(const std::string& name) {
 }
 
 // Flags that all commands share may come first, as in "quorate --node a:8001 kv get x". This moves
-// them behind the command and subcommand ("kv get"), where the command's parser expects them.
+// them after the command and subcommand ("kv get"), where the command's parser expects them.
 Words with_flags_behind(Words words) {
   Words flags;
   while (!words.empty() && words[0].starts_with("--")) {

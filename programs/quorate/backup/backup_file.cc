@@ -120,8 +120,8 @@ Status BlockWriter::write_header(const FileHeader& header) {
   return write({.kind = BlockKind::kHeader, .body = encode_header(header)});
 }
 
-// The checksum of a block's head begins with the file's random seed, so that a block of another
-// file is never accepted.
+// The checksum of a block header includes a random per-file seed, so that a block from another file
+// is never accepted.
 Status BlockWriter::write(const Block& block) {
   std::string packed(ZSTD_compressBound(block.body.size()), '\0');
   const size_t packed_bytes = ZSTD_compress(packed.data(), packed.size(), block.body.data(),
@@ -188,7 +188,7 @@ Result<BlockReader> BlockReader::open(const std::string& path) {
 Status BlockReader::read_header() {
   const Result<std::string> preamble = read(kPreambleBytes);
   if (!preamble.ok() || !preamble->starts_with(kBackupMagic)) {
-    return Status(Code::kCorrupted, path_ + " is not a backup of Quorate");
+    return Status(Code::kCorrupted, path_ + " is not a Quorate backup");
   }
   Reader reader(std::string_view(*preamble).substr(kBackupMagic.size()));
   if (const uint32_t format = reader.u32(); format != kBackupFormat) {
