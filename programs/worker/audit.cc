@@ -20,8 +20,8 @@ using runner::PastResult;
 
 constexpr size_t kListedMax = 20;
 
-// Parses an attempt ID such as "3-17-4711". Invalid text yields an attempt of task 0. Tasks are
-// numbered from 1, so such an attempt matches no record of the cluster.
+// Parses an attempt ID of the form RUN-TASK-TOKEN, such as "3-17-4711". For invalid text, the task
+// number is 0. Real tasks are numbered from 1, so that result matches none of them.
 verbs::Attempt parse_attempt(std::string_view text) {
   const Result<verbs::Attempt> attempt = verbs::Attempt::parse(text);
   return attempt.ok() ? *attempt : verbs::Attempt();
@@ -86,8 +86,8 @@ std::vector<std::string> check_audit(const verbs::ProofPage& audit,
     if (proof.verdict == verbs::Verdict::kNone || proof.counted.none()) {
       violations.push_back(task + " has no result");
     }
-    // `token` is the cluster's sequence number from when the attempt was leased, and `counted` the
-    // one from when its result was accepted. The result must therefore have the higher number.
+    // Both fields are sequence numbers of the cluster: `token` was assigned when the attempt began,
+    // and `counted` when its result was accepted. So `counted` must be the larger one.
     if (!proof.token.none() && proof.token >= proof.counted) {
       violations.push_back(task + " has a result that was accepted before its attempt began");
     }
@@ -121,7 +121,8 @@ Result<TestExit> show_output(const runner::Store& store, const TestOptions& opti
                   "no worker has run " + options.words[0] + " in the run " + past->id);
   }
   if (!past->words.empty() && past->words.front() == "pytest") {
-    // pytest captures a test's output itself, so the worker has nothing beyond this saved text.
+    // pytest captures the output of its tests itself, so there is nothing more to fetch from the
+    // worker. Print the output from the saved report.
     std::cout << found->output;
     return TestExit::kPassed;
   }
@@ -146,7 +147,8 @@ Result<TestExit> show_output(const runner::Store& store, const TestOptions& opti
 Result<TestExit> show_audit(const runner::Store& store, const TestOptions& options) {
   const std::string given = options.words.empty() ? "" : options.words.front();
   uint32_t number = 0;
-  // A number refers to a run in the local store; anything else is the name of a run in the cluster.
+  // The user gives either a number, which refers to this machine's history of test runs, or the
+  // name that a run has in the cluster.
   const bool is_name = !given.empty() && !read_whole(given, number);
   tasks::NewRun run = {.name = given, .pool = options.pool};
   runner::PastRun past;

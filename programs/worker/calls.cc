@@ -18,7 +18,7 @@ namespace {
 
 // After this time without a response, the client tries the next node.
 constexpr Duration kTryTimeout = Duration::seconds(3);
-// Time allowed for the response to a long poll, in addition to the wait on the server.
+// The timeout of a long poll is the time that the server may wait, plus this margin.
 constexpr Duration kTransitTimeMax = Duration::seconds(5);
 constexpr uint64_t kPageItems = 10'000;
 constexpr size_t kReasonBytesMax = 200;
@@ -35,7 +35,8 @@ std::optional<runner::Outcome> outcome_of(Verdict verdict) {
              : std::optional(static_cast<runner::Outcome>(static_cast<uint8_t>(verdict) - 1));
 }
 
-// The API counts milliseconds and treats zero as "unknown", so short durations are rounded up.
+// Rounds a very short duration up to 1 ms. The API uses whole milliseconds, and would interpret
+// zero as "unknown".
 Duration at_least_a_milli(Duration duration) {
   return duration == Duration() ? duration : std::max(duration, Duration::millis(1));
 }
@@ -164,8 +165,8 @@ TaskUpdate update_of(const verbs::TaskView& task) {
   }
   for (const verbs::AttemptView& other : task.others) {
     const std::optional<runner::Report> report = report_from(other.result);
-    // Keep the earlier attempts in which the test itself failed. An attempt whose worker was lost,
-    // or whose result came too late to count (`superseded`), is no failure of the test.
+    // Keep only the earlier attempts in which the test itself failed. The test is not to blame if
+    // its worker was lost, or if the result arrived too late to count (`superseded`).
     if (report && is_failure(report->outcome) && report->outcome != runner::Outcome::kLost &&
         !other.superseded) {
       update.failures.push_back({*report, 0, Instant() - (task.started_at - other.started_at),
@@ -180,8 +181,9 @@ Calls::Calls(const client::Options& options, std::function<bool()> is_over)
       client_(with_timeouts(options, kTryTimeout)),
       is_over_(std::move(is_over)) {}
 
-// Sends a request, and by default retries it freely, because the task service detects duplicates
-// itself. Only Take and Register are not idempotent; their callers pass a different `how`.
+// Sends a request to the task service. By default, the request may be retried, because the service
+// detects duplicates. The requests Take and Register are not idempotent, so their callers override
+// that default with `how`.
 template <class V>
 client::Answered<V> Calls::ask(const V& verb, client::Call how) {
   how.is_over = is_over_;
@@ -199,7 +201,8 @@ client::Answered<V> Calls::wait(const V& verb, Duration wait) {
   }
   const client::Call how = {.idempotent = true, .reads = true, .waits = true, .is_over = is_over_};
   client::Answered<V> said = client::ask(*waiting_, verb, how, client::waiting_for(wait));
-  // After a failure, poll another node first: this one may hang without closing its connections.
+  // After a failure, send the next poll to another node. The node that failed may be hanging with
+  // its connections still open.
   if (!said.ok()) {
     waiting_.reset();
     std::rotate(options_.nodes.begin(), options_.nodes.begin() + 1, options_.nodes.end());

@@ -65,8 +65,9 @@ struct TaskResult {
   std::string message = {};
   std::string output = {};  // possibly compressed and truncated; see pack() in result_text.h
   uint64_t output_size = 0;
-  // The complete per-test results, if they did not fit into `output` (see pack_records()). They are
-  // not sent to the cluster; the client fetches them directly from the worker.
+  // The results of all tests in this task, if the list had to be shortened to fit into `output`
+  // (see pack_records()). This field is not sent to the cluster; the client fetches it from the
+  // worker.
   std::string whole_records = {};
 };
 
@@ -122,9 +123,9 @@ class Calls {
   // Registers the worker and returns an instance number, which identifies this registration in
   // later calls.
   [[nodiscard]] Result<uint64_t> register_worker(const WorkerOffer& offer);
-  // Want says whether lease_tasks() asks for more tasks. In either case, the call sends the
-  // attempts that the worker has (`held`), so that the cluster can take back leases that never
-  // arrived. See service/task/worker_verbs.h for the protocol.
+  // Want says whether lease_tasks() asks for more tasks. In either case, the call lists the
+  // attempts that the worker has (`held`). If an earlier response was lost, the cluster sees that
+  // its tasks are missing from the list, and reassigns them. See service/task/worker_verbs.h.
   enum class Want : uint8_t {
     kNone,
     // Leases as many tasks as the worker has room for. The cluster also assigns more tasks as room
@@ -141,9 +142,9 @@ class Calls {
   [[nodiscard]] Result<verbs::Beaten> beat(const WorkerOffer& offer, uint64_t instance,
                                            const std::vector<std::string>& held);
   [[nodiscard]] Status report(const std::string& pool, const std::vector<TaskResult>& results);
-  // Returns leased attempts to the cluster without a result, so that they can be assigned again. A
-  // non-empty `why_unfit` says why this worker cannot run any task of the runs that these attempts
-  // belong to. The cluster then assigns it no more tasks of those runs.
+  // Hands attempts back to the cluster without a result, so that their tasks can be reassigned. If
+  // the worker cannot run such tasks at all (for example, pytest does not start), `why_unfit` gives
+  // the reason. The cluster then sends this worker no more tasks from the same runs.
   [[nodiscard]] Status give_back(const std::string& pool, const std::vector<std::string>& attempts,
                                  const std::string& why_unfit);
   [[nodiscard]] Status leave(const WorkerOffer& offer);

@@ -116,7 +116,8 @@ class Drive {
     machine.signals = &signals_;
     machine.pytest.workers = run_.slots();
     machine.pytest.whole = options_.whole;
-    // With retries, pytest must not count failures for --fail-fast: a failed test may pass later.
+    // If retries are enabled, pytest must not apply the --fail-fast limit itself, because a test
+    // that has failed may still pass on a retry.
     machine.pytest.failures_max = run_.has_retries() ? 0 : run_.failures_max();
     machine.pytest.folder = options_.folder;
     machine.pytest.run = std::to_string(getpid()) + "-" + std::to_string(began_.nanos());
@@ -148,8 +149,8 @@ class Drive {
   }
 
   void handle_event(const Event& event) {
-    // `process` is 0 for events that a pytest process sends while it runs no test file, such as the
-    // list of files. Those events are handled here, and all others by run_.
+    // run_ handles the events that concern a test or a test file. The other events have `process` 0
+    // and are handled here. One example is pytest reporting which test files it has found.
     if (event.process != 0) {
       run_.handle(event);
     } else if (event.type == Event::Type::kFiles && !has_files_) {

@@ -25,7 +25,8 @@ enum class TestExit : int {
 struct DriveOptions {
   Duration deadline;   // zero: none
   std::string folder;  // for temporary files of the run
-  // Set for pytest, whose tests are collected by the same processes that run them.
+  // The command that starts pytest; unset for other tools. With pytest, the tests are not known in
+  // advance, because the processes that run them also discover them.
   std::optional<runner::Command> pytest;
   bool whole = false;    // each pytest process imports all test files before it runs a test
   bool divides = false;  // the tests of a file may run in different processes

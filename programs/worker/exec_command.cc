@@ -28,7 +28,8 @@
 
 namespace quorate::cli {
 
-// Limit for --stdin. The command, its environment and its input must fit into one task.
+// The maximum size of the input that --stdin forwards. The input is sent inside the task, together
+// with the command and its environment, and the size of a task is limited.
 inline constexpr size_t kGivenInputMax = size_t{128} * 1024;
 
 // Reads standard input until EOF. Fails if it is larger than kGivenInputMax.
@@ -51,9 +52,9 @@ Result<std::string> read_given_input() {
                 "--stdin passes at most 128 KiB: put the input into a file that the worker sees");
 }
 
-// Returns true if data is waiting on a standard input that was redirected for this process, as in
-// `date | quorate exec`. The caller then warns that --stdin is missing. Input that is shared with
-// the parent process, such as a list that a shell loop reads, does not count.
+// Returns true if the user has piped or redirected data into this process, as in
+// `date | quorate exec`, and the data is unread. The caller then warns that --stdin is missing.
+// Returns false if stdin was merely inherited from the parent, as inside a `while read` loop.
 bool has_unread_input() {
   struct stat own = {};
   struct stat callers = {};
@@ -86,8 +87,8 @@ constexpr Duration kShortPoll = Duration::millis(10);
 // The first poll waits up to this long for the command to end, and ignores other state changes. A
 // short command therefore needs only one poll.
 constexpr Duration kShort = Duration::millis(30);
-// The cluster cancels the command if this process has not extended the command's deadline for this
-// long, for example because it was killed. The deadline is extended every kRenewCommand.
+// This process sends a keep-alive every kRenewCommand. If none arrives for this long, for example
+// because the process was killed, the cluster cancels the command.
 constexpr Duration kClusterAbsenceMax = Duration::seconds(300);
 constexpr Duration kRenewCommand = Duration::seconds(60);
 // Timeout for the request that cancels the command.
@@ -223,8 +224,9 @@ class Conversation {
     }
     Instant heard_at = began_;
     for (uint64_t after = 0;;) {
-      // The output comes from the worker and the state from the cluster, both on this thread. While
-      // there may be output to read, use a short poll so that the output is not delayed.
+      // This thread alternates between polling the cluster for the command's state and reading
+      // output from the worker. While there may be output, keep the poll short so as not to delay
+      // it.
       const bool is_running = newest_.state == TaskUpdate::State::kRunning;
       const bool is_reading = is_running && (attempt_ != newest_.attempt || can_read());
       const bool is_first = !std::exchange(has_asked_, true);
@@ -253,8 +255,8 @@ class Conversation {
         return end();
       }
       if (newest_.state == TaskUpdate::State::kRunning) {
-        // Stream the output only once a poll has reported no change. A short command usually ends
-        // before that, and end() then fetches its output, if it has any.
+        // Connect to the worker for live output only after a poll has returned no state change. A
+        // short command has usually finished by then, and end() fetches any output that it wrote.
         if (events->tasks.empty()) {
           copy_output();
         }
@@ -275,8 +277,8 @@ class Conversation {
  private:
   using Read = tasks::LiveOutput::Read;
 
-  // Submits the command, and retries if the outcome is unknown. The command cannot run twice
-  // because of that: the cluster identifies the task by its position (1) and ignores a duplicate.
+  // Submits the command, and retries if the outcome is unknown. A retry cannot run the command
+  // twice: it is always submitted as task 1 of the same run, so the cluster ignores a duplicate.
   [[nodiscard]] Status submit() {
     for (;;) {
       Status status = calls_.submit(remote_.run, 1, {remote_.task}, true);
@@ -349,8 +351,8 @@ class Conversation {
     // Fetch any output that was not streamed yet: the command may have ended before we saw it run.
     if (newest_.output_size > 0) {
       uint64_t shown = 0;
-      // The worker disconnects a reader that is too slow, for example because our output goes to a
-      // pager. It keeps the output, so reconnect for as long as that makes progress.
+      // The worker disconnects us if we read too slowly, for example because our stdout is a pager.
+      // The worker still has the output, so keep reconnecting as long as we receive more of it.
       do {
         shown = live_.size(newest_.attempt);
         copy_output();

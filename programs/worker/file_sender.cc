@@ -84,9 +84,9 @@ namespace {
 
 constexpr std::string_view kContents = "contents ";
 constexpr std::string_view kEnded = "ended ";
-// Timeout for the request that ends a worker's pytest sessions. It is short so that connecting to a
-// dead worker fails quickly. Fixture teardown can take much longer, so the client waits for the
-// response up to kWaitsForSessions times this long.
+// The socket timeout when asking a worker to end its pytest sessions. It is short so that a dead
+// worker is detected quickly. Tearing down fixtures can take much longer, so the client lets this
+// timeout expire kWaitsForSessions times before it stops waiting for the response.
 constexpr Duration kForSessions = Duration::seconds(5);
 constexpr int kWaitsForSessions = 8;
 constexpr Duration kForFiles = Duration::seconds(30);
@@ -191,8 +191,8 @@ bool FileSender::ends_within(Duration time) {
 
 void FileSender::serve_one(const std::string& address, const std::string& run) {
   Status status = send(address, run);
-  // The first tries may fail: the worker accepts our TLS connection only after it has read the
-  // run's key, which it receives from the cluster together with its first task.
+  // The first attempts may fail. The worker needs the run's secret key to accept our TLS
+  // connection, and it learns that key only when its first task arrives from the cluster.
   for (int tries = 1; !status.ok() && tries < kTriesMax && !ends_within(kPause); ++tries) {
     status = send(address, run);
   }

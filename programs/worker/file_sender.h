@@ -59,8 +59,8 @@ class FileSender {
   FileSender(const FileSender&) = delete;
   FileSender& operator=(const FileSender&) = delete;
 
-  // Starts a thread that offers the files to the worker at `address`, unless that worker already
-  // has one. `attempt` is any attempt ID that the worker has leased; it supplies the run number.
+  // Starts a thread that offers the files to the worker at `address`, unless such a thread exists
+  // already. `attempt` is the ID of any attempt on that worker; only its run number is used.
   void serve(const std::string& address, const std::string& attempt);
   // Asks all workers to end the pytest processes of this run, and returns their logs and errors.
   [[nodiscard]] SessionEnds end_sessions();

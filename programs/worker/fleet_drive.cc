@@ -41,7 +41,7 @@ namespace quorate::cli {
 struct FleetUpdates {
   std::vector<runner::TaskUpdate> tasks;
   std::optional<std::vector<runner::WorkerState>> workers;
-  // Messages for the user about workers that reported that they cannot run these tests.
+  // Error messages for the user, from workers that cannot run these tests.
   std::string unfit;
   bool has_no_worker = false;  // no worker of the pool is able to run these tests
   bool has_ended = false;
@@ -420,11 +420,11 @@ class FleetDrive {
     const TestOptions& test = options_.test;
     const Project& project = options_.project;
     std::vector<std::string> more = test.tool == "gtest" ? test.words : std::vector<std::string>();
-    // Send lock files even if git ignores them.
+    // Send dependency lock files, such as package-lock.json, even if git ignores them.
     for (const std::string& lock : project.setup.locks) {
       more.push_back(project.setup.folder + "/" + lock);
     }
-    // If pytest's rootdir lies above the project root, the files are sent from there.
+    // If pytest's root directory (rootdir) contains the project root, send that larger tree.
     const std::string& root = controller_ ? controller_->root() : options_.pytest_root;
     const bool is_higher = !root.empty() && project.root.starts_with(root + "/");
     tasks::ProjectParts parts;
@@ -559,7 +559,7 @@ class FleetDrive {
       has_ended_ = is_last;  // there is nothing to run
       return;
     }
-    // Set before the call: a submission that fails may still have created the run.
+    // Set the flag first, because the cluster may create the run even if submit() returns an error.
     may_exist_ = true;
     const Status status = calls_.submit(run_, next_position_, batch, is_last);
     if (!status.ok()) {
@@ -760,8 +760,8 @@ class FleetDrive {
     }
   }
 
-  // Finishes the run on the workers. It prints the errors of workers that have reported since the
-  // last poll that they cannot run the tests, and downloads the files requested with --collect.
+  // Performs the last steps that involve the workers: prints any new errors from workers that could
+  // not run the tests, and downloads the files requested with --collect.
   void end_workers() {
     if (exit_ != TestExit::kPassed || next_position_ == 1) {
       return;

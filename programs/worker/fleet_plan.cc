@@ -15,8 +15,8 @@ using runner::Found;
 using runner::Test;
 using runner::TestId;
 
-// The cluster's limit for the name of a lock or of a family (tasks that can share a process, such
-// as the tests of one GoogleTest program).
+// The maximum length that the cluster accepts for a lock name or a family name. A family is a set
+// of tasks that can share a process, such as the tests of one GoogleTest program.
 constexpr size_t kNameBytesMax = 255;
 
 std::string short_name(const std::string& name) {
@@ -92,9 +92,9 @@ class Planner {
     return others;
   }
 
-  // Sorts the groups of tests topologically. Merging tests into groups can create a cycle. That is
-  // no error, because CTest's DEPENDS only asks for an order: when no group is ready, the remaining
-  // group with the lowest number goes next.
+  // Sorts the groups of tests so that each comes after those it depends on. Merging tests into
+  // groups can create a dependency cycle. This is not an error, because CTest's DEPENDS only
+  // affects the order. A cycle is broken by taking the remaining group with the lowest number.
   [[nodiscard]] std::vector<size_t> in_order() const {
     std::vector<size_t> open(groups_.size());
     std::vector<std::vector<size_t>> followers(groups_.size());
@@ -158,8 +158,8 @@ class Planner {
     FleetTask task;
     task.task.name = test.name;
     task.task.expected = test.expected;
-    // The worker retries the suite instead of the cluster, because only the worker sees the results
-    // of the individual tests and can tell which of them are flaky.
+    // Disable retries in the cluster, and let the worker retry the command. Only the worker sees
+    // the results of the individual tests, so only it can tell which of them are flaky.
     task.task.retries = 0;
     add_needs(test, task.task);
     task.task.payload = to_json(payload);

@@ -34,8 +34,9 @@ struct FleetPlan {
 [[nodiscard]] FleetPlan plan_tasks(const runner::Found& found, const TestOptions& options,
                                    uint32_t cpu_max);
 
-// Returns one task per test of a pytest file. groups[i] is the group of tests[i], or empty. A group
-// name becomes a lock of the task, so tests of the same group never run concurrently.
+// Returns one task per test of a pytest file. groups[i] is the xdist_group marker of tests[i], or
+// empty. Each task takes a lock named after its group, so that tests of the same group never run
+// concurrently.
 [[nodiscard]] std::vector<FleetTask> plan_pytest(const std::string& file,
                                                  const std::vector<std::string>& tests,
                                                  const std::vector<std::string>& groups,

@@ -64,9 +64,9 @@ bool show(const fs::path& entry, const fs::path& copy) {
   return show_at(entry, target) || errno == EACCES;  // inaccessible entries are skipped
 }
 
-// Bind-mounts place.contents at place.path. If that path does not exist, an unprivileged user may
-// be unable to create it. So the nearest existing ancestor is covered with a writable tmpfs that
-// mirrors the ancestor's entries, and the mount point is created in that tmpfs.
+// Bind-mounts place.contents at place.path. If that path does not exist, we may lack the permission
+// to create it. The workaround is to mount a writable tmpfs over the nearest existing parent
+// directory, with that directory's entries bind-mounted into it, and to create the path there.
 bool cover(const Place& place, const std::string& scratch) {
   std::error_code error;
   if (fs::is_directory(place.path, error)) {
@@ -77,8 +77,8 @@ bool cover(const Place& place, const std::string& scratch) {
     parent = parent.parent_path();
   }
   fs::create_directories(scratch, error);
-  // `scratch` may lie below `parent`. The tmpfs is made unbindable so that the recursive bind
-  // mounts below do not mount it into itself.
+  // The loop that follows bind-mounts everything in `parent` into the tmpfs at `scratch`. `scratch`
+  // may itself be inside `parent`, so MS_UNBINDABLE keeps the tmpfs from being mounted into itself.
   if (mount("quorate", scratch.c_str(), "tmpfs", 0, "mode=755") != 0 ||
       mount(nullptr, scratch.c_str(), nullptr, MS_UNBINDABLE, nullptr) != 0) {
     return false;
@@ -186,7 +186,8 @@ constexpr Duration kUnusedTimeMax = Duration::seconds(600);
 constexpr int kChangesMax = 20;
 constexpr int kContentMode = 0600;
 constexpr size_t kReadPieceBytes = 1024 * 1024;
-// Capacity of verified_. When it is full, it is cleared and files are verified again.
+// The maximum number of digests in verified_. At this limit the set is cleared, so cached files are
+// verified again on their next use.
 constexpr size_t kVerifiedMax = 100'000;
 
 // Returns false and sets errno if the bytes were not written.
@@ -195,7 +196,8 @@ bool write_at(const std::string& path, uint64_t offset, std::string_view bytes) 
   const ssize_t count =
       !file.is_open() ? -1
                       : pwrite(file.get(), bytes.data(), bytes.size(), static_cast<off_t>(offset));
-  // errno matters only on failure. A short write sets none, and means that the disk is full.
+  // A short write does not set errno, so report it as a full disk. After a complete write, the
+  // caller ignores errno.
   errno = count < 0 ? errno : ENOSPC;
   return count == static_cast<ssize_t>(bytes.size());
 }
@@ -224,7 +226,8 @@ Inputs::Found Inputs::find(const std::string& run, const std::string& key) {
   const Instant now = Machine::now();
   const auto [place, is_new] = runs_.try_emplace(run);
   Run& found = place->second;
-  // A different key means that another cluster used this run number before. Discard those files.
+  // Run numbers are unique only within a cluster. If the secret key differs, the stored files
+  // belong to another cluster's run with the same number, so discard them.
   if (!is_new && found.key != key) {
     std::error_code error;
     fs::remove_all(tree_of(run), error);
@@ -271,8 +274,9 @@ std::string Inputs::key_of(const std::string& run) const {
   return found == runs_.end() ? "" : found->second.key;
 }
 
-// Cached files are not synced, so they may be truncated after a power failure. Each worker process
-// therefore verifies a file's digest before its first use.
+// Returns true if the cache has an intact file with this digest. Cached files are not fsynced, so a
+// power failure may truncate them. Each file is therefore hashed again when it is first used after
+// a restart.
 bool Inputs::has_contents(const std::string& digest) {
   if (verified_.contains(digest)) {
     std::error_code error;
@@ -432,8 +436,9 @@ Status Inputs::take_piece(const std::string& name, const tasks::Piece& piece) {
   return Status::success();
 }
 
-// Handles a digest mismatch. The client uploads again, but after kChangesMax mismatches the run
-// fails, so that a constantly changing file does not block its tasks forever.
+// Rejects an uploaded file that does not match its digest because it changed on the client. The
+// client then uploads it again. After kChangesMax mismatches the upload fails for good, so that
+// tasks do not wait forever for a file that keeps changing.
 Status Inputs::refuse_changed(const std::string& name, std::string_view digest) {
   const std::vector<tasks::BundleFile>& files = uploads_[name].bundle.files;
   const auto file = std::find_if(files.begin(), files.end(),
@@ -498,7 +503,8 @@ Status Inputs::copy_files(const std::string& name, const tasks::Bundle& bundle) 
   for (size_t at = 0; at < bundle.roots.size() && !error; ++at) {
     fs::create_directories(tree_of(name) + "/" + std::to_string(at), error);
   }
-  // Symbolic links are created last, so that no file is written through a link to outside the tree.
+  // Symbolic links are created last. Otherwise a file could be written through a link that points
+  // outside this directory tree.
   std::vector<std::pair<std::string, std::string>> links;
   for (auto file = bundle.files.begin(); file != bundle.files.end() && !error; ++file) {
     const auto root = std::find_if(

@@ -24,8 +24,7 @@
 
 namespace quorate::worker {
 
-// A directory that is mounted in a view. A view is a mount namespace that only the processes of one
-// run enter.
+// A directory to mount in a "view": a private mount namespace for the processes of one test run.
 struct Place {
   std::string path;      // mount point in the view; need not exist
   std::string contents;  // the real directory
@@ -56,7 +55,8 @@ class Inputs {
   struct Found {
     State state = State::kMissing;
     std::string error = {};
-    // Command prefix from words_to_enter(). Valid until forget_unused() removes the run.
+    // The nsenter command prefix that runs a command in the mount namespace with these files (see
+    // words_to_enter()). It is valid until forget_unused() removes the run.
     std::vector<std::string> words = {};
     Duration silence = {};  // time since the last message from the client
     std::vector<Place> places = {};
@@ -76,8 +76,8 @@ class Inputs {
   // Returns the secret key with which the run's client authenticates, or "" if find() has not
   // registered the run.
   [[nodiscard]] std::string key_of(const std::string& run) const;
-  // Returns true if a task is waiting for the run's files. Also counts as a use of the run, so that
-  // its files are kept while the client polls.
+  // Returns true if a task is waiting for the run's files. The call also resets the run's idle
+  // timer, so the files are not removed while the client keeps polling.
   [[nodiscard]] bool is_wanted(const std::string& run);
   // Accepts the file list and returns the digests of the contents that must be uploaded.
   [[nodiscard]] Result<std::vector<std::string>> take_list(const std::string& run,

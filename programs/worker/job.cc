@@ -90,8 +90,8 @@ void Job::handle(const runner::Event& event) {
   }
   const bool is_error =
       event.type == runner::Event::Type::kResult && is_failure(event.report.outcome);
-  // If a test file fails to load here although the client could import it, this machine is broken
-  // (it may lack a package). That is recorded in defect_ instead of as a test failure.
+  // If the client could import a test file but this worker cannot, the problem is this machine (it
+  // may lack a package) and not the test. Record the error in defect_ instead of failing the test.
   const bool is_of_listed_file = std::any_of(tasks_.begin(), tasks_.end(), [&](const Task& task) {
     return task.payload.is_listed && task.payload.file == event.name;
   });
@@ -178,8 +178,8 @@ runner::Command Job::complete(runner::Command command) const {
 
 runner::Command Job::command_of(const Task& task) const {
   runner::Command command = task.payload.command;
-  // A plain command gets the task's time limit. A suite of a tool with an adapter (go, cargo, ...)
-  // keeps the limit from its payload, which applies to each retry separately.
+  // An ordinary command gets the task's time limit. A command with an adapter, such as `go test`,
+  // keeps the time limit from the payload instead. That limit starts again with each retry.
   if (command.adapter.empty()) {
     command.time_limit = task.lease.time_limit;
   }
@@ -238,7 +238,7 @@ void Job::add_group(const Task& task) {
 }
 
 bool Job::forget(const std::string& attempt) {
-  // The cluster may also cancel an attempt whose result was already reported. That changes nothing.
+  // Ignore the cancellation if the result of the attempt has already been reported.
   bool has_changed = false;
   for (Task& task : tasks_) {
     if (!task.is_reported && task.lease.attempt == attempt) {
@@ -352,8 +352,8 @@ TaskResult Job::whole_result(const Task& task, Instant now) const {
     report.message = std::to_string(failed) + " of " + std::to_string(records.size()) +
                      " tests failed; the first one is " + report.message;
   }
-  // A suite (one invocation of a tool such as `go test`) may contain no tests and still pass. The
-  // client checks that all suites together have at least one test.
+  // One invocation of a tool such as `go test` (a "suite") passes even if it finds no tests. The
+  // client checks separately that the run as a whole has at least one test.
   const runner::Conclusion conclusion = runner::conclude(*run_);
   const bool has_passed = conclusion == runner::Conclusion::kPassed ||
                           (conclusion == runner::Conclusion::kEmpty && run_->has_suites());

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Job: a batch of leased tasks, from their payloads to the results that the worker reports.
+// Job: a batch of tasks that the cluster has assigned to this worker. It decides which processes to
+// start for the tasks, and builds the results that the worker reports.
 //
 // Tasks that the cluster leased together have the same token, the last part of the attempt ID
 // RUN-TASK-TOKEN. They form one job, and the cluster expects them to run sequentially.

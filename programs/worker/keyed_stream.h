@@ -35,7 +35,8 @@
 
 namespace quorate::tasks {
 
-// Prefix of responses with arbitrary bytes, which could otherwise be mistaken for an error.
+// The prefix of a successful response that carries raw data. Without it, data that happens to begin
+// with "error " would be mistaken for an error response.
 inline constexpr std::string_view kPieceMark = "ok ";
 inline constexpr std::string_view kDefectText = "defect";
 

@@ -19,7 +19,7 @@ namespace quorate::worker {
 
 namespace {
 
-// Above this size, the journal is compacted to its open entries.
+// When the journal exceeds this size, it is rewritten with only the unacknowledged attempts.
 constexpr uint64_t kSizeMax = 4 * 1024 * 1024;
 constexpr int kJournalMode = 0600;
 constexpr uint32_t kJournalFormat = 1;
@@ -298,10 +298,10 @@ void Link::pause(Duration duration) {
   changed_.wait_for(lock, in_nanos(duration), [this] { return ends_; });
 }
 
-// Registers the worker and stores the new instance number. `known` is the number that the caller
-// found invalid; if instance_ differs, another thread has registered already. Registrations are
-// serialized, because two concurrent ones would evict each other like two workers with the same
-// name.
+// Registers the worker and stores the new registration number in instance_. `known` is the number
+// that the cluster has rejected; if instance_ differs from it, another thread has already
+// registered again. Only one thread registers at a time, because the cluster would treat two
+// concurrent registrations as rival workers with the same name.
 Status Link::register_again(Calls& calls, uint64_t known) {
   const std::lock_guard alone(registering_);
   {
@@ -317,10 +317,12 @@ Status Link::register_again(Calls& calls, uint64_t known) {
   return Status::success();
 }
 
-// Called when the cluster reports that this worker's lease is lost. If a heartbeat succeeded
-// recently, the lease cannot have expired, so another process must have registered under the same
-// name. A single occurrence may stem from an earlier process of this worker. After kReplacedMax
-// occurrences in quick succession, the function sets failure_ and returns true.
+// Returns true, and sets failure_, if another process keeps registering under this worker's name.
+//
+// It is called when the cluster reports that our lease is lost. If a heartbeat succeeded recently,
+// the lease cannot have expired, so another registration must have replaced ours. One such
+// registration may come from an earlier process of this worker, so we give up only after
+// kReplacedMax of them in quick succession.
 bool Link::was_replaced() {
   const std::lock_guard lock(mutex_);
   const Instant now = runner::Machine::now();
@@ -436,9 +438,9 @@ void Link::take_no_more(uint64_t number) {
   }
 }
 
-// Processes the cancellations in a heartbeat response. If a cancelled attempt is unknown here, the
-// response with its lease may still be in flight. It is then added to stopped_, so that it never
-// starts, and is reported as stopped right away.
+// Processes the cancellations in a heartbeat response. A cancellation can overtake the response
+// that assigns the attempt to this worker. An unknown attempt is therefore added to stopped_, so
+// that it will not start when it arrives, and is reported as stopped right away.
 // REQUIRES: mutex_ is held, and `held` is sorted.
 void Link::take_orders(const tasks::verbs::Beaten& beaten, const std::vector<std::string>& held) {
   std::vector<std::string> unknown;
@@ -476,9 +478,9 @@ void Link::beat_all() {
     if (beaten.ok()) {
       take_orders(*beaten, held);
     }
-    // While the worker has tasks, it sends heartbeats more often so that cancellations arrive
-    // quickly. A task that arrives at an idle worker switches to the short interval, but triggers
-    // no immediate heartbeat, because most tasks end before one is needed.
+    // While the worker has tasks, it sends heartbeats more often, because their responses carry
+    // cancellations. When an idle worker receives a task, it still waits one short interval before
+    // the next heartbeat, since most tasks finish within that time.
     if (held_.empty()) {
       changed_.wait_for(lock, in_nanos(usual), [&] { return ends_ || !held_.empty(); });
     }

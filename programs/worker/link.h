@@ -87,8 +87,8 @@ class Link {
   // Confirms that the processes of cancelled attempts have exited. The cluster does not release
   // their locks before that.
   void confirm_stop(const std::vector<std::string>& attempts);
-  // Returns attempts to the cluster because this machine cannot run them. The cluster then assigns
-  // this worker no other task of the same runs either.
+  // Hands attempts back to the cluster because this machine cannot run them. The cluster then stops
+  // sending this worker tasks from the same runs.
   void refuse(const std::vector<std::string>& attempts, const std::string& why);
 
   // Stops leasing new tasks.

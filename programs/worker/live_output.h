@@ -12,8 +12,8 @@
 
 namespace quorate::tasks {
 
-// Demultiplexes stdout and stderr. Each frame has a 5-byte header: one byte for the stream, and the
-// size in little-endian order.
+// Splits a task's output back into stdout and stderr. The output consists of frames with a 5-byte
+// header: one byte that identifies the stream, and the size as 4 little-endian bytes.
 class Frames {
  public:
   // `bytes` does not have to end at a frame boundary.

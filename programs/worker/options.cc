@@ -218,7 +218,9 @@ Result<TestOptions> parse_test_options(const std::string& tool,
       return Status(Code::kInvalidArgument, name + " takes no value");
     }
     RETURN_IF_ERROR(apply(flag->name, value.value_or(""), options));
-    if (flag->name == "--slots") {  // as with pytest-xdist, "-n 1" starts one worker
+    // A value of 0 or 1 selects a single, ordinary pytest process. The exception is "-n 1", which
+    // starts one worker process, as it does with pytest-xdist.
+    if (flag->name == "--slots") {
       options.is_plain = value == "0" || (value == "1" && name != "-n");
     }
   }

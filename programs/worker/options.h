@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The command-line options of `quorate test TOOL`, and the choice of the cluster that they imply.
+// Parses the command-line options of `quorate test TOOL`, and determines which cluster to use.
 //
 // Our flags may appear anywhere. All other arguments go to the tool: a build tree and ctest's
 // selection flags, test programs, or anything that pytest accepts.
@@ -34,7 +34,7 @@ struct TestOptions {
   bool last_failed = false;
   // If set, only these tests run. Used for reruns; there is no flag for it.
   std::optional<std::vector<std::string>> only;
-  // For `quorate test rerun`: the results of the interrupted run that this run completes.
+  // For `quorate test rerun`, which resumes an interrupted run: the results that it already has.
   std::vector<runner::PastResult> earlier;
   bool alone = false;
   bool lazy = false;

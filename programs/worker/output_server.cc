@@ -24,7 +24,8 @@ namespace quorate::worker {
 namespace {
 
 constexpr auto kExitTimeout = std::chrono::seconds(30);
-// A killed client never ends its session, so the oldest session is evicted at this limit.
+// The maximum number of stored sessions; beyond it, the oldest is evicted. A limit is needed
+// because a client that is killed never ends its session.
 constexpr size_t kSessionsMax = 1'000;
 // The logs of a session must fit into one message of a KeyedStream.
 constexpr size_t kSessionLogBytesMax = 60 * 1024 * 1024;
@@ -40,7 +41,8 @@ void Sessions::begin(const std::string& run, const std::string& key, int wake) {
         [](const auto& a, const auto& b) { return a.second.number < b.second.number; }));
   }
   Session& session = sessions_[run];
-  // A different key means that another cluster used this run number before. Discard that session.
+  // Run numbers are unique only within a cluster. If the secret key differs, the stored session
+  // belongs to another cluster's run with the same number, so discard it.
   if (session.key != key) {
     session = {};
   }
@@ -291,8 +293,9 @@ void OutputServer::accept_all() {
   }
 }
 
-// Registers an unauthenticated connection, and closes the oldest one if there are too many. A real
-// client authenticates immediately, so idle connections cannot lock it out.
+// Registers a connection that has not authenticated yet. If there are too many, the oldest is
+// closed. Idle connections therefore cannot lock out a real client, which authenticates long before
+// its connection becomes the oldest.
 uint64_t OutputServer::add_stranger(int socket) {
   const std::lock_guard lock(mutex_);
   if (strangers_.size() >= kStrangersMax) {

@@ -43,8 +43,8 @@ class Sessions {
   // tests.
   void add_log(const std::string& run, const std::string& log);
   [[nodiscard]] bool must_end(const std::string& run) const;
-  // `living` lists the runs that still have pytest processes. For all other runs, a connection
-  // thread that is waiting in end() is woken up, because there is nothing left to wait for.
+  // Marks a session as finished unless its run is in `living`, the runs that still have pytest
+  // processes. This wakes any thread that is waiting for such a session in end().
   void finish_others(const std::set<std::string>& living);
   // Called on shutdown. Pending and future calls of end() return immediately.
   void close();

@@ -16,9 +16,10 @@ namespace fs = std::filesystem;
 
 constexpr size_t kPieceBytes = 256 * 1024;
 constexpr auto kWaitMax = std::chrono::milliseconds(200);
-// A single job may use at most 1/kShare of the capacity.
+// The output of one job may use at most 1/kShare of the disk space set with --keep-output.
 constexpr uint64_t kShare = 4;
-// Old files are evicted each time 1/kScansPerCapacity of the capacity has been written.
+// The worker looks for old files to evict whenever it has written another 1/kScansPerCapacity of
+// that disk space.
 constexpr uint64_t kScansPerCapacity = 16;
 constexpr int kOnlyForOwner = 0600;
 
@@ -92,8 +93,8 @@ void Outputs::close(const std::string& batch) {
   }
 }
 
-// Output files are named RUN-TOKEN.KEY. The key is read from such a name, so it is also found for
-// tasks that ran before the worker was restarted.
+// Returns the secret key of a run. The key is taken from the name of an output file
+// (RUN-TOKEN.KEY), so it is still available after the worker has restarted.
 std::string Outputs::key_of(const std::string& run) const {
   const std::string begin = run + "-";
   {

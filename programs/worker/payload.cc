@@ -522,7 +522,8 @@ Result<Shared> read_shared(std::string_view text) {
 
 namespace {
 
-// Variables that are not forwarded. An entry that ends with an underscore is a prefix.
+// Environment variables that are specific to the client's machine and are not forwarded to workers.
+// A name that ends with an underscore matches all variables with that prefix.
 constexpr std::string_view kOfThisMachine[] = {
     "DISPLAY",        "HOSTNAME", "TMPDIR",        "SHLVL",    "_",        "TERM",
     "LINES",          "COLUMNS",  "INVOCATION_ID", "SSH_",     "DBUS_",    "XDG_RUNTIME_DIR",
@@ -563,7 +564,7 @@ namespace {
 // This line is prepended to an encoded list of test results that had to be shortened.
 constexpr std::string_view kPartial = "partial\n";
 constexpr size_t kShortTextBytes = 500;
-// When messages and outputs are dropped to save space, this many failed tests keep theirs.
+// If the results are too large, only this many failed tests keep their message and output.
 constexpr size_t kExplainedMax = 20;
 
 json::object attempt_object(const runner::Attempt& attempt, size_t text_bytes_max) {

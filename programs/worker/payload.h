@@ -36,8 +36,8 @@ struct Payload {
   // task's output.
   std::vector<runner::Test> group;
   uint32_t slots = 1;  // maximum number of concurrent tests of the group
-  // How often the worker retries a failed test of `group`, or a failed tool command such as `go
-  // test`.
+  // The maximum number of times that the worker retries a failed test in `group`, or a failed tool
+  // command such as `go test`.
   uint32_t retries = 0;
   std::vector<runner::ResourceGroup> resources;  // CTest's RESOURCE_GROUPS
   bool separates_errors = false;                 // keep stderr separate from stdout
@@ -52,8 +52,8 @@ struct Payload {
 struct Setup {
   std::string command;  // for the shell; empty: none
   std::string folder;
-  // Dependency lock files, such as package-lock.json. While they are unchanged, a cached result is
-  // copied instead of running the command.
+  // Dependency lock files, such as package-lock.json. As long as they are unchanged, the worker can
+  // restore the command's output files from its cache instead of running the command again.
   std::vector<std::string> locks;
   // The names of the files or directories to cache, such as "node_modules". They match at any depth
   // below `folder`.

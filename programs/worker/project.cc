@@ -80,9 +80,9 @@ bool has_file_at(const std::set<std::string>& paths, const std::string& place) {
   return paths.contains(place) || (inner != paths.end() && inner->starts_with(place + "/"));
 }
 
-// Looks for the first component of `path` below `top` whose name is in `names`, and returns the
-// path up to it, or "" if there is none. For the name "node_modules", "/p/node_modules/a.js" yields
-// "/p/node_modules".
+// Cuts `path` off after the first component below `top` that is listed in `names`. Returns "" if
+// there is no such component. For example, with the name "node_modules", "/p/node_modules/a.js"
+// becomes "/p/node_modules".
 std::string place_named(const std::vector<std::string>& names, const std::string& top,
                         const std::string& path) {
   size_t end = std::string::npos;
@@ -165,10 +165,10 @@ Status ask_about(const std::vector<std::string>& files) {
                     R"(quorate-test.json which ones tests need: {"send": [GLOB], "omit": [GLOB]})");
 }
 
-// Adds to `paths` those git-ignored `files` that workers need. An ignored file may affect the tests
-// (test data, a setting), but may also be a secret or very large. So it is sent only if
-// quorate-test.json says so or its path marks it as part of the tests. If the user has not decided
-// about one of the other files, the function fails and asks.
+// Decides which git-ignored `files` to send to workers, and adds them to `paths`. Tests may need
+// such a file, but it may also be secret or very large. A file is sent if quorate-test.json lists
+// it under "send", or if its path suggests that it belongs to the tests. If a remaining file is not
+// listed under "omit", the function returns an error that asks the user to decide.
 Status add_ignored_files(const std::vector<std::string>& files, const std::string& top,
                          const ProjectParts& parts, std::set<std::string>& paths) {
   const IgnoredFiles& ignored = parts.ignored;
@@ -207,8 +207,9 @@ Status add_test_files(const fs::path& top, const ProjectParts& parts,
   return {};
 }
 
-// Rejects symbolic links whose target is not sent: they dangle on a worker, and test discovery
-// skips them silently. Links to installed packages, programs and build outputs are allowed.
+// Fails if a symbolic link points to a file that is not sent. The link would be broken on the
+// worker, and any tests behind it would be skipped silently. Links to installed packages, programs
+// and build outputs are allowed.
 Status check_links(const std::set<std::string>& paths, const std::string& top,
                    const ProjectParts& parts) {
   for (const std::string& path : paths) {
@@ -277,7 +278,8 @@ Result<Bundle> list_project(const ProjectParts& parts) {
   const bool is_higher =
       !root.empty() && here.string().starts_with(root + "/") && !files_of_git(root).empty();
   const fs::path top = is_higher ? fs::path(root) : here;
-  // Scan before asking git. Otherwise a file created in between would appear to be ignored.
+  // Scan the directory first, and get git's file list second. A file that git does not list counts
+  // as ignored, so in the opposite order a file created in between would be misclassified.
   const Result<std::vector<std::string>> own = own_files(top, parts);
   RETURN_IF_ERROR(own);
   std::set<std::string> paths = files_of_git(top);
@@ -444,8 +446,9 @@ Result<std::optional<tasks::Setup>> find_setup(const fs::path& folder, const std
   return std::optional<tasks::Setup>();
 }
 
-// Derives the arguments from the "test" script of package.json. Fails if the script does more than
-// call Jest or Vitest, such as linting, because that part would be skipped.
+// Derives the arguments of `quorate test` from the "test" script in package.json. Fails if the
+// script does anything besides calling Jest or Vitest, such as running a linter, because
+// `quorate test` would skip that step.
 Result<std::vector<std::string>> recognise_script() {
   const Result<std::string> text = runner::read_text("package.json");
   const boost::json::object package = runner::object_from(text.ok() ? *text : "");

@@ -44,8 +44,8 @@ struct ProjectParts {
   // Names of directories that the setup command creates on workers, such as "node_modules". Such a
   // directory is not sent unless git tracks files in it.
   std::vector<std::string> left_out;
-  // The directory in which the setup command runs. A directory named in `left_out` is known to be
-  // generated only if it is a direct child of this directory. Deeper down, it may hold user files.
+  // The directory in which the setup command runs. The names in `left_out` are assumed to be
+  // generated only directly inside it. A deeper directory of the same name may hold user files.
   std::string setup_folder;
   IgnoredFiles ignored;
   std::vector<std::string> test_files;  // always sent
@@ -53,9 +53,9 @@ struct ProjectParts {
   std::vector<std::string_view> test_paths;
 };
 
-// Lists the files below the current directory that git does not ignore (all files outside a work
-// tree), plus those from `parts`. Fails with kInvalidArgument if a worker might find fewer tests in
-// these files than the client does.
+// Lists the files to send to workers: those below the current directory that git does not ignore
+// (all of them if there is no git repository), plus those that `parts` adds. Fails with
+// kInvalidArgument if files that are left out might cause a worker to miss tests.
 [[nodiscard]] Result<Bundle> list_project(const ProjectParts& parts);
 
 // Returns the bundle entry for one file. Link and digest are both empty if the file is gone.

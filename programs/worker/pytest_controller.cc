@@ -16,7 +16,7 @@
 namespace quorate::cli {
 namespace {
 
-// Maps the exit code of a pytest process that ran no tests to ours.
+// Returns the exit code of `quorate test` for the case that pytest exited without running tests.
 TestExit exit_without_tests(const runner::Ending& ending) {
   constexpr TestExit kExits[] = {TestExit::kPassed,         TestExit::kFailed, TestExit::kFailed,
                                  TestExit::kInfrastructure, TestExit::kUsage,  TestExit::kUsage};
@@ -48,8 +48,8 @@ runner::MachineOptions PytestController::machine_options() {
 }
 
 void PytestController::handle_event(const runner::Event& event) {
-  // The controller process lists no files. Its kFiles event carries two other strings: the
-  // configuration for the pytest processes that run tests, and the project's root directory.
+  // A kFiles event normally lists test files, but the controller process uses it to send two
+  // strings: the configuration for the pytest workers, and the project's root directory.
   if (event.type == runner::Event::Type::kFiles && event.names.size() == 2) {
     variable_ = "QUORATE_PYTEST_START=" + event.names[0];
     root_ = event.names[1];
@@ -201,8 +201,8 @@ void PytestLister::take_tests(const Event& event) {
   const std::string& file = files_[event.process - 1];
   is_listing_ = false;
   if (event.names.empty() && !problems_.empty()) {
-    // The file failed to import or skips itself. Submit it anyway, so that its result is recorded
-    // and audited in the cluster like any other.
+    // pytest found no tests, because importing the file failed or the whole module is skipped.
+    // Submit the file anyway, so that the cluster records a result for it that can be audited.
     tasks_.push_back(plan_pytest_file(file, options_, false));
     problems_.clear();
   }

@@ -55,7 +55,8 @@ std::optional<std::string> pack_whole(std::string_view text) {
 
 std::string pack(std::string_view text) {
   std::optional<std::string> packed = pack_whole(text);
-  // The loop ends: half the limit always fits, even if the text is incompressible.
+  // Shorten the text until it fits. The loop terminates, because a text of half the size limit fits
+  // even if it is incompressible.
   for (size_t size = std::min(text.size(), kUnpackedBytesMax); !packed;) {
     size = std::max(size / 2, kPackedBytesMax / 2);
     packed = compress(without_middle(text, size));

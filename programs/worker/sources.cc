@@ -161,7 +161,8 @@ std::vector<FilePart> divide(const std::string& file, const Tests& tests, Durati
     groups.insert(history->group);
   }
   groups.erase("");
-  // Some tests belong to a named group, whose tests must not run concurrently. Keep the file whole.
+  // Do not split a file that uses xdist_group markers, because the tests of such a group must not
+  // run concurrently.
   if (!groups.empty()) {
     FilePart whole = {file, {}, false, {}, tests.size(), {groups.begin(), groups.end()}};
     for (const FilePart& part : parts) {
@@ -222,8 +223,9 @@ Result<Found> find_tests(const TestOptions& options, const std::string& folder, 
 }
 
 bool has_chosen_groups(const TestOptions& options) {
-  // A result that is named after the command itself, such as "go test ...", may stand for any test.
-  // If one was selected, the rerun cannot be limited to some groups.
+  // A failure of the command as a whole is recorded under the command's name, such as
+  // "go test ...". It does not say which packages or files are affected, so rerunning it means
+  // running all of them.
   const auto is_command = [&options](const std::string& name) {
     return (name + " ").starts_with(options.tool + " ");
   };
@@ -251,8 +253,9 @@ void prepare(Found& found, const TestOptions& options, const runner::Store& stor
     for (size_t at = 0; at < found.tests.size(); ++at) {
       const std::string& name = found.tests[at].name;
       const auto inner = names.lower_bound(name + "::");
-      // A tool with an adapter was already given the selection, so all its entries are kept. Any
-      // other entry is kept if it is named, or if it is a suite with a named test ("SUITE::TEST").
+      // Keep a test if it was selected by name, and a suite if one of its tests ("SUITE::TEST")
+      // was. For tools with an adapter, such as go, keep everything: the adapter has already
+      // applied the selection.
       wanted[at] = runner::find_adapter(options.tool) != nullptr || names.contains(name) ||
                    (!found.tests[at].command.adapter.empty() && inner != names.end() &&
                     inner->starts_with(name + "::"));

@@ -14,7 +14,7 @@
 namespace quorate::cli {
 
 // Finds the tests of any tool except pytest. `folder` is for temporary files. For go, cargo, jest
-// and vitest, the result is about `parts` suites, each of which is one invocation of the tool.
+// and vitest, the tests are split into roughly `parts` invocations of the tool ("suites").
 [[nodiscard]] Result<runner::Found> find_tests(const TestOptions& options,
                                                const std::string& folder, uint32_t parts);
 

@@ -277,9 +277,9 @@ runner::Record record_of(const runner::PastResult& result) {
   return record;
 }
 
-// For `quorate test rerun`: adds to `records` the results of the interrupted earlier run, except
-// for tests that have a newer result. Prints the added failures, and returns true if there are
-// none.
+// For `quorate test rerun`: copies the results of the interrupted run into `records`, except for
+// tests that have a newer result. Prints the failures among the copied results, and returns true if
+// there are no such failures.
 bool recall(const TestOptions& options, std::vector<runner::Record>& records) {
   std::map<std::string, size_t> newer;
   for (size_t at = 0; at < records.size(); ++at) {
@@ -333,14 +333,15 @@ int finish(const runner::Progress& run, const Driven& driven, const TestOptions&
   facts.began = driven.began;
   facts.duration = driven.duration;
   std::vector<runner::Record> records = run.ledger().records();
-  // The store only holds history for later runs, so a write error is printed but fails no run.
+  // The history only helps later runs. So if it cannot be saved, print the error but do not change
+  // the exit code.
   const Status learned = store.learn(suite_of(options), records);
   const bool has_passed_before = recall(options, records);
   const bool seems_passed = std::ranges::all_of(
       records, [](const runner::Record& each) { return each.is_done && !each.has_failed(); });
   if (options.tool == "pytest" && driven.exit != TestExit::kPassed && seems_passed) {
-    // All tests passed, but pytest has not finished its end-of-session checks. An unfinished record
-    // makes that visible in the report and to `quorate test rerun`.
+    // All tests passed, but pytest did not finish its end-of-session checks. Add a "not run" entry
+    // for the session, so that the report and `quorate test rerun` treat the run as incomplete.
     records.push_back({std::string(runner::kPytestSession), {}, false});
   }
   const Status kept = store.add_run({facts.id,

@@ -207,7 +207,7 @@ constexpr Duration kPollIntervalMax = Duration::seconds(1);
 // tasks to the cluster.
 constexpr Duration kSilenceMax = Duration::seconds(60);
 constexpr Duration kFilePollInterval = Duration::millis(50);
-// The run ID that pytest processes are given is this prefix followed by the run number.
+// The prefix of the run ID that is passed to pytest processes: run 3 has the ID "quorate-3".
 constexpr std::string_view kRunOfPytest = "quorate-";
 constexpr std::string_view kMark = "QUORATE_WORKER_MARK=";
 
@@ -232,13 +232,13 @@ struct ActiveSetup {
   std::optional<runner::Report> report = {};  // set when the command has ended
 };
 
-// Machine numbers processes across the whole worker, while each Job numbers its own. This struct
-// says which job (`batch`) a process belongs to, and which `number` it has there.
+// A process has two IDs: one in the Machine, which is unique across the worker, and one within its
+// Job. This struct identifies the job (`batch`) and holds the ID within that job (`number`).
 struct ProcessOfJob {
   std::string batch;
   uint32_t number = 0;
   uint32_t slot = 0;
-  // Once this is false, `slot` may have been reused, so no signal must be sent to it.
+  // False once the process has exited. Do not signal `slot` then: another process may be using it.
   bool is_running = true;
 };
 
@@ -357,8 +357,8 @@ class Worker {
     if (!shared.ok()) {
       refuse(leases, shared.status().message());
     } else if (shared->marker.empty() || fs::exists(shared->marker, error)) {
-      // The client's marker file is visible here, so the filesystem is shared and no upload is
-      // needed. Without a marker, the worker also assumes that it has the files.
+      // No upload is needed if we can see the marker file that the client created, because we then
+      // share its filesystem. If the client created no marker, assume that the files are here.
       start_job(*shared, std::move(leases), {});
     } else {
       waiting_.push_back({*shared, std::move(leases)});
@@ -429,7 +429,7 @@ class Worker {
     return std::nullopt;
   }
 
-  // Forgets the setups for which no task waits any longer, and kills those that still run.
+  // Discards the setup commands that no task is waiting for, and kills them if they are running.
   void end_setups() {
     std::erase_if(setups_, [this](const auto& each) {
       const auto& [run, setup] = each;
@@ -444,7 +444,8 @@ class Worker {
   }
 
   // Tells the cluster that this worker cannot run any task of this run, so that other workers get
-  // `attempts` and all later tasks. The output of `defect` is kept here for the client to fetch.
+  // `attempts` and all later tasks. `defect` describes the error; its output is stored on this
+  // worker for the client to fetch.
   void leave_run(const tasks::Shared& shared, const std::vector<std::string>& attempts,
                  const runner::Report& defect) {
     if (!attempts.empty()) {
@@ -511,8 +512,9 @@ class Worker {
     }
   }
 
-  // Wraps the command so that it runs in the run's mount namespace. Its directory and required
-  // files exist only there, so they cannot be checked from outside.
+  // Wraps the command so that it runs in the mount namespace with the client's files. The working
+  // directory and the required files exist only in that namespace. Both fields are therefore
+  // cleared, so that the Machine does not look for them outside it.
   static void enter_view(const std::vector<std::string>& enter, runner::Command& command) {
     std::vector<std::string> words = enter;
     words.push_back(std::exchange(command.folder, ""));
@@ -663,8 +665,8 @@ class Worker {
 
   // ---- cancellation and signals -----------------------------------------------------------------
 
-  // Handles an attempt that the cluster has cancelled. The job's processes are stopped only when
-  // none of its attempts is still wanted.
+  // Handles an attempt that the cluster has cancelled. A job may contain several attempts, so its
+  // processes are stopped only once all of them are finished or cancelled.
   void stop(const std::string& attempt) {
     for (WaitingJob& each : waiting_) {
       if (std::erase_if(each.leases,

@@ -23,8 +23,8 @@ namespace quorate::worker {
 struct WorkerOptions {
   client::Options client;
   tasks::WorkerOffer offer;  // run_worker() sets the address
-  // The individual resources (such as GPU 0 and GPU 1) that offer.slots only counts. They are
-  // allocated to CTest tests that declare RESOURCE_GROUPS.
+  // The worker's resources by ID, such as GPU 0 and GPU 1, whereas offer.slots has only their
+  // number. They are allocated to CTest tests that declare RESOURCE_GROUPS.
   runner::Resources resources;
   std::string folder;  // state directory; must not be shared with another process
   std::string listen;  // host:port that serves task output; empty: automatic

@@ -71,8 +71,8 @@ Result<runner::Descriptor> lock_folder(const fs::path& folder) {
   return file;
 }
 
-// Chooses the first name whose directory is not locked. Without --name, the second worker on the
-// host build-3 is called build-3-2.
+// Chooses a worker name whose state directory is not locked by another worker. The default is the
+// host name, with a suffix if necessary: the second worker on host build-3 is called build-3-2.
 Result<runner::Descriptor> choose_name(const Arguments& arguments, worker::WorkerOptions& options) {
   const fs::path all = arguments.value("--dir").value_or(state_folder().string());
   const std::optional<std::string> given = arguments.value("--name");
