@@ -69,8 +69,8 @@ int kill_marked(const std::string& mark) {
   return killed;
 }
 
-// Everything that the child does between vfork() and exec. It shares this process's memory while
-// the calling thread is suspended, so nothing here may allocate.
+// The data and the code that the child uses between vfork() and exec. During that time the child
+// shares the parent's memory, so it must not allocate.
 struct Launch {
   const char* program;
   std::vector<char*> words;
@@ -209,8 +209,8 @@ Result<Child> Child::start(const ChildOptions& options) {
   for (const auto& [name, value] : options.environment) {
     lines.push_back(name + "=" + value);
   }
-  // Give the child an environment variable by which its descendants can be found and killed. The
-  // name is unique, so a test that runs `quorate test` itself does not overwrite the variable.
+  // Mark the child with an environment variable. Its descendants inherit the variable, so they can
+  // be found and killed later. The name is unique so that a nested `quorate test` keeps this mark.
   static std::atomic<uint64_t> started = 0;
   Child child;
   child.mark_ =

@@ -42,7 +42,8 @@ std::vector<ResourceGroup> groups_of(const json::value& value) {
   return groups;
 }
 
-// A test's dependencies by name. link_tests() resolves them once all tests have IDs.
+// The names of the tests and fixtures that a test depends on. link_tests() converts them to test
+// IDs once all tests have been read.
 struct Links {
   std::vector<std::string> depends;
   std::vector<std::string> setup;  // this and the next two lists hold fixture names
@@ -115,8 +116,9 @@ void read_test(const json::object& object, Duration time_limit, Test& test, Link
   test.command.environment.push_back("CTEST_INTERACTIVE_DEBUG_MODE=1");
 }
 
-// Resolves the names in `links` to test IDs. The setup tests of a required fixture go into `needs`
-// and must pass first. DEPENDS goes into `after`, which only determines the order.
+// Converts the names in `links` to test IDs. Test::needs receives the setup tests of required
+// fixtures, which must pass first. Test::after receives the tests from CTest's DEPENDS property,
+// which only have to finish first.
 void link_tests(const std::vector<Links>& links, std::vector<Test>& tests) {
   std::map<std::string, TestId> numbers;
   std::map<std::string, std::vector<TestId>> setups;
@@ -160,13 +162,15 @@ void warn_of_patterns(const Test& test, std::vector<std::string>& warnings) {
 
 // ---- tests of GoogleTest programs ---------------------------------------------------------------
 
-// gtest_discover_tests() registers `program --gtest_filter=Suite.name
-// --gtest_also_run_disabled_tests` and whatever arguments the project adds.
+// These constants recognize the tests that CMake's gtest_discover_tests() registers. Their command
+// is `PROGRAM --gtest_filter=Suite.name --gtest_also_run_disabled_tests`, followed by any arguments
+// that the project adds.
 constexpr std::string_view kFilter = "--gtest_filter=";
 constexpr std::string_view kDisabledToo = "--gtest_also_run_disabled_tests";
 constexpr std::string_view kSkipped = "\\[  SKIPPED \\]";
 
-// Returns true for a GoogleTest case without properties that require a process of its own.
+// Returns true if the test is a single GoogleTest case that can share a process with others. CTest
+// properties such as WILL_FAIL or RESOURCE_LOCK rule that out.
 bool is_gtest_case(const Test& test) {
   const Command& command = test.command;
   const Rules& rules = command.rules;
@@ -198,8 +202,8 @@ void group_cases(Found& found) {
     Command program = test.command;
     test.case_name = program.words[1].substr(kFilter.size());
     program.words.erase(program.words.begin() + 1, program.words.begin() + 3);
-    // CTest lists the tests of one program consecutively, so only the most recent family is
-    // compared.
+    // CTest lists the tests of one program consecutively, so it is enough to compare this program
+    // with the previous one.
     if (families.empty() || families.back().first != program) {
       families.emplace_back(program, std::to_string(families.size()) + " " + program.words[0]);
     }
@@ -221,8 +225,8 @@ std::string setting(const std::string& text, const std::string& name) {
   return text.substr(begin, text.find('\n', begin) - begin);
 }
 
-// Sets the expected duration of tests that have none from CTestCostData.txt, where ctest records
-// earlier runs. The file has lines of the form "NAME RUNS SECONDS", up to a line "---".
+// Fills in missing test durations from `text`, the contents of CTestCostData.txt. ctest records
+// earlier runs in that file, as lines of the form "NAME RUNS SECONDS" followed by a line "---".
 void read_costs(const std::string& text, std::vector<Test>& tests) {
   std::map<std::string, Duration> costs;
   size_t begin = 0;

@@ -16,7 +16,8 @@
 namespace quorate::runner {
 namespace {
 
-// How long output is read after a process has exited. A leftover descendant may hold the pipe open.
+// The maximum time to keep reading a process's output after it has exited. EOF may never come,
+// because a background process that it started can hold the pipe open.
 constexpr Duration kReadAfterEnd = Duration::seconds(1);
 constexpr int kNotStartedCode = 127;  // as in shells
 

@@ -61,8 +61,8 @@ class Machine {
   // Waits until there is output, an exit, a signal or an expired time limit, but not beyond
   // `until`. Then delivers the resulting events.
   void turn(Instant until);
-  // Kills the background processes that a finished process has left behind. They were spared when
-  // it exited because Process::keeps_descendants was set.
+  // Kills the background processes that `process` has left behind. This is needed only with
+  // Process::keeps_descendants; otherwise they are killed as soon as it exits.
   void release(uint32_t process) { kept_.erase(process); }
   // Sends a signal to the processes of all slots.
   void signal(int number) const;

@@ -32,7 +32,8 @@ class Monitor {
   void copy_output_to(OnOutput on_output) { on_output_ = std::move(on_output); }
   // Reads the available input. Returns false once all pipes are at EOF.
   bool read(Instant now);
-  // Returns an additional descriptor to poll, or -1.
+  // Returns the descriptor of a pipe on which the process sends protocol messages, as pytest does,
+  // or -1 if there is none. The Machine polls it along with the output pipes.
   [[nodiscard]] virtual int messages() const { return -1; }
 
   // Returns when the current time limit expires. The Machine then calls pass_limit(), which by

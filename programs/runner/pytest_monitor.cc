@@ -192,8 +192,8 @@ void PytestMonitor::give(const Process& process) {
   send_next();
 }
 
-// If the pytest process is waiting for work, sends it the newest entry of files_. At most one entry
-// is unsent at a time; an entry before it is the file that is still running.
+// Sends the next test file to the pytest process if that process is waiting for one. The next file
+// is files_.back(), because files_ holds at most the running file and one that is not yet sent.
 void PytestMonitor::send_next() {
   if (!is_waiting_ || files_.size() == (has_begun_ ? 1 : 0)) {
     return;

@@ -82,8 +82,8 @@ class PytestMonitor : public Monitor {
 
   Descriptor to_worker_;
   Descriptor from_worker_;
-  // The ID of the test run. Events that belong to no test file carry it in Report::group, so that
-  // the receiver knows their run.
+  // The ID of the test run. If an event belongs to no test file, this ID is put into its
+  // Report::group, so that the receiver can still tell which run the event belongs to.
   std::string run_;
   std::string line_;           // an incomplete message
   std::deque<Process> files_;  // queued by give(); the first is running if has_begun_

@@ -202,8 +202,8 @@ Status Store::add_run(const PastRun& run, const std::string& lines) {
                               {"pool", run.pool},
                               {"key", run.key},
                               {"nodes", run.nodes}};
-  // runs() lists only the .json files, so writing that one last means that a reader never finds a
-  // run without its results.
+  // Write the results (.jsonl) before the summary (.json). runs() finds a run by its .json file, so
+  // a reader never sees a run whose results are still missing.
   RETURN_IF_ERROR(write(file_of_run(run.id) + ".jsonl", lines));
   RETURN_IF_ERROR(write(file_of_run(run.id) + ".json", json::serialize(facts) + "\n"));
   std::vector<uint32_t> all = runs();

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-// Store: the history of a project's test runs: the duration and failure count of each test, and the
-// results of recent runs.
+// Store keeps the history of a project's test runs: the duration and failure count of each test,
+// and the results of recent runs.
 //
-// It is a directory in the user's cache, one per project directory. Losing it only makes the order
-// of the next run less efficient. Its files are:
+// Each project has its own directory in the user's cache. If that directory is deleted, the next
+// run merely schedules its tests less efficiently. The files are:
 //
 //   times.jsonl       one object per test
 //   run-000012.json   the command line, the date and the summary of a run

@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 // Adapter: everything that the runner knows about one test tool or report format.
 //
-// An adapter plans suites: commands of the project's own tool, each of which runs many tests. Its
-// Reader parses the output of such a command into one report per test. An adapter never decides
-// whether a suite has passed: if the command fails, the suite fails, whatever the reader has found.
-// docs/internals/how-to-add-a-test-tool.md shows how to write one.
+// An adapter builds the commands that run a project's tests, such as `go test ./pkg`. Such a
+// command runs many tests and is called a "suite". The adapter's Reader parses its output into one
+// report per test. If the command fails, the suite fails, whatever the Reader has found.
+// docs/internals/how-to-add-a-test-tool.md shows how to write an adapter.
 #pragma once
 
 #include <cstdint>
@@ -20,8 +20,8 @@
 
 namespace quorate::runner {
 
-// If Command::reports is this placeholder, the command gets a temporary report file. The file's
-// path replaces the placeholder at the end of any argument.
+// A placeholder for the path of a temporary report file. If Command::reports has this value, the
+// real path is substituted in each argument that ends with it, as in "--outputFile={report}".
 inline constexpr std::string_view kReportFile = "{report}";
 
 struct SuiteRequest {
@@ -62,19 +62,20 @@ class Reader {
 
 struct Adapter {
   std::string_view name;
-  // Returns the suites (commands) that run the project's tests. It is null for pytest, and if the
-  // adapter only reads a report format, such as TAP, for commands given to `quorate test list`.
+  // Returns the commands ("suites") that run the project's tests. This pointer is null for pytest.
+  // It is also null for adapters that only parse a report format, such as TAP, because the user
+  // supplies their commands through `quorate test list`.
   Result<Found> (*plan)(const SuiteRequest& request) = nullptr;
   std::unique_ptr<Reader> (*make_reader)(Reader::Options options) = nullptr;
   bool reads_errors = false;  // the reader also receives the lines of stderr
   // File names that mark a project's root directory, such as "go.mod". If several parent
   // directories within the repository have one, the topmost is the root.
   std::vector<std::string_view> roots = {};
-  // Files whose path contains one of these fragments may hold tests, so they are sent to workers
-  // even if git ignores them. For this comparison, a path begins and ends with "/".
+  // Path fragments that indicate test files, such as "/tests/". Matching files are sent to workers
+  // even if git ignores them. Before matching, a path is given a leading and a trailing "/".
   std::vector<std::string_view> test_paths = {};
-  // True if the tool can fail for a reason outside any test, such as a coverage threshold, which
-  // failed tests would hide. After a rerun of the failed tests passes, all tests then run again.
+  // True if failed tests can mask another failure of the tool, such as a missed coverage threshold.
+  // Rerunning only the failed tests is then not enough: once they pass, all tests are run again.
   bool hides_failures = false;
 };
 
@@ -98,8 +99,8 @@ std::unique_ptr<Reader> reader_of(Reader::Options options) {
   return std::make_unique<Derived>(std::move(options));
 }
 
-// Returns a Test that stands for the tool command `words`. It is marked as serial (no other test
-// runs beside it), because the tool itself uses all CPUs.
+// Wraps the command line `words` in a Test, so that it can be scheduled. No other test may run at
+// the same time (Test::is_serial), because the tool itself uses all CPUs.
 [[nodiscard]] Test make_suite(const Adapter& adapter, std::string name, const SuiteRequest& request,
                               std::vector<std::string> words);
 // Returns a plan that runs all tests with the single command `suite`. If the request asked for

@@ -40,10 +40,12 @@ std::string find_selection(const std::vector<std::string>& flags) {
   return "";
 }
 
-// Parses cargo's JSON build messages. Returns a map from a flag that selects targets, such as
-// "--lib" or "--test=foo", to the groups of tests (source files or doc tests) that it runs. The map
-// is empty if these flags together might not run exactly what plain `cargo test` runs. That can
-// happen because --lib and --doc ignore the settings `test = false` and `doctest = false`.
+// Finds the test targets in cargo's JSON build messages. In the result, each key is a flag that
+// selects a target, such as "--lib" or "--test=foo", and the value lists the source files or doc
+// tests of that target.
+//
+// Returns an empty map if running the targets one by one might differ from plain `cargo test`. That
+// can happen because --lib and --doc ignore the settings `test = false` and `doctest = false`.
 std::map<std::string, std::set<std::string>> find_targets(const std::string& messages,
                                                           const std::string& folder) {
   std::map<std::string, std::set<std::string>> targets;
@@ -168,10 +170,10 @@ class CargoReader final : public Reader {
     std::string group;
     Instant began;
     std::map<std::string, Case> cases;
-    // Each test that has finished since the line "running 12 tests", with the time when it did.
+    // The name and end time of each test that has finished since the line "running N tests".
     std::vector<std::pair<std::string, Instant>> ends;
-    // When the line "running 12 tests" was read. The summary line "test result:" clears it, so a
-    // value that remains at the end means that the program ended early.
+    // The time at which the line "running N tests" was read. It is reset by the summary line
+    // "test result:". If it is still set when the output ends, the program exited prematurely.
     std::optional<Instant> running_since;
     std::string current;              // the case that the next lines belong to
     std::vector<std::string> listed;  // the indented lines since "failures:"
@@ -301,9 +303,9 @@ class CargoReader final : public Reader {
 
   void end_program(Instant now) {
     const bool is_cut = program_.running_since.has_value();
-    // With one thread, the harness prints "test NAME ... " before it runs the test. If the program
-    // then crashes, the last "ok" may have been printed by the test itself, so discard that
-    // verdict.
+    // With one thread, Rust prints "test NAME ... ", runs the test, and then prints "ok". If the
+    // program crashed, the last "ok" may really be output of the crashing test, so do not count
+    // that test as passed.
     if (is_cut && program_.current.empty() && !program_.ends.empty() && count_threads() == 1) {
       program_.cases[program_.ends.back().first].outcome.reset();
     }
@@ -311,9 +313,9 @@ class CargoReader final : public Reader {
     bool has_failure = false;
     for (auto& [name, each] : program_.cases) {
       Report report;
-      // If the program finished and cargo reported no failure, all its tests count as passed. A
-      // parsed failure is then wrong: other output may have hidden a verdict, or a test may have
-      // run another test program that fails on purpose.
+      // If the program finished and cargo reported no failure, trust cargo over our parser. The
+      // parser can see false failures: a test's output may have obscured its "ok", or the test may
+      // have run another test program that fails on purpose.
       const bool is_good = !program_.has_failed && !is_cut;
       report.outcome = each.outcome.value_or(is_cut ? Outcome::kCrashed : Outcome::kFailed);
       report.outcome = is_good && is_failure(report.outcome) ? Outcome::kPassed : report.outcome;

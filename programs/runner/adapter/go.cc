@@ -87,8 +87,9 @@ Result<Found> plan_go(const SuiteRequest& request) {
   if (request.failures_max == 1) {
     own.emplace_back("-failfast");
   }
-  // Find the position for our flags and the packages. go needs the packages before any flag that it
-  // does not know, so they go to the front. Only "-C DIR" stays before them, as it must be first.
+  // Find where to insert our flags and the package names. `go test` requires packages to precede
+  // any flag that it does not know, so insert them at the front. The exception is "-C DIR", which
+  // must remain the first argument.
   const long first = line.before.empty() || !line.before[0].starts_with("-C") ? 0
                      : line.before[0] == "-C" && line.before.size() > 1       ? 2
                                                                               : 1;
@@ -225,8 +226,8 @@ class GoReader final : public Reader {
     options_.on_result(name + "::" + test, std::move(report));
   }
 
-  // Handles the final result of a package, and reports its tests that started but have no result.
-  // They are benchmarks if the package passed, and otherwise were cut off by a crash.
+  // Handles the final result of a package, and reports any test that started but has no result. If
+  // the package passed, such a test is a benchmark. Otherwise it was interrupted by a crash.
   void end_package(const std::string& name, Report report, Instant now) {
     Package& package = packages_[name];
     const bool has_failed = is_failure(report.outcome);

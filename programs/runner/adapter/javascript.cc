@@ -38,9 +38,9 @@ const paths = files.map((file) => file.moduleId).join('\n');
 process.stdout.write(`\n${paths}\n${word}\n`, () => process.exit(0));
 )";
 
-// A Vitest reporter that prints the errors missing from the JSON report. It also loads the
-// project's custom reporters. Our --reporter flags would disable those, but they must run because
-// they can make the test run fail.
+// A Vitest reporter that prints the errors that the JSON report omits. It also loads the project's
+// custom reporters, which our --reporter flags would otherwise disable. Custom reporters must stay
+// active because they can make the test run fail.
 constexpr const char* kVitestReporter = R"(
 const builtIn = `agent basic blob default dot github-actions hanging-process html json junit minimal
   tap tap-flat tree verbose`.split(/\s+/);
@@ -131,9 +131,10 @@ Division divide_vitest(Command command, const SuiteRequest& request) {
                                                             : kOfListing};
 }
 
-// Returns the Jest or Vitest commands to run, split with --shard if `divide` finds no obstacle.
-// `own` is the program name followed by our flags. The user's arguments come last, because a flag
-// among them may take a list of values and would swallow what follows.
+// Returns the Jest or Vitest commands to run. The tests are split with --shard if `divide` says
+// that this is safe. `own` is the program name followed by our flags. The user's arguments come
+// last, because a flag that takes a list of values would consume any arguments that we put after
+// it.
 Result<Found> plan_shards(const Adapter& adapter, const SuiteRequest& request,
                           std::vector<std::string> own,
                           Division (*divide)(Command, const SuiteRequest&)) {
@@ -185,7 +186,8 @@ Result<Found> plan_shards(const Adapter& adapter, const SuiteRequest& request,
 
 Result<Found> plan_jest(const SuiteRequest& request) {
   std::vector<std::string> words = {"jest"};
-  // Jest treats file arguments as regular expressions, so each special character becomes ".".
+  // Jest treats file arguments as regular expressions, so replace each metacharacter in a file name
+  // with the wildcard ".".
   for (const std::string& file : request.groups) {
     std::string& pattern = words.emplace_back();
     for (const char c : file.substr(file.starts_with("../") ? file.rfind("../") + 3 : 0)) {
@@ -232,9 +234,9 @@ class JestReader final : public Reader {
         take_file(file.get_object());
       }
     }
-    // Report errors that belong to no file, such as a missed coverage threshold. That is needed
-    // only if a test failed too. Otherwise the command's failing exit code is reported with its
-    // output.
+    // Report errors that belong to no file, such as a missed coverage threshold, so that failed
+    // tests do not mask them. If no test failed, this is unnecessary: the command itself is then
+    // reported as failed, and its output shows the errors.
     if (has_failure_ && errors_.contains("")) {
       Report outside = explained(options_.folder, errors_[""]);
       outside.outcome = Outcome::kFailed;

@@ -29,8 +29,9 @@ double amount_of(const Element& element, const std::string& name) {
 constexpr std::string_view kJunitFailures[] = {"failure", "error",        "fail",
                                                "failed",  "rerunfailure", "rerunerror"};
 
-// Copies the XML tree `from` to `to`, keeping only JUnit's elements, in lower case and without a
-// namespace prefix. An unknown element is replaced by its children, so it cannot hide a failure.
+// Copies the XML tree `from` to `to`, keeping only JUnit's elements. Their names are converted to
+// lower case and lose any namespace prefix. The children of an unknown element are still copied, so
+// that a failure nested in it is not missed.
 void add_known(const Element& from, Element& to) {
   constexpr std::string_view kOthers[] = {"testsuites", "testsuite",  "testcase",
                                           "skipped",    "system-out", "system-err"};

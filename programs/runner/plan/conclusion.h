@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-// Conclusion: decides whether a run has passed. This is the only source of exit code 0 after a run,
-// both locally and on a cluster.
+// Conclusion: decides whether a test run has passed. Both local runs and cluster runs exit with
+// code 0 only if this code says so.
 //
-// A failed check of the whole run, such as a coverage threshold, is a record in the ledger like a
-// failed test. It therefore counts here and appears in all reports.
+// If a check on the whole run fails, such as a coverage threshold, it is recorded in the Ledger as
+// if it were a failed test. It therefore fails the run and appears in all reports.
 #pragma once
 
 #include <cstdint>
@@ -25,7 +25,7 @@ enum class Conclusion : uint8_t {
 
 [[nodiscard]] Conclusion conclude(const Progress& run);
 
-// The record name for a pytest failure that belongs to no test.
+// A pytest failure that belongs to no particular test is reported under this name.
 inline constexpr std::string_view kPytestSession = "pytest session";
 // If a pytest process is lost, its session teardown might have failed unnoticed. Its tests are
 // therefore run again, at most this many times.

@@ -110,8 +110,9 @@ class Progress {
   [[nodiscard]] virtual size_t files() const = 0;
   [[nodiscard]] virtual bool has_suites() const = 0;
   [[nodiscard]] virtual size_t files_done() const = 0;
-  // These two functions estimate, from earlier runs, the summed duration of all tests and of those
-  // that remain. expected() is zero if too few tests have a recorded duration.
+  // expected() estimates the total duration of all tests from earlier runs, and returns zero if too
+  // few tests have a recorded duration. expected_left() estimates the duration of the remaining
+  // tests.
   [[nodiscard]] virtual Duration expected() const = 0;
   [[nodiscard]] virtual Duration expected_left(Instant now) const = 0;
 };

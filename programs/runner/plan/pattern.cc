@@ -12,8 +12,8 @@ constexpr uint32_t kDepthMax = 200;
 
 }  // namespace
 
-// Thompson's construction: each subexpression becomes a fragment whose dangling exits are patched
-// once the following instruction is known.
+// Compiles a pattern into an NFA with Thompson's construction. Each subexpression becomes a
+// fragment of the NFA, whose outgoing transitions are filled in once the next fragment is known.
 class PatternParser {
  public:
   explicit PatternParser(std::string_view text) : text_(text) {}
@@ -34,8 +34,8 @@ class PatternParser {
  private:
   struct Fragment {
     uint32_t start = 0;
-    // The exits that have no target yet. Each is an instruction index, with true if the exit is the
-    // instruction's `other` field and false if it is `next`.
+    // The outgoing transitions that have no target yet. Each pair holds the index of an
+    // instruction, and which of its fields to fill in: true for `other`, false for `next`.
     std::vector<std::pair<uint32_t, bool>> ends;
   };
 

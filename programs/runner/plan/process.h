@@ -4,8 +4,8 @@
 // A Process is self-contained: running it needs no other knowledge of the tests. Events identify a
 // process by its ID, and a test by its name within that process.
 //
-// A Process is normally one OS process. The exception is pytest, which is slow to start: one OS
-// process serves a slot, and each Process is a file that is passed to it.
+// A Process is normally one OS process. The exception is pytest, which is slow to start. Its OS
+// processes are reused, and a Process then stands for one test file that is passed to one of them.
 #pragma once
 
 #include <cstdint>

@@ -30,8 +30,9 @@ bool Resources::can_hold(const std::vector<ResourceGroup>& groups) const {
   return idle.allocate(groups).has_value();
 }
 
-// Best-fit decreasing: large requirements first, each from the fullest resource that has room. This
-// leaves whole resources free for the large requirements of other tests.
+// Uses the "best-fit decreasing" heuristic: the largest requirement is placed first, and each goes
+// to the fullest resource (such as a GPU) that still has room. This keeps other resources entirely
+// free for tests that need a lot.
 std::optional<std::vector<GroupAllocation>> Resources::allocate(
     const std::vector<ResourceGroup>& groups) {
   std::vector<std::pair<size_t, const Requirement*>> order;

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Resources: allocates the resources from a CTest resource specification file, such as GPUs with a
-// number of slots each, to tests.
+// Resources: assigns hardware such as GPUs to tests. A CTest resource specification file lists the
+// resources, and gives each a capacity in "slots".
 #pragma once
 
 #include <cstdint>
@@ -35,7 +35,7 @@ class Resources {
 
   // Returns the total number of slots for each type.
   [[nodiscard]] std::map<std::string, uint32_t> totals() const;
-  // Returns true if the groups would fit on the idle machine.
+  // Returns true if the machine could satisfy these requirements when no other test is running.
   [[nodiscard]] bool can_hold(const std::vector<ResourceGroup>& groups) const;
   // Allocates all requirements of the groups, or nothing if they do not all fit now.
   [[nodiscard]] std::optional<std::vector<GroupAllocation>> allocate(

@@ -229,9 +229,10 @@ struct Box {
   uint32_t row;
 };
 
-// Lays out the attempts of one worker as boxes of the timeline, in start order. A box goes into the
-// row of its slot, or into the first free row if that one is occupied. This happens because the
-// cluster does not report the slots of retried attempts.
+// Lays out one worker's timeline for the HTML report, with one box per test attempt. A box goes
+// into the row for the slot in which it ran. If it would overlap another box there, it goes into
+// the first free row. Overlaps occur because the cluster does not report the slots of retried
+// attempts.
 std::vector<Box> boxes_of(const std::string& worker, const std::vector<Record>& records) {
   std::vector<Box> boxes;
   for (const Record& record : records) {

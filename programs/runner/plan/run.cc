@@ -129,8 +129,8 @@ uint32_t Run::free_slot() const {
   return static_cast<uint32_t>(std::find(used.begin(), used.end(), false) - used.begin());
 }
 
-// Completes a process for which the schedule has chosen only the tests and resources. Adds its ID,
-// slot, kind and command, which the Machine needs to start it.
+// Fills in the fields that the Machine needs to start a process: its ID, slot, kind and command.
+// The scheduler has set only the tests and the resources in `chosen`.
 Run::ProcessState Run::describe_process(Process chosen) {
   ProcessState state;
   state.process = std::move(chosen);
@@ -300,9 +300,9 @@ void Run::end_program(const ProcessState& state, const Event& event) {
   }
 }
 
-// Handles the tests that have no result because their GoogleTest process ended early. The suspect
-// is the test that was running, or the next test if none was. It fails, unless
-// deserves_another_run() lets it run again alone. All other tests are simply scheduled again.
+// Handles the tests that have no result because their GoogleTest process exited early. The crash is
+// blamed on the test that was running, or on the next test if none was running. That test fails,
+// unless deserves_another_run() grants it a rerun in its own process. The others are rescheduled.
 void Run::lose_program_tests(const ProcessState& state, const Event& event) {
   std::optional<RecordId> suspect = state.current;
   for (size_t at = 0; at < state.process.tests.size(); ++at) {
@@ -328,10 +328,11 @@ void Run::lose_program_tests(const ProcessState& state, const Event& event) {
   }
 }
 
-// Returns true if a crash does not yet prove that the test is at fault, so that it should run
-// again. The first SIGKILL may have come from outside, such as from the OOM killer. In a process
-// with several tests, the cause may be another test if this one had not started, or if CTest would
-// have run this one in its own process.
+// Returns true if the test should run again because the crash may not be its fault. The cases are:
+// - The test got SIGKILL for the first time. The signal may have come from the OOM killer.
+// - The test shared its process with others, and had not started yet.
+// - The test shared its process with others, although CTest would have run it alone. This does not
+//   apply to a timeout.
 bool Run::deserves_another_run(const ProcessState& state, TestId id, const Event& event) {
   TestState& entry = tests_[id];
   if (event.ending.signal == kKillSignal && !event.ending.timed_out && !entry.was_killed) {
@@ -364,9 +365,9 @@ void Run::end_file(ProcessState& state, const Event& event) {
   finish(test, true);
 }
 
-// Gives a final result to tests that were to run again, but that the new pytest process did not
-// find. That happens if a test ID contains a random value or the time. Such a test keeps the result
-// of its earlier attempt, or fails if it has none.
+// Handles tests that were scheduled for a rerun but do not exist in the new pytest process. This
+// happens if a test's name contains a random value or a timestamp. Such a test keeps the result of
+// its earlier attempt, or fails if there was none.
 void Run::give_up_missing(const ProcessState& state, Instant now) {
   for (const std::string& name : state.process.names) {
     const RecordId record_id = in_files_.find(name)->second;
@@ -447,9 +448,9 @@ void Run::close_in_suite(ProcessState& state) {
   }
 }
 
-// Handles the exit of a suite's command. event.report is the outcome of the command as a whole. If
-// it is not a pass, it is recorded under the suite's name, unless it is a plain failure that failed
-// tests already explain.
+// Handles the exit of a command that runs many tests (a suite). If the command did not pass, its
+// own outcome (event.report) is recorded as an extra result under the suite's name. That extra
+// result is omitted if the command simply failed and one of its tests has failed too.
 void Run::end_suite(ProcessState& state, const Event& event) {
   const TestId test = state.process.tests.front();
   TestState& entry = tests_[test];
@@ -470,9 +471,10 @@ void Run::end_suite(ProcessState& state, const Event& event) {
     return;
   }
   close_in_suite(state);
-  // Settle the names that failed in an earlier run of the suite and were not reported in the last
-  // one. A whole package, file or suite is reported only when it fails, so it has passed if the
-  // last run had no failure. A single test that is missing keeps its failure.
+  // Some entries failed in an earlier attempt, but the last retry did not mention them. If such an
+  // entry is a single test, it stays failed. If it is a whole package, file or suite, it now
+  // passes, provided that the retry had no failures: those entries are reported only when they
+  // fail.
   for (const auto& [name, record_id] : std::exchange(entry.failed_before, {})) {
     const bool is_group = name == state.process.file || name.find("::") == std::string::npos;
     const bool has_passed = is_group && !state.has_failure && !is_interrupted_;

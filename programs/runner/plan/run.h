@@ -52,16 +52,17 @@ class Run final : public Progress {
  public:
   Run(RunOptions options, Resources resources);
 
-  // These two functions build the plan. add_program() registers the GoogleTest program that runs
-  // all tests with this Test::family. add_test() assigns TestIds in call order.
+  // These two functions build the plan. add_program() registers the GoogleTest program for all
+  // tests whose Test::family equals `family`. add_test() numbers the tests in the order of the
+  // calls.
   void add_program(const std::string& family, Command program);
   void add_test(Test test);
   // Adds a pytest file. Files may also be added after the run has started.
   void add_file(FilePart part);
   // Reruns pytest tests that already have results. A result changes only if the rerun fails.
   void repeat_tests(const std::vector<std::string>& names);
-  // While `expects` is true, is_over() does not end the run for lack of work, because pytest is
-  // still looking for test files.
+  // Set this while pytest is still looking for test files. It keeps is_over() from reporting the
+  // end of the run just because there is nothing to do yet.
   void expect_files(bool expects) { expects_files_ = expects; }
   // Adds a result that belongs to no planned test, such as a directory that pytest cannot collect.
   void add_result(const std::string& name, Report report);
@@ -89,8 +90,8 @@ class Run final : public Progress {
   [[nodiscard]] std::vector<RecordId> drain_updates() { return ledger_.drain_updates(); }
   [[nodiscard]] const Ledger& ledger() const override { return ledger_; }
   [[nodiscard]] std::vector<Running> running() const override;
-  // Returns the expected number of tests, or zero if it is unknown because there is a suite, or a
-  // pytest file that has never run before.
+  // Returns the expected number of tests, or zero if it is unknown. It is unknown if the run
+  // includes a suite (a command such as `go test`), or a pytest file that has never run before.
   [[nodiscard]] size_t planned() const override;
   [[nodiscard]] size_t files() const override { return files_; }
   [[nodiscard]] bool has_suites() const override { return has_suites_; }
@@ -102,8 +103,8 @@ class Run final : public Progress {
   // suites that did not run, so that they appear in the report.
   void record_rest();
 
-  // Returns the IDs of exited processes whose background children, such as a fixture's server, no
-  // test needs any longer. The caller passes them to Machine::release().
+  // Returns the IDs of exited processes whose background children are no longer needed, such as a
+  // server that a fixture started. The caller kills those children with Machine::release().
   [[nodiscard]] std::vector<uint32_t> take_released() { return std::exchange(released_, {}); }
 
  private:
@@ -174,7 +175,7 @@ class Run final : public Progress {
   std::map<std::string, Command> programs_;
   std::vector<TestState> tests_;                           // by TestId
   std::map<std::string, RecordId, std::less<>> in_files_;  // records of pytest tests, by name
-  // For each pytest test by name, the entry of tests_ that ran it.
+  // Maps the name of a pytest test to the entry in tests_ (a file or part of a file) that ran it.
   std::map<std::string, TestId> ran_in_;
   std::map<uint32_t, ProcessState> processes_;
   std::vector<uint32_t> released_;

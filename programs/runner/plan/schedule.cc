@@ -10,11 +10,11 @@
 namespace quorate::runner {
 namespace {
 
-// Tests are batched into one process up to this expected duration. The limit bounds how long the
-// other slots are idle while the last process of a run finishes.
+// The maximum expected duration of a batch of tests that share one process. With longer batches,
+// the other CPUs would sit idle at the end of a run while the last batch finishes.
 constexpr Duration kProcessTimeMax = Duration::seconds(1);
-// The duration limit of a batch shrinks as the remaining work does, but not below this value. In
-// shorter processes, the startup time would dominate.
+// Batches get shorter towards the end of a run, but their target duration never drops below this
+// value. Otherwise most of the time would be spent on starting processes.
 constexpr Duration kProcessLeast = Duration::millis(20);
 // The remaining work is split into about this many processes per slot.
 constexpr uint32_t kShares = 4;
@@ -115,8 +115,8 @@ std::optional<Process> Schedule::next_process() {
       process.resources = std::move(*taken);
     }
     fill(process);
-    // The tests of a process run one after another, so they occupy slots only once. The slots are
-    // charged to the last test, and become free when it finishes.
+    // The tests in a process run sequentially, so the process needs only as many CPU slots as one
+    // test. Assign those slots to the last test, so that they stay reserved until it finishes.
     for (size_t at = 0; at < process.tests.size(); ++at) {
       start(process.tests[at]);
       entries_[process.tests[at]].holds_slots = at + 1 == process.tests.size();
@@ -243,7 +243,7 @@ std::optional<TestId> Schedule::take_blocked() {
 
 namespace {
 
-// Extends `wanted` with the needed setup tests and their cleanup tests, until nothing changes.
+// Also selects the fixture setup and cleanup tests that the `wanted` tests need, transitively.
 void add_needed(const std::vector<Test>& tests, std::vector<bool>& wanted) {
   for (bool grows = true; std::exchange(grows, false);) {
     for (TestId id = 0; id < tests.size(); ++id) {

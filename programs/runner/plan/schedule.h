@@ -25,8 +25,8 @@
 namespace quorate::runner {
 
 enum class Families : uint8_t {
-  // A family's tests (such as those of one GoogleTest program) are split over several processes,
-  // each short enough to keep all slots busy.
+  // The tests of one GoogleTest program (a "family") are split over several short-lived processes,
+  // so that they can run in parallel.
   kDivided,
   // A family's tests all run in one process. Workers use this, because the cluster has already
   // split the tests into batches.
@@ -56,8 +56,8 @@ class Schedule {
   void finish(TestId id, bool succeeded);
   // Schedules the test again; in its own process if `alone`.
   void repeat(TestId id, bool alone);
-  // Frees the slots of a test before it has finished. This is for a pytest file, whose process asks
-  // for the next file before it reports the last result of the current one.
+  // Frees the CPU slots of a test before it has finished. This is needed for pytest files, because
+  // a pytest process asks for its next file before it reports the last result of the current file.
   void free_slots(TestId id);
 
   [[nodiscard]] uint32_t slots() const { return slots_; }
@@ -124,9 +124,9 @@ class Schedule {
 // renumbered, and ordering dependencies on unselected tests are dropped.
 [[nodiscard]] std::vector<Test> select(std::vector<Test> tests, std::vector<bool> wanted);
 
-// Partitions the tests into groups that must stay together, and returns for each test the ID of the
-// first test in its group. Two tests are in the same group if they are connected through
-// Test::needs or through the member list `joins`, such as &Test::after.
+// Partitions the tests into groups that must stay together. Returns, for each test, the ID of the
+// first test in its group. A test is grouped with the tests in its Test::needs, and with those in a
+// second list that `joins` selects, for example &Test::after.
 [[nodiscard]] std::vector<TestId> firsts_of_groups(const std::vector<Test>& tests,
                                                    std::vector<TestId> Test::*joins);
 

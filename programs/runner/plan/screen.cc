@@ -142,8 +142,8 @@ std::string Screen::time_left(Instant now) const {
   return run_.expected() == Duration() || left < kShortest ? "" : in_words(left) + " left";
 }
 
-// Returns the progress bar. It shows the share of the expected duration that is done, if earlier
-// runs provide one, and otherwise the share of tests or files.
+// Returns the progress bar. Progress is measured in expected running time if durations from earlier
+// runs are known, and otherwise by the number of finished tests or files.
 std::string Screen::bar(Instant now) const {
   const size_t width = tty_.width < kNarrow ? kNarrowBarWidth : kBarWidth;
   const int64_t expected = run_.expected().nanos();

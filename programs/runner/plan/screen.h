@@ -29,7 +29,7 @@ class Screen {
       : run_(run), tty_(info), began_(began) {}
 
   void resize(size_t width, size_t height);
-  // Returns the first line of the run.
+  // Returns the line that is printed when the run starts.
   [[nodiscard]] std::string opening() const;
   // Returns the lines for a test that failed or turned out to be flaky.
   [[nodiscard]] std::string update_text(RecordId test) const;

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Test describes what should run, and Report the result of one attempt. See process.h for Process,
-// which is what actually runs.
+// Test describes a test to run, and Report holds the result of one attempt to run it. The processes
+// that execute tests are described in process.h.
 //
 // These types are shared by the planner, the Machine and the reports. They do not depend on how a
 // process is started or where a result is shown.

@@ -48,8 +48,9 @@ void Tracker::record_rest(const std::vector<std::string>& unlisted) {
 }
 
 void Tracker::record_progress(const std::vector<TaskUpdate>& updates, Instant now) {
-  // Estimate when each batch of tasks started, since short tasks may end before we see them start.
-  // The tasks of a batch run one after another, so it started at least their summed duration ago.
+  // A short task may finish before we see it start, so its start time must be estimated. The tasks
+  // of a batch run sequentially, so the batch began no later than `now` minus the sum of their
+  // durations. Compute that sum for each batch.
   std::map<std::string, Duration> lengths;
   for (const TaskUpdate& each : updates) {
     if (each.state == TaskUpdate::State::kEnded && each.report) {
@@ -170,9 +171,10 @@ void Tracker::end_repetition(const TaskUpdate& update) {
                 {std::move(report), 0, Instant(), update.worker, update.attempt}, false);
 }
 
-// Returns the ledger entry for each of the `records` that a worker has reported. The parameters in
-// a pytest ID can differ between the client and the worker, for example if they contain the time.
-// An unknown name is therefore matched with the next unreported test of the same function.
+// Returns the ledger entry for each of the `records` that a worker has reported. A parametrized
+// pytest test can have different names on the client and the worker, as in "test_a[12:00:01]" and
+// "test_a[12:00:05]". An unknown name is therefore matched to the next test that has the same
+// function name and no result yet.
 std::vector<RecordId> Tracker::match(const Task& task, const std::vector<Record>& records) {
   const auto function_of = [](const std::string& name) { return name.substr(0, name.find('[')); };
   std::set<std::string_view> reported;
@@ -217,8 +219,8 @@ void Tracker::close_records(const Task& task, const TaskUpdate& update, const Ba
       ledger_.close(test, std::move(attempt), at + 1 < record.attempts.size());
     }
   }
-  // The worker may have shortened the list of results so that it shows no failure. If the task has
-  // failed anyway, add a failed record for the task itself, so that the run cannot pass.
+  // If the worker had to shorten the list of results, the failed tests may be missing from it. In
+  // that case, record a failure for the task itself, so that the run cannot pass.
   if (update.report && is_failure(update.report->outcome) &&
       std::none_of(tests.begin(), tests.end(),
                    [this](RecordId test) { return ledger_.records()[test].has_failed(); })) {
@@ -252,7 +254,8 @@ std::vector<std::pair<std::string, size_t>> Tracker::take_workers(std::vector<Wo
     const bool is_there =
         std::any_of(workers.begin(), workers.end(),
                     [&known](const WorkerState& each) { return each.name == known.name; });
-    // A departed worker stays in the list, marked as lost, only if it had tests of this run.
+    // A worker that has disappeared is shown as lost if it was running some of our tests. Otherwise
+    // it is simply dropped from the list.
     if (is_there || (!known.is_lost && !tests.contains(known.name))) {
       continue;
     }

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 // Tracker: the client's view of a run that a cluster executes.
 //
-// The cluster schedules the tasks and reports their state changes. The tracker turns these into
-// attempts and verdicts of tests. Most tasks are a single test, but a task may also contain several
-// tests whose results only the worker can separate.
+// The cluster schedules the tasks and reports their state changes, from which the tracker derives
+// the result of each test. Most tasks are a single test. If a task contains several tests, the
+// worker supplies their individual results.
 //
 // The cluster leases short tasks in batches. The tasks of a batch have the same lease token and run
 // sequentially, so they share a row in the timeline of the HTML report.
@@ -25,8 +25,8 @@ namespace quorate::runner {
 // The 1-based position of a task in its run.
 using TaskPosition = uint32_t;
 
-// Returns the ID of the batch of tasks with which an attempt was leased. An attempt ID has the form
-// RUN-TASK-TOKEN, and the batch ID is RUN-TOKEN: "3-4711" for "3-17-4711".
+// Returns the ID of the batch that an attempt belongs to. An attempt ID has the form
+// RUN-TASK-TOKEN, and the batch ID is RUN-TOKEN: "3-17-4711" belongs to the batch "3-4711".
 [[nodiscard]] std::string batch_of(const std::string& attempt);
 
 // The latest state of a task.
@@ -128,10 +128,9 @@ class Tracker final : public Progress {
   std::map<std::string, Batch> batches_;   // by batch_of(); only batches with running tasks
   std::map<std::string, RecordId> names_;  // records by test name
   std::vector<WorkerState> workers_;       // sorted by name
-  // For each worker, how many unfinished tasks were taken away from it since the last
-  // take_workers(). The cluster may reassign the tasks of a lost worker before the list of workers
-  // shows the loss. This count lets the message about the loss still say how many tests were
-  // affected.
+  // The number of unfinished tasks that the cluster has taken from each worker since the last
+  // take_workers(). We may see these reassignments before we learn that the worker is lost, and the
+  // message about the lost worker needs the number of affected tests.
   std::map<std::string, size_t> left_;
   size_t files_ = 0;
   size_t files_done_ = 0;

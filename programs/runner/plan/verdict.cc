@@ -156,7 +156,7 @@ namespace {
 
 constexpr size_t kLinesMax = 10;
 constexpr size_t kMessageBytesMax = 300;
-// Words that follow "file:line: " in the message of a failed check.
+// Keywords that identify a failed assertion in test output, as in "file.cc:12: Failure".
 constexpr std::array<std::string_view, 5> kMarks = {"Failure", "FAILED:", "Assertion ",
                                                     "ERROR:", "error:"};
 
@@ -177,7 +177,8 @@ size_t end_of_place(std::string_view line) {
     if (at == std::string_view::npos) {
       continue;
     }
-    // Search backwards from the word for ":DIGITS:", as a function name may stand between the two.
+    // Search backwards from the keyword for the line number (":12:"). It need not be adjacent,
+    // because a function name may come between the line number and the keyword.
     for (size_t colon = line.rfind(':', at); colon != std::string_view::npos && colon > 1;
          colon = line.rfind(':', colon - 1)) {
       size_t digits = colon;

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Verdict: CTest's rules for judging a finished process and for building its environment, and the
-// extraction of the reason for a failure from a test's output.
+// Verdict: decides whether a test process has passed and builds its environment, both by CTest's
+// rules. It also finds the reason for a failure in a test's output.
 #pragma once
 
 #include <cstdint>
@@ -32,8 +32,8 @@ void judge(const Rules& rules, const Ending& ending, Report& report);
 // is the report of the exit event, which may say why the process could not start.
 [[nodiscard]] Report report_of_crash(Report said, const Ending& ending, Duration duration);
 
-// Prefix of the message for a program that cannot be executed. A client of a cluster relies on it
-// to distinguish this case from a failure of the program.
+// The prefix of the error message for a program that cannot be executed. Clients check for this
+// prefix in a worker's result, to distinguish that case from a program that ran and failed.
 inline constexpr std::string_view kCannotRun = "cannot run ";
 
 // Returns a text such as "exit code 3" or "signal 11 (SIGSEGV)".
@@ -47,8 +47,9 @@ using Environment = std::map<std::string, std::string, std::less<>>;
 // Returns `inherited` with the command's additions and modifications applied.
 [[nodiscard]] Environment environment_of(const Command& command, const Environment& inherited);
 
-// Extracts place, message and detail from the output of a failed test, unless they are already
-// known. Recognizes GoogleTest, Catch2, doctest and assert(); otherwise uses the last lines.
+// Fills in the source location, message and detail of a failed test from its output, unless they
+// are already set. Recognizes the formats of GoogleTest, Catch2, doctest and assert(). For other
+// output, it uses the last lines.
 void explain(Report& report);
 
 }  // namespace quorate::runner
