@@ -23,7 +23,8 @@ void Watch::State::deliver(Change change) {
 
 void Watch::State::move_to(const std::string& cursor) {
   const std::lock_guard lock(mutex_);
-  // With changes still queued, advancing the cursor would let a resumed watch skip them.
+  // Advance the cursor only if the queue is empty. Otherwise a watch that resumes from this cursor
+  // would skip the changes that are still queued.
   given_ = changes_.empty() ? cursor : given_;
 }
 

@@ -23,8 +23,8 @@ class Watch::State {
 
   // ---- for the source of changes, on one thread ----------------------------------------------
   void deliver(Change change);
-  // Advances the cursor without a change, because the source has passed log entries that do not
-  // concern this watch.
+  // Advances the cursor without delivering a change. This is used when the node has processed log
+  // entries that do not affect the watched keys.
   void move_to(const std::string& cursor);
   // Returns false while the queue is full. on_room() is called once it has drained to half.
   [[nodiscard]] bool takes_more();

@@ -16,17 +16,20 @@ namespace asio = boost::asio;
 constexpr auto kSweep = std::chrono::milliseconds(10);
 constexpr auto kIdleSweep = std::chrono::seconds(1);
 constexpr auto kSlotsEvery = std::chrono::seconds(5);
-// A sticky Core (one that stays with one node, as for a lock session) needs KV.SLOTS only to
-// discover other nodes. It waits this long before it first asks, because most sessions end sooner.
+// The delay before the first KV.SLOTS request, for a client that sends all calls to one node, as a
+// lock session does. Such a client needs KV.SLOTS only to find nodes to fail over to, and most
+// sessions end before this delay is over.
 constexpr auto kNodesFirst = std::chrono::seconds(1);
 constexpr auto kNodesEvery = std::chrono::minutes(1);
-// A suspended node keeps its connections open. So during a blocking call that is longer than this,
-// the node is pinged, and it is abandoned if it answers no ping for this long.
+// A frozen node keeps its connections open, so a blocking call could wait on it without noticing.
+// If a call may block for longer than this, the client pings the node periodically, and drops the
+// connection once the node has not responded for this long.
 constexpr std::chrono::milliseconds kWaitSilenceMax(7'000);
 constexpr auto kBetweenProbes = std::chrono::seconds(2);
 constexpr auto kPauseMin = std::chrono::milliseconds(10);
 constexpr int kPauseDoublingsMax = 5;
-// The node sends something to every watch each second, so after this silence it counts as dead.
+// A node sends at least one message per second on every watch. If a watch receives nothing for this
+// long, the node is considered dead.
 constexpr auto kStreamSilenceMax = std::chrono::seconds(3);
 
 // Returns 128 random bits as text. They are the prefix of this client's idempotency keys, so that
@@ -40,7 +43,8 @@ std::string draw_prefix() {
   return text;
 }
 
-// resource_exhausted may be brief (a full queue) or lasting (a quota), so its retries are limited.
+// The maximum number of retries after resource_exhausted. The cause may be temporary (a full
+// queue), but it may also be permanent (a quota).
 constexpr int kBusyTriesMax = 6;
 
 // Returns true if the error is worth a retry.
@@ -125,7 +129,7 @@ Core::~Core() {
       }
     }
     timer_.cancel();
-    // The callback of an ended call may start another call, so this loops until there are none.
+    // Ending a call runs its callback, which may start another call. So loop until no calls remain.
     for (take_new(); !under_way_.empty(); take_new()) {
       end(under_way_.front(), Status(Code::kUnavailable, "the client is closed"));
     }
@@ -153,8 +157,9 @@ void Core::submit(RequestRef request) {
     first = new_.empty();
     new_.push_back(std::move(request));
   }
-  // Only the first request of a batch wakes the I/O thread. If the client was idle, sweep() also
-  // restarts the frequent timeout checks.
+  // Wake the I/O thread only if the queue was empty; otherwise a wake-up is already pending. An
+  // idle client checks for timeouts less often, so sweep() is called to restore the normal
+  // interval.
   if (first) {
     asio::post(loop_, [this] {
       take_new();
@@ -245,8 +250,8 @@ void Core::probe(Request& wait) {
   append_command({"PING"}, ping->bytes);
   ping->node = wait.node;
   ping->deadline = now() + kWaitSilenceMax;
-  // Only the first attempt of the ping tests the node at which the call is blocked, because a retry
-  // of the ping may go to another node.
+  // Count the response as a sign of life only if the ping was not retried. A retry may have gone to
+  // a different node than the one on which the call is blocked.
   ping->done = [&tries = ping->tries, link = wait.link](const Parsed& reply) {
     if (reply.ok() && tries == 0) {
       link->note_alive();
@@ -293,9 +298,10 @@ void Core::on_reply(const RequestRef& request, Parsed reply) {
     request->deadline = Time::max();
     return request->stream->on_event(std::move(*reply));
   }
-  // An address that the cluster advertises may, from this machine, lead to another program. So a
-  // client that stays with one node, such as a lock session, discovers further nodes only if TLS
-  // verifies them, or if it has no credentials that it could leak.
+  // Enable node discovery for a client that sends all calls to one node, such as a lock session.
+  // From this machine, an address that the cluster advertises might reach an unrelated server,
+  // which would then receive our credentials. So discover nodes only if TLS verifies their
+  // identity, or if we send no credentials.
   if (reply.ok() && slots_due_ == Time::max() && (options_.tls || settings_.greetings == 0)) {
     slots_due_ = now() + kNodesFirst;
   }
@@ -308,8 +314,8 @@ void Core::on_reply(const RequestRef& request, Parsed reply) {
     return end(request, std::move(reply));
   }
   request->doubtful = request->doubtful || !was_not_done;
-  // The node has responded with an error. So the request can only have been executed if this
-  // attempt or an earlier one had an unknown outcome.
+  // `reached` means that the request may have been executed. An error response rules that out,
+  // unless the outcome of this attempt or an earlier one is unknown (`doubtful`).
   request->reached = request->doubtful;
   router_.leave(request->node);
   retry(request, reply.status());
@@ -339,8 +345,8 @@ void Core::retry(const RequestRef& request, const Status& why) {
   ++request->tries;
   request->next_try = now() + pause;
   const bool unknown = request->writes && request->reached;
-  // A write that has certainly not been executed is not retried just before its deadline. The retry
-  // could time out, and turn a definite failure into an unknown outcome.
+  // If we know that a write has not been executed, do not retry it just before its deadline. The
+  // retry could time out, which would turn a definite failure into an unknown outcome.
   const Time latest = request->deadline - (request->writes && !unknown ? pause / 2 : pause.zero());
   if (request->next_try >= latest) {
     return end(request,
@@ -351,7 +357,8 @@ void Core::retry(const RequestRef& request, const Status& why) {
 }
 
 void Core::end(const RequestRef& request, Parsed result) {
-  // `request` may refer to the list element that is erased next.
+  // Copy the pointer, because `request` may be a reference to the list element that is erased
+  // below.
   const RequestRef held = request;
   under_way_.erase(held->place);
   end_alone(*held);

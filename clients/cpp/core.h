@@ -48,10 +48,11 @@ class Core final : public Link::Owner {
   [[nodiscard]] std::string next_id();
   [[nodiscard]] Duration timeout() const { return options_.timeout; }
   [[nodiscard]] std::vector<Address> nodes();
-  // Returns the hash slot by which to route a call on all keys with this prefix, or -1 for any
-  // node. Without a prefix, a named keyspace uses slot 0: if the keyspace is in a single group,
-  // every slot leads to that group's leader. The default keyspace may be spread over all groups, so
-  // any node will do.
+  // Returns the hash slot for routing a call that covers a key prefix, such as a scan, or -1 if any
+  // node will do. For an empty prefix, the result depends on the keyspace:
+  // - A named keyspace uses slot 0. If it is stored in one Raft group, any slot leads to its
+  //   leader.
+  // - The default keyspace uses -1, because its keys may be spread over all groups.
   [[nodiscard]] int slot_of_all(std::string_view prefix) const;
 
  private:
@@ -139,8 +140,8 @@ inline void set_command(const Words& words, const Fence* fence, std::string_view
   append_words(words, request.bytes);
 }
 
-// A request, and the shared state through which its Pending receives the result. `read` converts
-// the reply to that result.
+// A request, together with the state that delivers its result to the caller's Pending (a future).
+// `read` converts the Redis reply to that result.
 template <class T>
 struct Call {
   RequestRef request = std::make_shared<Request>();
@@ -188,7 +189,7 @@ Pending<T> read_of(Core& core, const Words& words, std::string_view key, const G
   return read_at(core, words, slot_of(key), how, read);
 }
 
-// The key by which a write is routed, and its fence.
+// The key that determines which node receives a write, and the write's optional fencing token.
 struct Target {
   std::string_view key;  // empty: any node
   const Fence* fence;

@@ -15,12 +15,13 @@ namespace asio = boost::asio;
 using asio::ip::tcp;
 
 constexpr size_t kReadBytes = 64u << 10;
-constexpr size_t kWriteBytesMax = 1u << 20;  // no more commands are added to a write of this size
+// Commands are batched into one socket write until the batch reaches this size.
+constexpr size_t kWriteBytesMax = 1u << 20;
 constexpr auto kRest = std::chrono::milliseconds(100);
 
-// Appends the command for the next attempt. A retry of a write adds "AGE ms", the time since the
-// first attempt. If the cluster may have forgotten the idempotency key by then, it rejects the
-// retry instead of applying the write twice.
+// Appends the request's command to `out`. A retried write also gets "AGE ms", the time since its
+// first attempt. The cluster remembers idempotency keys only for a limited time, so it rejects a
+// retry that is too old rather than risk applying the write twice.
 void append_attempt(Request& request, std::string& out) {
   const client::LeaseClock::time_point time = client::LeaseClock::now();
   const bool is_first = request.begun == client::LeaseClock::time_point();

@@ -52,7 +52,8 @@ struct Request {
   };
 
   std::string bytes;
-  // The offset in `bytes` after "ONCE id", where a retry inserts its AGE; 0 if there is no id.
+  // The offset in `bytes` just after the prefix "ONCE id", which carries the idempotency key. A
+  // retry inserts "AGE ms" here. Zero if the request has no idempotency key.
   size_t behind_id = 0;
   size_t words = 0;  // number of arguments in `bytes`; a retry needs it to add AGE
   int slot = -1;     // hash slot of its key; -1: any node
@@ -72,8 +73,8 @@ struct Request {
   // ---- the state of its attempts
   int tries = 0;
   size_t node = 0;  // the node of the last attempt
-  // When the request was first sent, or zero. A retry reports its age from this. The clock keeps
-  // running while the machine sleeps.
+  // The time at which the request was first sent, or zero. It is used to compute the AGE argument
+  // of a retry. This clock keeps running while the machine is suspended.
   client::LeaseClock::time_point begun;
   bool reached = false;   // some attempt may have been executed
   bool doubtful = false;  // an earlier attempt has an unknown outcome
@@ -122,7 +123,8 @@ class Link : public std::enable_shared_from_this<Link> {
   using Stream = boost::asio::ssl::stream<boost::asio::ip::tcp::socket&>;
   using Error = boost::system::error_code;
 
-  // A connection and its buffers. Pending operations keep it alive after the link has abandoned it.
+  // A socket and its buffers. Asynchronous reads and writes share ownership of this object, so it
+  // stays valid until they complete, even if the Link has dropped the connection.
   struct Wire {
     explicit Wire(boost::asio::io_context& loop) : resolver(loop), socket(loop) {}
     boost::asio::ip::tcp::resolver resolver;
@@ -165,14 +167,15 @@ class Link : public std::enable_shared_from_this<Link> {
   State state_ = State::kIdle;
   std::shared_ptr<Wire> wire_;      // null while there is no connection
   std::deque<RequestRef> waiting_;  // not written yet
-  // Requests that were written and await replies, in order. A null stands for AUTH or KV.USE.
+  // The requests that have been sent and await replies, in order. A null entry is a placeholder for
+  // a handshake command (AUTH or KV.USE).
   std::deque<RequestRef> owed_;
   bool writing_ = false;
   bool is_resting_ = false;  // reading is paused because a stream has no room
   ReplyParser parser_;
   Time heard_;  // when the node last responded, or when the wait for it began
-  // The connection is dropped if the node sends nothing for this long. This is the smallest such
-  // timeout of all requests since the connection was last idle.
+  // The current read timeout: the connection is dropped if the node sends nothing for this long.
+  // Each request can lower it (Request::silence_max), until the connection is idle again.
   std::chrono::nanoseconds silence_max_{};
   Time rests_until_;
 };

@@ -13,9 +13,9 @@ std::string new_key() { return client::new_idempotency_key(); }
 
 bool is_forgotten(const Status& status) { return status.reason() == Reason::kForgotten; }
 
-// Infers the outcome of a claim (an acquire or upgrade request) from the owner's current locks. The
-// session held each lock `item.held` times before the claim, so a higher count means that the claim
-// was granted.
+// Finds out whether an acquire or upgrade request (`claim`) was granted, by reading the locks that
+// the owner holds now. Locks are reentrant, so holding a lock is not proof enough: an acquire was
+// granted only if the hold count exceeds `item.held`, the count before the request.
 Result<Backend::Fate> Backend::fate_of(const Claim& claim, Asker asker) {
   std::map<std::string, Owner::Hold> held;
   for (bool more = true; more;) {
@@ -46,8 +46,9 @@ Status Backend::give_back(const Return& what) {
   if (!is_forgotten(status)) {
     return status;
   }
-  // The cluster has forgotten the idempotency key. If the owner still has more holds than
-  // `what.kept`, the release was not applied, and is sent again with a new key.
+  // The idempotency key has expired, so the cluster cannot say whether the release was applied.
+  // Check the lock's hold count instead. If it is still above `what.kept`, the count expected after
+  // the release, send the release again with a new key.
   uint64_t left = 0;
   std::string after;
   for (bool more = true; more;) {

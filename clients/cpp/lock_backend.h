@@ -60,13 +60,14 @@ struct Claim {
 struct Return {
   std::string name;
   uint64_t count = 1;
-  // How many holds of the lock the owner should have left after the release; UINT64_MAX if unknown.
-  // It shows whether the release was applied, if the cluster has forgotten the idempotency key.
+  // The hold count that the reentrant lock should have after this release; UINT64_MAX if unknown.
+  // If the idempotency key expires, comparing the actual count with this value shows whether the
+  // release was applied.
   uint64_t kept = 0;
   Once once = {.sent = client::LeaseClock::now()};
 };
 
-// The locks that an owner currently holds, and its wait.
+// The locks that an owner currently holds, and its queued lock request, if any.
 struct Owner {
   struct Hold {
     uint64_t token = 0;
@@ -74,41 +75,47 @@ struct Owner {
     bool is_exclusive = false;
   };
   std::map<std::string, Hold> held = {};  // one page, sorted by name
-  uint64_t ticket = 0;                    // the pending wait; 0 if none
+  // The ID of the owner's queued lock request; 0 if the owner is not waiting.
+  uint64_t ticket = 0;
 };
 
-// Asker: says on whose behalf a call is made, which determines its timeout. kSession is a call of
-// the application. kKeeper is the background thread that renews the lease; it calls renew() and
-// read_owner(), possibly during a kSession call. kSettler marks the cleanup calls give_back() and
-// resolve_claim(), which run on either thread but never on both at once.
+// Asker identifies who makes a call, which determines the call's timeout.
+// - kSession: the application.
+// - kKeeper: the background thread that renews the lease. It calls renew() and read_owner(),
+//   possibly while a kSession call is in progress.
+// - kSettler: the cleanup functions give_back() and resolve_claim(). They run on either thread, but
+//   never on both at once.
 enum class Asker : uint8_t { kSession, kKeeper, kSettler };
 
 class Backend {
  public:
   virtual ~Backend() = default;
-  // Returns the lease of an existing owner with this name; kNotFound if there is none.
+  // Returns the lease duration of this session's lock owner, or kNotFound if the owner does not
+  // exist in the cluster.
   [[nodiscard]] virtual Result<Duration> lease() = 0;
   // Creates the owner. If it already exists, its lease is changed to `lease`, and the result is
   // false.
   [[nodiscard]] virtual Result<bool> open(Duration lease) = 0;
-  // Renews the lease. Returns how many locks have been force-released (broken) from this owner so
-  // far.
+  // Renews the lease. Returns the total number of locks that this owner has lost through
+  // break_lock().
   [[nodiscard]] virtual Result<uint64_t> renew() = 0;
-  // Returns the page of held locks after the name `after`. The page is empty at the end.
+  // Returns one page of the owner's locks, starting after the lock named `after`. An empty page
+  // means that there are no more.
   [[nodiscard]] virtual Result<Owner> read_owner(const std::string& after, Asker asker) = 0;
   virtual void close() = 0;
-  // Returns the token. Fails with kTimeout if the lock does not become free in time, or with
-  // kPreconditionFailed if `wait` was zero. Fails with kUnavailable or kUnknownOutcome if no node
-  // responds for long, or once `is_over`, which is polled, returns true. The caller must then find
-  // out the outcome with resolve_claim().
+  // acquire() waits for the locks and returns the fencing token. It polls `is_over`, and gives up
+  // when that returns true. The errors are:
+  // - kTimeout: the lock did not become free in time (kPreconditionFailed if `wait` was zero).
+  // - kUnavailable or kUnknownOutcome: no node responded, or the call gave up. The lock may still
+  //   be granted, so the caller must call resolve_claim().
   using IsOver = std::function<bool()>;
   [[nodiscard]] virtual Result<uint64_t> acquire(Claim& claim, const IsOver& is_over) = 0;
   // Cancels a lock request whose outcome is unknown. Returns the token if the lock had already been
   // granted, and otherwise 0.
   [[nodiscard]] virtual Result<uint64_t> resolve_claim(const Claim& claim) = 0;
   [[nodiscard]] virtual Result<uint64_t> downgrade(const std::string& name) = 0;
-  // Releases a lock. Safe to retry for the whole lease: if the cluster has forgotten the
-  // idempotency key, the owner's hold count shows whether the release was applied.
+  // Releases a lock. The call can be retried safely at any time during the lease. Even if its
+  // idempotency key has expired, the lock's hold count shows whether the release was applied.
   [[nodiscard]] Status give_back(const Return& what);
 
   // info(), list() and break_lock() work like those of LockSession.
@@ -127,23 +134,24 @@ class Backend {
     uint64_t ticket = 0;  // the pending wait; 0 if none
   };
   [[nodiscard]] Result<Fate> fate_of(const Claim& claim, Asker asker);
-  // Recovers a lock request after the cluster has forgotten its idempotency key. Returns the
-  // fencing token if the lock was granted. If not, returns 0 and prepares `claim` to be sent again:
-  // it gets a new key, the remaining wait time, and the ticket (id) of its wait, if any. With the
-  // ticket, the cluster continues that wait or reports its grant. Fails with kTimeout after `end`,
-  // or with kUnknownOutcome if no node responds until then.
+  // Recovers a lock request whose idempotency key has expired in the cluster. Returns the fencing
+  // token if the lock was granted. Otherwise returns 0 and prepares `claim` to be sent again, with
+  // a new key and the remaining wait time. If the request is still queued, `claim` also gets its ID
+  // (ticket), so that it keeps its place in the queue.
+  //
+  // Fails with kTimeout at the deadline `end`, or with kUnknownOutcome if no node has responded.
   [[nodiscard]] Result<uint64_t> resume(Claim& claim, client::LeaseClock::time_point end,
                                         const IsOver& is_over);
 };
 
-// VerbBackend: the code that both backends share. It maps each operation to a command or query
-// ("verb") of the lock service and interprets the result. `Self` provides the transport, waits and
-// retries:
+// VerbBackend: the code that the embedded and the remote backend share. It maps each operation to a
+// command or query ("verb") of the lock service and interprets the result. The derived class `Self`
+// handles transport and retries, by providing this function:
 //
 //   Result<T> call<T>(verb, asker, once, take)
 //
-// sends a query, or a command with the idempotency key `once`. `take` converts the result to T
-// while its views are valid.
+// It sends `verb`, with the idempotency key `once` if the verb is a command. It then calls `take`
+// to convert the response to T, while the string views in the response are still valid.
 
 namespace lock = service::lock;
 
@@ -189,7 +197,7 @@ class VerbBackend : public Backend {
     if (*is_cancelled) {
       return 0;
     }
-    // The cancel came too late, so the wait may have been granted in the meantime.
+    // The request was no longer queued, so it could not be cancelled. Check whether it was granted.
     const auto token = [ticket](const lock::WaitStatus& wait) -> uint64_t {
       const bool is_granted = wait.ticket == ticket && wait.state == lock::WaitState::kGranted;
       return is_granted ? wait.token.value() : 0;
@@ -232,8 +240,9 @@ class VerbBackend : public Backend {
     using T = std::invoke_result_t<Take, const typename V::Answer&>;
     return static_cast<Self&>(*this).template call<T>(verb, asker, once, take);
   }
-  // Finds out the state of a lock request by repeating it with the same idempotency key.
-  // `background` makes the call return at once, with either the grant or the ticket of the wait.
+  // Finds out the state of a lock request by repeating it with the same idempotency key. With the
+  // `background` flag, the cluster responds at once: with the fencing token if the lock was
+  // granted, or with the request's ID (ticket) if it is still queued.
   Result<Fate> ask_again(const Claim& claim) {
     const auto fate_in = [](const lock::Acquired& said) {
       return said.granted ? Fate{.token = said.token.value()} : Fate{.ticket = said.ticket.value()};

@@ -23,7 +23,8 @@ using Clock = client::LeaseClock;
 using client::left_until;
 using client::nanos;
 
-// The pause before a new wait, after a node has cancelled one because its connection closed.
+// A node cancels a waiting lock request when its connection closes. The client pauses for this long
+// before it requests the lock again.
 constexpr std::chrono::milliseconds kPause(50);
 // How often a waiting call checks whether it should give up.
 constexpr std::chrono::milliseconds kBetweenChecks(100);
@@ -53,10 +54,11 @@ class RemoteBackend final : public locks::VerbBackend<RemoteBackend> {
         lease_(session.lease),
         core_(std::move(core)) {}
 
-  // If a response is lost, the request is retried with its idempotency key, so its wait continues.
-  // If the node cancelled the wait when the connection closed, a new wait begins with the remaining
-  // time. If the wait lasts so long that the cluster has forgotten the key, resume() recovers the
-  // wait.
+  // Waits for the lock, and recovers from three kinds of failure:
+  // - A response is lost. The request is retried with the same idempotency key and stays queued.
+  // - The node cancelled the request because the connection closed. A new request is sent with the
+  //   remaining wait time.
+  // - The idempotency key expired during a long wait. resume() finds out the request's state.
   Result<uint64_t> acquire(locks::Claim& claim, const IsOver& is_over) override {
     const Clock::time_point end = Clock::now() + nanos(claim.wait);
     for (;;) {
@@ -99,7 +101,9 @@ class RemoteBackend final : public locks::VerbBackend<RemoteBackend> {
     const bool is_query = V::kVerb.http.starts_with("GET");
     const wire::RequestRef request = request_of(verb, is_query ? "" : once.key);
     request->begun = once.sent;
-    if (asker != locks::Asker::kSession) {  // a hanging attempt must leave time to renew the lease
+    // Use short timeouts for renewals and cleanup calls. If a node hangs, there must still be time
+    // to renew the lease at another node.
+    if (asker != locks::Asker::kSession) {
       request->deadline = std::min(request->deadline, wire::after(lease_ / 3));
       request->silence_max = nanos(lease_ / 6);
     }
@@ -108,8 +112,9 @@ class RemoteBackend final : public locks::VerbBackend<RemoteBackend> {
     return take(*answer);
   }
 
-  // Builds the LOCK.CALL command. Its JSON is that of an HTTP route without path parameters, so it
-  // has all fields except the domain, which is a separate argument.
+  // Builds the LOCK.CALL command, which carries the request as JSON. The HTTP client's encoder is
+  // reused with a dummy route that has no path parameters, so that all fields end up in the JSON
+  // body. Only the lock domain is passed as a separate argument.
   template <class V>
   wire::RequestRef request_of(const V& verb, std::string_view key) {
     static constexpr verb::Verb kBareRoute = {.name = {}, .text = {}, .http = "POST /"};

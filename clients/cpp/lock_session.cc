@@ -17,9 +17,9 @@ Grants::Grant Grants::add(const std::vector<std::string>& names, uint64_t count,
     grant->locks.push_back({name, found == own.end() ? token : found->second});
   }
   const std::lock_guard guard(mutex_);
-  // If the fencing token of a lock has grown, the session's earlier grants of that lock were lost.
-  // This check needs the token of each lock. With several locks, `token` is only the largest, so
-  // the check is skipped unless `own` has the individual tokens.
+  // Compare the new fencing tokens with those of earlier grants, to detect locks that were lost in
+  // between (see mark_older()). This needs the exact token of each lock. For several locks, `token`
+  // is only their maximum, so skip the check unless `own` has the individual tokens.
   if (names.size() == 1 || !own.empty()) {
     for (const Held::Grant::Lock& lock : grant->locks) {
       mark_older(lock);
@@ -29,8 +29,9 @@ Grants::Grant Grants::add(const std::vector<std::string>& names, uint64_t count,
   return grant;
 }
 
-// Acquiring a lock that is still held returns the same token. So if the token has grown, the
-// earlier grants of this lock were lost in between.
+// Marks the session's earlier grants of a lock as lost if they have a smaller fencing token.
+// Re-acquiring a lock that is still held returns the same token, so a larger token proves that the
+// session lost the lock in between.
 void Grants::mark_older(const Held::Grant::Lock& newest) {
   for (const Grant& grant : grants_) {
     for (Held::Grant::Lock& lock : grant->locks) {
@@ -188,7 +189,8 @@ namespace {
 using Clock = client::LeaseClock;
 using client::nanos;
 
-// The longest polling interval, at a barrier or while an acquire waits for pending releases.
+// The maximum polling interval. It applies when waiting at a barrier, and when an acquire waits for
+// earlier releases to complete.
 constexpr std::chrono::milliseconds kPauseMax(50);
 // After a failed renewal, the next attempt follows within this time, however long the lease is.
 constexpr std::chrono::nanoseconds kRetryMax = std::chrono::seconds(1);
@@ -203,8 +205,8 @@ Result<std::unique_ptr<LockSession>> LockSession::State::open(std::unique_ptr<St
   return std::unique_ptr<LockSession>(new LockSession(std::move(state)));
 }
 
-// Creates the lock owner. An owner whose name the caller chose may already exist. Its lease is
-// looked up first, so that this session does not shorten the lease of another session.
+// Creates the lock owner in the cluster. If the caller chose the owner's name, another session may
+// already be using it. So the existing lease is looked up first, to avoid shortening it.
 Status LockSession::State::begin() {
   const Status taken(
       Code::kAlreadyExists,
@@ -241,10 +243,11 @@ void LockSession::State::stop() {
   }
 }
 
-// The keeper thread: renews the lease three times per lease period, and sooner after a failure. The
-// lease is counted from just before a successful renewal was sent. Once it has expired, the session
-// stays lost: a later response might refer to a new owner with the same name, which no longer has
-// the locks.
+// The background thread that renews the lease: three times per lease period, and sooner after a
+// failure. To be safe, the new lease is measured from when the renewal was sent.
+//
+// Once the lease has expired, the session is lost for good. A later renewal could succeed only
+// because a new owner has the same name, and that owner would not hold our locks.
 void LockSession::State::keep() {
   std::unique_lock guard(mutex);
   auto pause = nanos(options.lease) / 3;
@@ -257,8 +260,9 @@ void LockSession::State::keep() {
     if (renewed.ok() && !is_over) {
       good_until = sent + nanos(options.lease);
     }
-    // Resolve requests with an unknown outcome before looking for broken locks. An upgrade that was
-    // granted unnoticed has changed the token, which would look as if the lock had been lost.
+    // Resolve requests with an unknown outcome before checking for lost locks. If an upgrade was
+    // granted but its response never arrived, the lock has a new fencing token, and detect_broken()
+    // would mistake that for a loss.
     const bool is_settled = renewed.ok() && !is_over && pending_releases.try_to_pay();
     pause = is_settled ? nanos(options.lease) / 3 : std::min(nanos(options.lease) / 20, kRetryMax);
     lost = lost || is_over;
@@ -286,7 +290,8 @@ Result<LockSession::State::Tokens> LockSession::State::tokens(locks::Asker asker
   return tokens;
 }
 
-// If the query fails, broken_seen stays unchanged, so the check is repeated after the next renewal.
+// Asks the cluster which locks the owner still holds, if the count of force-released locks has
+// changed. If the query fails, broken_seen is not updated, so the next renewal checks again.
 bool LockSession::State::detect_broken(uint64_t broken) {
   if (broken == broken_seen) {
     return false;
@@ -410,10 +415,12 @@ Result<uint64_t> LockSession::downgrade(const std::string& name) {
   return state_->backend->downgrade(name);
 }
 
-// Records a grant. If several locks were acquired, the cluster returns only their largest fencing
-// token, but a lock that the owner already held keeps its older, smaller token. Using the largest
-// token for that lock would fence off writes that still use the older token. So the token of each
-// lock is looked up; only if that fails is the largest used for all.
+// Records newly acquired locks, and returns their handle.
+//
+// For several locks, the cluster returns only the largest fencing token. But a lock that the owner
+// already held keeps its older, smaller token, and writing with the larger one would cause the
+// owner's other writes under that lock to be rejected. In that case each lock's token is queried.
+// If the query fails, the largest token is used for all of them.
 Held LockSession::hold(const std::vector<std::string>& names, uint64_t count, uint64_t token) {
   Held held;
   held.session_ = this;
@@ -424,8 +431,8 @@ Held LockSession::hold(const std::vector<std::string>& names, uint64_t count, ui
   return held;
 }
 
-// A lock that was lost is not released, because the session may have acquired it again since, and
-// that hold must stay. The other locks of the same grant are released.
+// Releases the locks of a grant, except those that were lost. The session may have acquired a lost
+// lock again in the meantime, and releasing it here would undo that newer acquisition.
 void LockSession::release(const std::shared_ptr<Held::Grant>& grant) {
   state_->grants.remove(grant);
   for (const Held::Grant::Lock& lock : grant->locks) {

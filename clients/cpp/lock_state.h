@@ -23,7 +23,7 @@
 
 namespace quorate {
 
-// The result of one acquire. It is guarded by the mutex of the Grants that created it.
+// The locks obtained by one acquire call. The mutex of the owning Grants object guards the fields.
 struct Held::Grant {
   struct Lock {
     std::string name;
@@ -47,15 +47,17 @@ class Grants {
             const std::map<std::string, uint64_t>& own = {});
   // Returns true if the session already has a grant of any of these locks.
   [[nodiscard]] bool has_any(const std::vector<std::string>& names) const;
-  // Returns how often the session holds the lock, or how many permits of the semaphore.
+  // Returns the session's hold count for a reentrant lock, or its number of permits for a
+  // semaphore.
   [[nodiscard]] uint64_t count_of(const std::string& name) const;
   void remove(const Grant& grant);
   [[nodiscard]] uint64_t token_of(const Grant& grant) const;
   // Returns true if any lock of the grant was lost.
   [[nodiscard]] bool is_broken(const Grant& grant) const;
 
-  // A larger fencing token normally means that the lock was lost. Between these two calls it does
-  // not, because an upgrade raises the token before its response arrives.
+  // Call these two functions before and after a lock upgrade. A larger fencing token normally means
+  // that the lock was lost, but an upgrade also raises the token. So that check is suspended for
+  // this lock in between.
   void begin_upgrade(const std::string& name);
   void end_upgrade();
   // Sets the new token in all grants of the lock.
@@ -64,9 +66,9 @@ class Grants {
   // Returns a copy of the current grants for mark_broken(). Take it before querying the cluster: a
   // grant that is added later may be missing from the response, and must not count as lost.
   [[nodiscard]] std::set<Grant> all() const;
-  // Marks as lost the locks in `asked` that the owner no longer holds, unless they have been
-  // released meanwhile. `held` has the owner's locks and tokens according to the cluster. Returns
-  // true if any lock was newly marked.
+  // Compares `asked`, a snapshot from all(), with `held`, the owner's locks and tokens according to
+  // the cluster. A lock that the owner no longer holds is marked as lost, unless the application
+  // has released it since the snapshot. Returns true if any lock was newly marked.
   bool mark_broken(const std::set<Grant>& asked, const std::map<std::string, uint64_t>& held);
 
  private:
@@ -81,8 +83,9 @@ class Grants {
 // PendingReleases: the locks that a session must still release because no node responded, and the
 // acquires (claims) whose outcome is unknown and which must be undone.
 //
-// A release adds its lock here and tries to release it at once. The keeper thread retries after
-// each renewal. So does the next acquire, which could otherwise conflict with a pending release.
+// Every release is queued here and attempted at once. If it fails, it is retried after each lease
+// renewal. It is also retried before the next acquire, so that a late release cannot free the newly
+// acquired lock.
 class PendingReleases {
  public:
   PendingReleases(locks::Backend& backend, Grants& grants) : backend_(backend), grants_(grants) {}
@@ -124,7 +127,7 @@ struct LockSession::State {
   void stop();
   void keep();
   // Returns true if a lock of this session was force-released since the last call. `broken` is the
-  // owner's total of such locks, from the last renewal.
+  // total number of the owner's force-released locks, as reported by the last lease renewal.
   [[nodiscard]] bool detect_broken(uint64_t broken);
   // The tokens of all locks that the owner holds.
   using Tokens = std::map<std::string, uint64_t>;  // by name

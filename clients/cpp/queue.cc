@@ -15,7 +15,8 @@ namespace {
 namespace queue = service::queue;
 using Messages = Queue::Messages;
 
-// A long wait is split into slices of this length, so that an unresponsive node is noticed.
+// A long wait is split into requests of at most this duration, so that the client notices an
+// unresponsive node.
 constexpr std::chrono::seconds kWaitSliceMax(5);
 
 Result<Messages> as_messages(Reply reply) {

@@ -57,7 +57,8 @@ ReplyParser::Step ReplyParser::parse(std::string_view& bytes, Parsed& out) {
     if (open_.size() > depth) {
       continue;  // an array has begun, its items follow
     }
-    // Append the value to the innermost open array, and close each array that this completes.
+    // Append the value to the innermost incomplete array. If that array is now complete, append it
+    // to its parent in the same way.
     while (true) {
       if (open_.empty()) {
         out = std::move(one);

@@ -68,8 +68,9 @@ bool Router::learn(const Reply& slots) {
   // any.
   leaders_.resize(kSlots, static_cast<uint16_t>(kNodesMax));
   for (const Reply& range : slots.items) {
-    // Item 2 is the leader, and the others follow. A router that stays with one node (`stays_`)
-    // also records the followers, because it may fail over to any node.
+    // items[2] is the leader, and the remaining items are followers. The followers are recorded
+    // only if all calls go to a single node (`stays_`), because any node can then serve for
+    // failover.
     for (size_t at = 2; at < (stays_ ? range.items.size() : 3); ++at) {
       const Reply& node = range.items[at];
       if (!is_node(node) || node.items[0].text.empty() || nodes_.size() >= kNodesMax) {

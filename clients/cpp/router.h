@@ -34,15 +34,16 @@ class Router {
   // Updates the map from a reply to KV.SLOTS. Returns false and changes nothing if it is
   // malformed.
   bool learn(const Reply& slots);
-  // Returns the leader of the slot for the first attempt, and the nodes in turn for retries.
+  // Returns the node for an attempt: the leader of the hash slot for the first attempt, and the
+  // next node in round-robin order for a retry.
   [[nodiscard]] size_t pick(int slot, int tries);
-  // Reports a failed attempt at this node, so that a router that stays with one node picks another.
-  // The router tries all configured nodes again before each discovered one, because discovered
-  // addresses may be unreachable from this machine.
+  // Reports that a request to `node` has failed. If all calls go to that node (`stays`), the router
+  // switches to another. It tries all configured nodes, then one discovered node, and then starts
+  // over. Configured nodes are preferred because discovered addresses may be unreachable from here.
   void leave(size_t node);
   [[nodiscard]] bool stays() const { return stays_; }
-  // Returns true if all calls go to one node at a time (stays()), and `node` was discovered instead
-  // of configured. Such a node is used only after the configured nodes have failed.
+  // Returns true if `node` is only a fallback for when the configured nodes have failed. This
+  // applies to discovered nodes, in a router that sends all calls to one node (stays()).
   [[nodiscard]] bool is_spare(size_t node) const { return stays_ && node >= seeds_; }
 
  private:

@@ -53,8 +53,8 @@ class RemoteWatch final : public Watch::State, public wire::Stream {
     if (event.items.size() >= kChangeFields) {
       return deliver(change_of(event));
     }
-    // A short event reports progress and carries only a cursor. The first one confirms that the
-    // watch has started.
+    // An event without a key only advances the cursor. The first such event confirms that the watch
+    // has started.
     move_to(cursor_);
     if (const Begun begun = std::exchange(begun_, nullptr)) {
       begun->fill(std::make_unique<Watch>(self_.lock()));

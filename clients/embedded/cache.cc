@@ -62,7 +62,7 @@ Result<std::unique_ptr<Cache>> Database::cache(std::string region) {
 Result<Cache::Value> Cache::get(std::string_view key) {
   thread_local std::string scratch;
   std::string value;
-  // The fast path: a hit in the local cache needs no hop to the node's thread.
+  // The fast path: a local cache hit is served on this thread, without involving the node's thread.
   switch (cached::peek(state_->memory, state_->region, key, scratch, value)) {
     case cached::Peeked::kFound: return Value(std::move(value));
     case cached::Peeked::kAbsent: return Value();

@@ -25,8 +25,8 @@ class LocalWatch final : public Watch::State {
   void leave() override { has_left_ = true; }
   [[nodiscard]] bool has_left() const { return has_left_; }
 
-  // Sets the function that is posted to the node's loop when the queue has room again. The loop
-  // must exist for as long as it is set.
+  // Sets a callback that is posted to the node's event loop when the queue has room again. The
+  // callback must be cleared before the loop is destroyed.
   void set_wake(UniqueFunction<void()> wake) {
     const std::lock_guard lock(wake_mutex_);
     wake_ = std::move(wake);
@@ -58,9 +58,9 @@ class Sink final : public kv::Watches::Sink {
   }
 
   [[nodiscard]] bool has_left() const override { return watch_->has_left(); }
-  // takes_more() may clear the "full" flag of the watch's queue, after which the queue no longer
-  // calls on_room(). So on_room() is called here, to deliver the wake-up that notify_on_room() has
-  // requested.
+  // Calls on_room() itself to avoid a lost wake-up. The queue calls on_room() only while it is
+  // marked as full, and takes_more() may clear that mark. The callback from notify_on_room() would
+  // then never run.
   [[nodiscard]] bool has_room() const override {
     const bool has_room = watch_->takes_more();
     if (has_room) {

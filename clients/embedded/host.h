@@ -64,8 +64,8 @@ class Host {
     assembly_->loop().post(std::move(action));
   }
 
-  // The ports and the loop of the Assembly may be used on any thread; everything else only on the
-  // node's thread.
+  // Returns the node's components. Any thread may access the port numbers and the event loop.
+  // Everything else must be used only on the node's thread.
   [[nodiscard]] server::Assembly& assembly() { return *assembly_; }
   [[nodiscard]] LocalWatches& watches() { return *watches_; }
 
@@ -129,8 +129,8 @@ struct Database::State {
   }
 };
 
-// Returns a callback that converts a result of the store with `make(answer, origin)` and passes it
-// to `done`.
+// Returns a callback for the key-value store. The callback converts the store's result with
+// `make(answer, origin)`, and passes the converted value to `done`.
 template <class T, class Make>
 auto told(Database::Done<T> done, Make make) {
   return [done = std::move(done), make](const auto& answer, const state::Origin& origin) mutable {

@@ -93,8 +93,8 @@ Entry entry_of(const kv::Item& item, const state::Origin& origin) {
 
 using Entries = std::vector<std::optional<Entry>>;
 
-// Returns a callback and a future that receives what the callback gets. The blocking calls and the
-// *_future calls are built from the asynchronous ones with this.
+// Returns a callback and a future; calling the callback fulfils the future. This turns an
+// asynchronous call into its blocking or *_future variant.
 template <class T>
 std::pair<Database::Done<T>, std::future<Result<T>>> promised() {
   auto promise = std::make_shared<std::promise<Result<T>>>();

@@ -90,16 +90,17 @@ class EmbeddedBackend final : public locks::VerbBackend<EmbeddedBackend> {
     return promise.get_future().get();
   }
 
-  // Returns the idempotency key. A retry also carries its age, so that the cluster rejects it if it
-  // may have forgotten the key. The age includes the timeout, because the command may take that
-  // long to be applied.
+  // Returns the idempotency key. A retry also carries the time since the first attempt, so that the
+  // cluster can reject a retry whose key may have expired. The call's timeout is added to that age,
+  // because the command may take that much longer to be applied.
   static state::CommandKey key_of(const locks::Once& once, bool is_repeated) {
     const auto key = state::CommandKey::of(once.key);
     const Duration age = Duration::nanos((Clock::now() - once.sent).count());
     return is_repeated ? state::repeated(key, age + kTimeout) : key;
   }
 
-  // The callback may come after this function has given up, so it shares ownership of the promise.
+  // This function may give up and return before its callback runs. The promise is therefore in a
+  // shared_ptr, which the callback keeps alive.
   Result<uint64_t> wait_for(const locks::Claim& claim, bool is_repeated, const IsOver& is_over) {
     const auto promise = std::make_shared<std::promise<Result<uint64_t>>>();
     std::future<Result<uint64_t>> token = promise->get_future();

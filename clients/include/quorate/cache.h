@@ -36,7 +36,7 @@ struct CacheEntry {
   uint64_t version = 0;  // grows with each write of the key
 };
 
-// The statistics of one node for a region. docs/guide/cache.md explains the fields.
+// One node's statistics for a cache region. docs/guide/cache.md explains the fields.
 struct CacheUsage {
   uint64_t node = 0;
   uint64_t entries = 0;
@@ -87,8 +87,8 @@ class Cache {
 
   // Returns the statistics of this region for each node.
   [[nodiscard]] Result<std::vector<CacheUsage>> stats();
-  // Returns the value. If there is none, calls `load` and stores its result. Only one caller in the
-  // whole cluster runs its function; the others wait for its value.
+  // Returns the cached value. On a miss, calls `load` and stores its result. If several callers in
+  // the cluster miss at the same time, only one of them runs `load`, and the others wait for it.
   Result<std::string> get_or_load(std::string_view key,
                                   const std::function<Result<std::string>()>& load,
                                   const CacheOptions& options = {});

@@ -1,22 +1,24 @@
 // SPDX-License-Identifier: Apache-2.0
-// Client: connects to a cluster in other processes, over its Redis port.
+// Client: connects to a remote cluster over the Redis protocol.
 //
 //   auto made = quorate::Client::connect({.nodes = {"10.0.0.1:7001", "10.0.0.2:7002"}});
 //   quorate::Client& client = **made;
 //   client.set("greeting", "hello").wait();           // blocks
 //   auto value = co_await client.get("greeting");     // in a Task
 //
-// Every call starts at once and returns a Pending (task.h). Calls that are in progress together
-// share packets and rounds of consensus: for high throughput, start many calls and then wait for
-// them. Calls of one thread on one key take effect in order, unless one of them had to be retried.
+// Every call starts at once and returns a Pending, which is a future (task.h). Concurrent calls are
+// batched into the same packets and Raft rounds, so for high throughput, start many calls before
+// you wait for them. Calls that one thread makes on the same key take effect in order, unless one
+// of them has to be retried.
 //
 // A call goes to the leader for its key. If that node fails or is unavailable, the call is retried
 // at another node until its timeout. A write carries an idempotency key, so it is applied at most
 // once, however often it is sent. If a write times out and may have been applied, the error is
 // unknown_outcome.
 //
-// A Client has one thread for all its network traffic. You can call it from any thread. The
-// destructor ends calls in progress with `unavailable`; no thread may be inside a call then.
+// A Client uses one background thread for all network traffic. Its methods are thread-safe, but
+// must not run concurrently with the destructor. The destructor fails pending calls with
+// `unavailable`.
 #pragma once
 
 #include <cstdint>
@@ -104,8 +106,8 @@ class Client {
   // has discovered.
   [[nodiscard]] std::vector<std::string> nodes() const;
 
-  // Returns nothing if the key does not exist. A read that may be slightly old can go to any node,
-  // which spreads the load: get(key, {.level = ReadLevel::kEventual}).
+  // Returns nullopt if the key does not exist. If you can accept a stale value, any node can serve
+  // the read, which spreads the load: get(key, {.level = ReadLevel::kEventual}).
   [[nodiscard]] Pending<std::optional<std::string>> get(std::string_view key,
                                                         const GetOptions& options = {});
   // Returns false if a condition of the options does not hold.
@@ -124,15 +126,16 @@ class Client {
                                            const Fence* fence = nullptr);
 
   // ---- with versions and revisions ------------------------------------------------------------
-  // A condition that does not hold is an error: already_exists, not_found, precondition_failed. So
-  // put(key, value, {.if_version = seen.version}) is a compare-and-swap.
+  // Writes the value. Unlike set(), it returns an error if a condition is not met: already_exists,
+  // not_found or precondition_failed. For compare-and-swap, use put(key, value, {.if_version =
+  // seen.version}).
   [[nodiscard]] Pending<Written> put(std::string_view key, std::string_view value,
                                      const ChangeOptions& options = {});
   // Returns the value with its version, revision and expiry, or not_found if the key does not
   // exist. Entry::staleness says how far behind the replica may have been.
   [[nodiscard]] Pending<Entry> entry(std::string_view key, const GetOptions& options = {});
-  // Removes the key if the conditions and the fence of the options hold. Returns true if it
-  // existed.
+  // Removes the key if `conditions` are met, including the fencing token if one is given. Returns
+  // true if the key existed.
   [[nodiscard]] Pending<bool> remove_if(std::string_view key, const ChangeOptions& conditions);
   [[nodiscard]] Pending<TxnDone> txn(const Txn& txn, const Fence* fence = nullptr);
   // A token-bucket rate limiter that all clients share: atomically takes `limit.cost` tokens from

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// Database: a node inside your process. Alone it is a durable store; together with other nodes, in
-// this process or elsewhere, a replicated one. When put() returns, the value is on the disks of a
-// majority.
+// Database: a node inside your process. On its own, it is a durable key-value store. With other
+// nodes, in this process or elsewhere, it forms a replicated store. When put() returns, a majority
+// of the replicas have the value on disk.
 //
 //   auto opened = quorate::Database::open({.directory = "data"});
 //   if (!opened.ok()) { ... opened.status().to_string() ... }
@@ -9,10 +9,10 @@
 //   database.put("greeting", "hello");
 //   auto entry = database.get("greeting");          // entry->value == "hello"
 //
-// Each Database runs its node on a thread of its own. You can make blocking calls from any other
-// thread, and from several at once. The callbacks of asynchronous calls run on the node's thread;
-// they must neither block nor make blocking calls. The destructor transfers leaderships to the
-// other nodes and waits for calls in progress; no thread may be inside a call then.
+// Each Database runs its node on a dedicated thread. You can make blocking calls from any other
+// thread, and from several at once. The callbacks of asynchronous calls run on the node's thread,
+// so they must not block. The destructor hands Raft leadership over to other nodes and waits for
+// pending operations. No other thread may be calling the Database while it is destroyed.
 #pragma once
 
 #include <cstdint>
@@ -47,7 +47,7 @@ class Api;
 struct DatabaseOptions {
   std::string directory = "data";
   uint32_t node = 1;
-  // Any key of the configuration (docs/guide/config.md), as text: {"storage.sync", "interval"},
+  // Any settings from docs/guide/config.md, as strings: {"storage.sync", "interval"},
   // {"cluster.nodes", "1=10.0.0.1:9001,2=10.0.0.2:9001,3=10.0.0.3:9001"}. A single node does not
   // listen for other nodes unless "raft.listen" is set.
   std::map<std::string, std::string> settings = {};
@@ -62,8 +62,8 @@ struct PutOptions {
   bool keep_ttl = false;    // leave the expiry as it is
   bool if_absent = false;   // fails with already_exists
   bool if_present = false;  // fails with not_found
-  // `if_version`, `if_revision` and `if_value` fail with precondition_failed. Zero means no
-  // condition.
+  // The write fails with precondition_failed if the key does not match `if_version`, `if_revision`
+  // or `if_value`. A version or revision of zero means no condition.
   uint64_t if_version = 0;
   uint64_t if_revision = 0;  // the revision that the key's last change must have
   std::optional<std::string> if_value = {};
@@ -110,8 +110,8 @@ class Database {
   [[nodiscard]] Result<Entry> get(std::string key, GetOptions options = {});
   // Returns true if the key existed.
   Result<bool> remove(std::string key, WriteOptions options = {});
-  // Removes the key if the conditions and the fence of the options hold. Returns true if it
-  // existed.
+  // Removes the key if `conditions` are met, including the fencing token if one is given. Returns
+  // true if the key existed.
   Result<bool> remove_if(std::string key, PutOptions conditions);
   // Sets a new TTL. Returns true if the key existed. A TTL of zero or less expires it at once.
   Result<bool> touch(std::string key, Duration ttl, WriteOptions options = {});

@@ -27,8 +27,9 @@ struct Entry {
   // How far behind the leader the value may be. Zero for a linearizable read; the largest Duration
   // if unknown.
   Duration staleness;
-  // The result of Redis's TYPE. A list, set, zset, hash or stream has a count of elements instead
-  // of a value. get() fails for such a key, but the calls on many keys return it.
+  // The key's type, as Redis's TYPE command reports it. For a list, set, zset, hash or stream, the
+  // entry has an element count instead of a value. Only multi-key calls return such entries; get()
+  // fails for them.
   std::string type = "string";
   uint64_t count = 0;
   [[nodiscard]] bool is_collection() const { return type != "string"; }
@@ -111,8 +112,8 @@ struct IndexInfo {
 
 // ---- keyspaces ---------------------------------------------------------------------------------
 
-// An optional field that is not set gets its default in create_keyspace(), and keeps its value in
-// change_keyspace().
+// If you leave an optional field unset, create_keyspace() uses the default, and change_keyspace()
+// keeps the current value.
 struct KeyspaceOptions {
   uint32_t partitions = 1;                 // cannot be changed later
   std::optional<uint64_t> keys_max = {};   // 0: no quota

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// Locks: sessions that hold locks, kept alive by a thread, and recipes such as elections and
-// barriers. They work with a Database, which is a node in this process, or with a cluster in other
-// processes.
+// Distributed locks, and recipes such as leader elections and barriers. Locks belong to a session,
+// whose lease a background thread renews. A session works either with an embedded node (Database)
+// or with a remote cluster.
 //
 //   auto session = quorate::LockSession::connect({.nodes = {"10.0.0.1:7001"}}, {});
 //   auto held = (*session)->acquire("reports/daily");
@@ -11,9 +11,10 @@
 //
 // For a Database, use LockSession::open(database, {}).
 //
-// A lock cannot stop a process that wrongly believes that it still holds it: see
-// docs/guide/locks.md. So every write under a lock should carry the lock's fencing token, and the
-// resource should reject it if it has seen a larger one. Keys and queues do this with a Fence.
+// A process may lose its lock without noticing, for example during a long pause (see
+// docs/guide/locks.md). So every write under a lock should carry the lock's fencing token, and the
+// protected resource should reject tokens older than the newest it has seen. For keys and queues,
+// pass a Fence to get this check.
 //
 // Calls block, and you can make them from any thread except the node's. A session waits for one
 // lock at a time, so use one session per thread; threads that exclude each other need a session
@@ -45,15 +46,16 @@ struct LockSessionOptions {
   // If this process dies, its locks are released after about this time.
   Duration lease = Duration::seconds(10);
   uint32_t domain = 0;
-  // Joins an existing owner with this name instead of failing. The session can re-enter the locks
-  // of that owner, and releases only those that it acquired. Use this for one logical task that
-  // runs in several processes. When the owner ends, it ends for all its sessions.
+  // If an owner with this name exists, share it instead of failing. Use this for one logical task
+  // that runs in several processes. The session can acquire the owner's locks reentrantly, and
+  // releases only what it has acquired itself. If the owner is closed or its lease expires, all
+  // sessions that share it lose their locks.
   bool join = false;
-  // Called on the session's background thread when a lock is lost. That happens when another client
-  // has called break_lock(), which the session notices within a third of the lease. The function is
-  // also called one last time when the lease expires, according to the cluster or to the local
-  // clock, which keeps running while the machine sleeps. Call lost() on the session and on each
-  // Held to find out what was lost.
+  // Called on the session's background thread when locks are lost, which happens in two cases:
+  // - Another client has called break_lock(). The session notices within a third of the lease.
+  // - The lease has expired, according to either the cluster or the local clock (which includes
+  //   time in suspend). There are no further calls after that.
+  // Call lost() on the session and on each Held to find out what was lost.
   std::function<void()> on_lost = {};
 };
 
@@ -73,8 +75,7 @@ struct LockState {
   bool operator==(const LockState&) const = default;
 };
 
-// The holders of a lock and its waiters, in the order in which they will be served. The lists may
-// be truncated.
+// The holders of a lock, and the waiters in queue order. Both lists may be truncated.
 struct LockInfo {
   struct Party {
     std::string owner = {};
@@ -207,8 +208,8 @@ class ReadWriteLock {
   const std::string name_;
 };
 
-// Allows at most `limit` permits over all processes. All users of a semaphore must use the same
-// limit.
+// A distributed semaphore: all processes together can hold at most `limit` permits. They must all
+// use the same limit.
 class Semaphore {
  public:
   Semaphore(LockSession& session, std::string name, uint64_t limit)
@@ -248,8 +249,8 @@ class Barrier {
  public:
   Barrier(Database& database, std::string name, uint32_t parties);
   Barrier(Client& client, std::string name, uint32_t parties);
-  // Returns the number of this party in its round, from 0; kTimeout if the others do not arrive.
-  // After a failure this party still counts as arrived, and the next call goes on waiting.
+  // Waits for the other parties. Returns this party's zero-based arrival index, or kTimeout. After
+  // a failure, this party still counts as arrived, and calling wait() again resumes the same wait.
   [[nodiscard]] Result<uint32_t> wait(Duration timeout);
 
  private:

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Queue: a message queue of a cluster in other processes. A message is delivered until a receiver
-// acknowledges it.
+// Queue: a client for a message queue in a remote cluster. A message is redelivered until a
+// receiver acknowledges it.
 //
 //   quorate::Queue jobs(client, "jobs");
 //   jobs.send("resize 4711", {.key = "user-7"}).wait();
@@ -11,8 +11,8 @@
 //   }
 //   jobs.ack(*taken).wait();
 //
-// A message belongs to its receiver for the time of the lease. If it is neither acknowledged nor
-// extended in that time, it is delivered again: see docs/guide/queues.md.
+// A received message is leased to its receiver. Unless the receiver acknowledges the message or
+// extends the lease in time, the message is delivered again: see docs/guide/queues.md.
 //
 // Calls work like those of a Client (client.h), which must outlive the queue. You can make them
 // from any thread.
@@ -84,10 +84,10 @@ class Queue {
   Queue(Client& client, std::string name) : client_(client), name_(std::move(name)) {}
   [[nodiscard]] const std::string& name() const { return name_; }
 
-  // Returns the id of the message, which is then on the disks of a majority. For high throughput,
-  // start many calls and then wait for them, or send a batch.
+  // Sends a message, and returns its id once a majority of the replicas have it on disk. For high
+  // throughput, start many calls before you wait for them, or use send_many().
   [[nodiscard]] Pending<uint64_t> send(std::string_view body, const SendOptions& options = {});
-  // Sends all or none, and returns their ids.
+  // Sends the messages atomically, and returns their ids.
   [[nodiscard]] Pending<std::vector<uint64_t>> send_many(const std::vector<std::string>& bodies,
                                                          const Fence* fence = nullptr);
   // Returns an empty list if no message arrived in time. A call that waits uses a connection of its
@@ -102,7 +102,7 @@ class Queue {
   // Returns the messages to the queue, to be delivered again, now or after a delay.
   [[nodiscard]] Pending<uint64_t> nack(const Messages& messages, Duration delay = {},
                                        const Fence* fence = nullptr);
-  // Sets a new lease that begins now; zero stands for the queue's default.
+  // Restarts the lease of the messages with the duration `lease`. Zero means the queue's default.
   [[nodiscard]] Pending<uint64_t> extend(const Messages& messages, Duration lease = {},
                                          const Fence* fence = nullptr);
 

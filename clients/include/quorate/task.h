@@ -37,7 +37,7 @@ class [[nodiscard]] Pending {
         waiter = std::exchange(waiter_, nullptr);
         filled_.notify_all();
       }
-      // Resumed outside the lock, because await_resume() takes it again.
+      // Resume the coroutine after unlocking the mutex, because await_resume() locks it too.
       if (waiter) {
         waiter.resume();
       }
@@ -126,8 +126,8 @@ class [[nodiscard]] Task {
   }
   T await_resume() { return std::move(*handle_.promise().value_); }
 
-  // Starts the task. It runs on this thread until its first suspension, and then on the threads of
-  // the calls that it awaits. Returns its pending result.
+  // Starts the task and returns its pending result. The task runs on this thread until it first
+  // suspends. After each co_await, it continues on the thread that completed the awaited call.
   [[nodiscard]] Pending<T> start() && {
     auto slot = std::make_shared<typename Pending<T>::Slot>();
     run(std::move(*this), slot);

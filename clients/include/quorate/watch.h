@@ -8,10 +8,12 @@
 //     use(change->key, change->value);
 //   }
 //
-// The watch sees every change that is made after it was created. If its node or a leader fails, it
-// resumes at another node after the last change that it received. To resume in another process,
-// store the cursor of a change. A slow reader pauses the watch. A reader that falls further behind
-// than the history of a group (4 MiB) gets precondition_failed; it must then read the keys again
+// The watch sees every change made after its creation. If its node or a leader fails, it resumes at
+// another node without missing a change. To resume in another process, save the cursor of the last
+// change.
+//
+// If you read slowly, the watch pauses. Each Raft group keeps 4 MiB of recent changes. If you fall
+// further behind than that, next() fails with precondition_failed, and you must read the keys again
 // and create a new watch.
 #pragma once
 
