@@ -154,7 +154,7 @@ void warn_of_patterns(const Test& test, std::vector<std::string>& warnings) {
       const Result<Pattern> pattern = Pattern::compile(text);
       if (!pattern.ok()) {
         warnings.push_back(test.name + ": the regular expression '" + text +
-                           "' matches nothing: " + pattern.status().message());
+                           "' is invalid and will never match: " + pattern.status().message());
       }
     }
   }

@@ -40,7 +40,7 @@ TEST(ctest, properties_become_items_and_commands) {
   EXPECT_EQ(user.command.time_limit, Duration::millis(2'500));
   EXPECT_EQ(found->tests[3].refusal, "not built: its program does not exist");
   ASSERT_EQ(found->warnings.size(), 1U);
-  EXPECT_NE(found->warnings[0].find("'(x' matches nothing"), std::string::npos);
+  EXPECT_NE(found->warnings[0].find("'(x' is invalid"), std::string::npos);
 }
 
 TEST(ctest, something_else_is_an_error) {

@@ -61,7 +61,7 @@ Status read_command(const json::value& value, size_t line, Test& test) {
     test.command.words.push_back(each.is_string() ? std::string(each.get_string()) : "");
   }
   return test.command.words.empty()
-             ? wrong_line(line, "command must be a shell command or an array of words")
+             ? wrong_line(line, "command must be a shell command or an array of arguments")
              : Status();
 }
 

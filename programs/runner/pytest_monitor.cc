@@ -105,7 +105,7 @@ class ObservedPytest final : public Reader {
       report.outcome = Outcome::kCrashed;
       options_.on_result(name, std::move(report));
     }
-    return Status(Code::kInvalidArgument, "pytest ended before its session did");
+    return Status(Code::kInvalidArgument, "pytest exited without finishing its test session");
   }
 
  private:

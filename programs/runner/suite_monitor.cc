@@ -25,7 +25,8 @@ Result<std::unique_ptr<Monitor>> SuiteMonitor::start(ChildOptions child, const P
   const Adapter* const adapter = find_adapter(process.command.adapter);
   if (adapter == nullptr) {
     return Status(Code::kInvalidArgument,
-                  "this version of Quorate has no adapter " + process.command.adapter);
+                  "this version of Quorate does not support the test tool or format " +
+                      process.command.adapter);
   }
   for (std::string& word : child.words) {
     if (process.command.reports == kReportFile && word.ends_with(kReportFile)) {

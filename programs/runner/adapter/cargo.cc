@@ -269,7 +269,7 @@ class CargoReader final : public Reader {
 
   [[nodiscard]] std::string describe_cut() const {
     const size_t missing = program_.announced - std::min(program_.announced, program_.cases.size());
-    return "the program ended before its tests did" +
+    return "the program exited before all its tests had finished" +
            (missing == 0 ? "" : "; no result for " + in_words(missing, "test"));
   }
 

@@ -114,7 +114,7 @@ Result<Found> plan_go(const SuiteRequest& request) {
   list.words = joined(joined(list.words, line.build_flags), line.packages);
   const std::vector<std::string> packages = lines_of(output_of(list).value_or(""));
   if (packages.empty()) {
-    return undivided(std::move(whole), request, "go does not list the packages");
+    return undivided(std::move(whole), request, "'go list' returned no packages");
   }
   Found found;
   // Packages without tests get a command too, because `go test` still compiles and vets them.
@@ -190,9 +190,10 @@ class GoReader final : public Reader {
   }
 
   Status finish(Instant /*now*/) override {
-    return packages_.empty() ? Status()
-                             : Status(Code::kInvalidArgument, "go test has reported no result of " +
-                                                                  packages_.begin()->first);
+    return packages_.empty()
+               ? Status()
+               : Status(Code::kInvalidArgument,
+                        "go test reported no result for the package " + packages_.begin()->first);
   }
 
  private:
@@ -236,7 +237,7 @@ class GoReader final : public Reader {
       Report rest;
       rest.outcome = has_failed ? Outcome::kCrashed : Outcome::kPassed;
       rest.duration = now - started.at;
-      rest.message = has_failed ? "its process ended before the test did" : "";
+      rest.message = has_failed ? "the process exited while this test was running" : "";
       package.running.begin()->second.output.add(package.output.text());
       end_test(name, test, std::move(rest));
     }

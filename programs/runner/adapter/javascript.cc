@@ -22,7 +22,7 @@ struct Division {
 };
 constexpr const char* kOfCoverage = "coverage is measured over all tests";
 constexpr const char* kOfSetup = "a global setup or teardown must run once";
-constexpr const char* kOfListing = "it does not list its files";
+constexpr const char* kOfListing = "its test files could not be listed";
 
 // A Node script that prints the project's test files, one per line. Its last line says what
 // prevents splitting them into shards: "coverage", "setup" (a global setup) or "none".

@@ -99,7 +99,7 @@ class JunitReader final : public Reader {
       return has_failure;
     }
     report.outcome = Outcome::kFailed;
-    report.message = "the report counts a failure that belongs to no test";
+    report.message = "the JUnit <testsuite> declares a failure, but none of its test cases failed";
     options_.on_result(options_.suite + "::" + attribute_of(suite, "name"), std::move(report));
     return true;
   }

@@ -30,9 +30,9 @@ struct TapLevel {
   // an error message if they differ or there was no plan, and otherwise "".
   [[nodiscard]] std::string miss() const {
     return plan == count ? ""
-           : plan        ? "the plan has " + std::to_string(*plan) + " tests, but " +
+           : plan        ? "the TAP plan announces " + std::to_string(*plan) + " tests, but " +
                         std::to_string(count) + " have a result"
-                  : "the output has no plan, such as 1..12";
+                  : "the output has no TAP plan line, such as 1..12";
   }
 };
 
@@ -112,7 +112,7 @@ class TapReader final : public Reader {
     }
     error_ = error_.empty() ? levels_[0].miss() : error_;
     if (error_.empty() && levels_.size() > 1) {
-      error_ = "the last subtests belong to no test";
+      error_ = "the output ends with subtests whose parent test has no result line";
     }
     if (error_.empty() && levels_[0].count == 0) {
       Report report;
@@ -162,7 +162,8 @@ class TapReader final : public Reader {
     end_subtests(point.report, depth);
     const size_t count = ++levels_[depth].count;
     if (depth == 0 && point.number != 0 && point.number != count) {
-      error_ = "test " + std::to_string(count) + " has the number " + std::to_string(point.number);
+      error_ = "test " + std::to_string(count) + " is out of sequence: it is numbered " +
+               std::to_string(point.number);
     }
     if (point.name.empty()) {
       point.name = std::to_string(point.number == 0 ? count : point.number);

@@ -29,8 +29,9 @@ std::string repetition_in_words(size_t tests) {
 Report loss_of_session(size_t tests) {
   Report report;
   report.outcome = Outcome::kLost;
-  report.message = "no process that ran " + in_words(tests, "test") +
-                   " has reported the end of its session, which may have failed";
+  report.message =
+      "cannot confirm the results of " + in_words(tests, "test") +
+      ": pytest never reported the end of its session, so fixture teardown may have failed";
   return report;
 }
 

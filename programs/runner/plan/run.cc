@@ -377,7 +377,8 @@ void Run::give_up_missing(const ProcessState& state, Instant now) {
     }
     Report report = record.attempts.empty() ? failure("") : record.attempts.back().report;
     report.message += report.message.empty() ? "" : "; ";
-    report.message += "it could not run again, because another pytest process has no such test";
+    report.message +=
+        "the test could not run again, because the new pytest process found no test with this name";
     ledger_.close(record_id, {std::move(report), state.process.slot, now}, false);
   }
 }

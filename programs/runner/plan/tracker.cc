@@ -235,7 +235,8 @@ void Tracker::close_records(const Task& task, const TaskUpdate& update, const Ba
       // example, pytest.importorskip() skips the file if the worker lacks a package.
       for (const Record& file : update.records) {
         if (file.is_done && ledger_.records()[test].name.starts_with(file.name + "::")) {
-          report.message = "the worker could not collect its file: " + file.report().message;
+          report.message =
+              "pytest on the worker could not collect this test's file: " + file.report().message;
         }
       }
       ledger_.close(test, {report, batch.slot, batch.next, update.worker, update.attempt}, false);
