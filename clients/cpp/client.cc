@@ -90,7 +90,7 @@ Pending<int64_t> Client::increment(std::string_view key, int64_t by, const Fence
 
 Pending<Reply> Client::read(const std::vector<std::string>& words, size_t key_at) {
   if (key_at >= words.size()) {
-    return refused<Reply>("'key_at' is beyond the last word of the command");
+    return refused<Reply>("'key_at' must be a valid index into 'words'");
   }
   return read_of(*core_, Words(words.begin(), words.end()), words[key_at], {}, as_reply);
 }
@@ -98,7 +98,7 @@ Pending<Reply> Client::read(const std::vector<std::string>& words, size_t key_at
 Pending<Reply> Client::write(const std::vector<std::string>& words, size_t key_at,
                              const Fence* fence) {
   if (key_at >= words.size()) {
-    return refused<Reply>("'key_at' is beyond the last word of the command");
+    return refused<Reply>("'key_at' must be a valid index into 'words'");
   }
   return write_of(*core_, Words(words.begin(), words.end()), {words[key_at], fence}, as_reply);
 }
