@@ -41,8 +41,8 @@ void check_results(const std::map<uint64_t, const verbs::Proof*>& proofs,
     const verbs::Attempt attempt = parse_attempt(result.attempt);
     const auto proof = proofs.find(attempt.task.value());
     if (proof == proofs.end() || proof->second->token != attempt.token) {
-      violations.push_back(result.test + ": the report has the attempt " + result.attempt +
-                           ", whose result the cluster did not accept");
+      violations.push_back(result.test + ": the report uses the result of attempt " +
+                           result.attempt + ", which the cluster did not accept");
     }
   }
 }
@@ -108,7 +108,7 @@ std::vector<std::string> check_audit(const verbs::ProofPage& audit,
 
 Result<TestExit> show_output(const runner::Store& store, const TestOptions& options) {
   if (options.words.empty() || options.words.size() > 2) {
-    return Status(Code::kInvalidArgument, "output requires the name of a test");
+    return Status(Code::kInvalidArgument, "'quorate test output' requires the name of a test");
   }
   const Result<runner::PastRun> past =
       store.run(options.words.size() == 2 ? options.words[1] : std::string());
@@ -139,7 +139,7 @@ Result<TestExit> show_output(const runner::Store& store, const TestOptions& opti
       output.read(*address, found->attempt) != tasks::LiveOutput::Read::kWhole) {
     return Status(Code::kUnavailable,
                   "the worker is gone, or has removed the output; 'quorate test results --failed' "
-                  "has its beginning and its end");
+                  "shows the beginning and the end of the output");
   }
   return TestExit::kPassed;
 }

@@ -114,9 +114,9 @@ std::optional<runner::Report> report_from(const verbs::TaskResult& result) {
   report.code = static_cast<uint32_t>(result.code);
   read_message(result.message, report);
   if (result.verdict == Verdict::kNotRun && report.message.empty()) {
-    report.message = "a task that it needs has failed";
+    report.message = "not run, because a task that it depends on has failed";
   } else if (result.verdict == Verdict::kLost && report.message.empty()) {
-    report.message = "each worker that ran it was lost";
+    report.message = "every worker that ran this task died or became unreachable";
   }
   report.output = unpack(result.output);
   return report;

@@ -203,7 +203,7 @@ class Drive {
 
   void keep_time(Instant now) {
     if (now >= deadline_) {
-      display_.print("The time limit of the run is over.\n");
+      display_.print("The run has reached its time limit.\n");
       deadline_ = Instant::never();
       stop(SIGINT, TestExit::kDeadline);
     }

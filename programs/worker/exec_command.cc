@@ -48,8 +48,9 @@ Result<std::string> read_given_input() {
     }
     size += count > 0 ? static_cast<size_t>(count) : 0;
   }
-  return Status(Code::kInvalidArgument,
-                "--stdin passes at most 128 KiB: put the input into a file that the worker sees");
+  return Status(
+      Code::kInvalidArgument,
+      "--stdin forwards at most 128 KiB; put larger input in a file that the worker can read");
 }
 
 // Returns true if the user has piped or redirected data into this process, as in
@@ -96,13 +97,13 @@ constexpr Duration kCancelCommandTimeout = Duration::seconds(1);
 
 constexpr Flag kExecFlags[] = {
     {"--needs", "NAME=N,...", "required resources, such as cpu=2,memory=4g,gpu=1"},
-    {"--pool", "POOL", "the worker pool to run in (default)"},
+    {"--pool", "POOL", "the worker pool to run in (default: 'default')"},
     {"--labels", "NAME,...", "run only on a worker with all of these labels"},
     {"--time-limit", "DURATION", "stop the command after it has run for this long"},
-    {"--wait", "DURATION", "maximum time to wait for a worker (no limit)"},
+    {"--wait", "DURATION", "maximum time to wait for a worker (default: no limit)"},
     {"--stdin", "", "forward standard input; at most 128 KiB"},
-    {"--dir", "DIRECTORY", "working directory (the current one)"},
-    {"--env", "all|none|NAME,...", "environment variables to forward (all)"}};
+    {"--dir", "DIRECTORY", "working directory (default: the current one)"},
+    {"--env", "all|none|NAME,...", "environment variables to forward (default: all)"}};
 
 constexpr std::string_view kExecHelp =
     R"(It runs in the same directory as here, so the worker must see the same files, for example
@@ -267,7 +268,7 @@ class Conversation {
             last.ok() && !last->worker.empty()
                 ? last->worker +
                       " started the command too late. It was cancelled, but may have partly run"
-                : "no worker could run it in time; 'quorate workers ls' shows them");
+                : "no worker became available in time; see 'quorate workers ls'");
       } else if (Machine::now() - began_ >= kSilence && !std::exchange(has_said_, true)) {
         say_what_is_missing();
       }
@@ -309,7 +310,8 @@ class Conversation {
     const std::string pool = "the pool " + remote_.run.pool;
     say(workers.ok() && workers->empty()
             ? "waiting: " + pool + " has no worker; 'quorate worker' starts one"
-            : "waiting for a worker of " + pool + " with room for it; see 'quorate workers ls'");
+            : "waiting for a worker in " + pool +
+                  " with enough free resources; see 'quorate workers ls'");
   }
 
   [[nodiscard]] bool can_read() const {
@@ -364,7 +366,7 @@ class Conversation {
                                     : fail("the command was cancelled");
     }
     if (has_unread_input()) {
-      say("the command did not get the standard input; --stdin passes it");
+      say("standard input was not forwarded to the command; use --stdin to forward it");
     }
     const runner::Report& report = *newest_.report;
     const std::string where = newest_.worker.empty() ? "" : " (on " + newest_.worker + ")";

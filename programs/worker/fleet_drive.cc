@@ -249,7 +249,7 @@ void RunFollower::poll_workers(tasks::Calls& calls) {
     });
     left += worker == workers->end() ? 0 : 1;
     if (unfit_.insert(line).second) {
-      text += "Without " + runner::plain_text(line) + "\n";
+      text += "Excluding worker " + runner::plain_text(line) + "\n";
       const std::string output =
           worker == workers->end()
               ? ""
@@ -652,7 +652,7 @@ class FleetDrive {
     }
     if (updates.has_no_worker && !has_ended_ && exit_ == TestExit::kPassed) {
       cancel("no worker can run the tests", TestExit::kInfrastructure);
-      text += "No worker of the pool can run these tests. To run them here: --local\n";
+      text += "No worker in the pool can run these tests. To run them here: --local\n";
     }
     if (updates.workers) {
       for (const auto& [worker, tests] : tracker_.take_workers(std::move(*updates.workers), now)) {
@@ -669,7 +669,7 @@ class FleetDrive {
 
   void keep_deadline(Instant now) {
     if (now >= deadline_) {
-      display_.print("The time limit of the run is over.\n");
+      display_.print("The run has reached its time limit.\n");
       deadline_ = Instant::never();
       cancel("deadline", TestExit::kDeadline);
     }

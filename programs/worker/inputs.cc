@@ -99,7 +99,7 @@ bool cover(const Place& place, const std::string& scratch) {
 }
 
 Status not_shown(int error) {
-  return Status(Code::kUnavailable, "cannot mount the client's files at their path: " +
+  return Status(Code::kUnavailable, "cannot mount the client's files at their original path: " +
                                         std::string(std::strerror(error)));
 }
 
@@ -396,7 +396,7 @@ Status Inputs::take_contents(const std::string& name, std::string_view pieces) {
       return nobody_waits();
     }
     if (!tasks::take_piece(pieces, piece)) {
-      return wrong("a piece of a file must be \"DIGEST OFFSET SIZE\" and its bytes");
+      return wrong("a file chunk must be a line \"DIGEST OFFSET SIZE\" followed by SIZE bytes");
     }
     RETURN_IF_ERROR(take_piece(name, piece));
   }

@@ -26,7 +26,9 @@ Job::Job(const tasks::Shared& shared, std::vector<tasks::Lease> leases,
     if (!payload.ok()) {
       task.error = payload.status().message();
     } else if (!payload->file.empty() && shared_.pytest.empty()) {
-      task.error = "the run of the task has no \"pytest\": the command that starts a pytest worker";
+      task.error =
+          "this task runs a pytest file, so the run's shared settings must have a \"pytest\" field "
+          "with the command that starts pytest";
     } else {
       task.payload = std::move(*payload);
     }
@@ -311,7 +313,7 @@ std::optional<TaskResult> Job::result_of(const Task& task, Instant now) const {
     return std::nullopt;
   }
   // If pytest could not start or could not import the file, the file's record has the reason.
-  Report report = runner::failure("pytest does not find this test here");
+  Report report = runner::failure("pytest did not find this test on the worker");
   for (const Record& other : run_->ledger().records()) {
     if (other.name == task.payload.file && other.has_failed()) {
       report.message += ": " + other.report().message;
@@ -358,7 +360,7 @@ TaskResult Job::whole_result(const Task& task, Instant now) const {
   const bool has_passed = conclusion == runner::Conclusion::kPassed ||
                           (conclusion == runner::Conclusion::kEmpty && run_->has_suites());
   if (!has_passed && failed == 0) {
-    report.message = "tests of this task are missing on the worker";
+    report.message = "the worker did not find all of this task's tests";
   }
   report.outcome = has_passed ? Outcome::kPassed : Outcome::kFailed;
   report.duration = now - began_;

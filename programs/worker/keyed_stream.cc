@@ -154,7 +154,8 @@ Result<KeyedStream> KeyedStream::connect(const std::string& address, const std::
   Handshake own = {run, key};
   SSL_set_app_data(stream.tls_.get(), &own);
   if (SSL_connect(stream.tls_.get()) != 1) {
-    return Status(Code::kNotFound, address + " does not know the key of the run");
+    return Status(Code::kNotFound,
+                  address + " failed the TLS handshake: it does not have this run's secret key");
   }
   stream.run_ = run;
   return stream;
@@ -170,7 +171,8 @@ Result<KeyedStream> KeyedServer::accept(runner::Descriptor socket) const {
   Handshake own = {.run = {}, .key = {}, .find = &find_key_};
   SSL_set_app_data(stream.tls_.get(), &own);
   if (SSL_accept(stream.tls_.get()) != 1) {
-    return Status(Code::kUnauthenticated, "the client does not know the key of a run");
+    return Status(Code::kUnauthenticated,
+                  "TLS handshake failed: the client has no valid secret key for a run");
   }
   stream.run_ = std::move(own.run);
   return stream;

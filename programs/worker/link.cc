@@ -49,7 +49,7 @@ Result<Journal> Journal::open(const std::string& path) {
   std::string_view rest = text;
   if (rest.starts_with(kFormatWord) && !rest.starts_with(first_line())) {
     return Status(Code::kPreconditionFailed,
-                  path + " was written by a later release: use that one, or remove the file");
+                  path + " was written by a later release: upgrade Quorate, or remove the file");
   }
   // An incomplete last line is ignored: the process died while writing it.
   for (size_t end = rest.find('\n'); end != std::string_view::npos; end = rest.find('\n')) {

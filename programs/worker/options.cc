@@ -19,8 +19,9 @@ constexpr uint32_t kSlotsMax = 4'096;
 constexpr uint32_t kRetriesMax = 100;
 
 constexpr Flag kFlags[] = {
-    {"--slots", "N", "number of concurrent tests (also -j and -n; one per processor)"},
-    {"--retries", "N", "run a failed test again up to N times; it is flaky if it passes then"},
+    {"--slots", "N", "number of concurrent tests (also -j and -n; default: one per CPU)"},
+    {"--retries", "N",
+     "retry a failed test up to N times; if a retry passes, the test is reported as flaky"},
     {"--fail-fast", "[=N]", "start no more tests after the first failure, or after N (also -x)"},
     {"--last-failed", "", "run only the tests that failed last time (also --lf)"},
     {"--shard", "I/N", "run only part I of N equal parts, to split a run over N machines"},
@@ -33,10 +34,11 @@ constexpr Flag kFlags[] = {
     {"--alone", "", "ctest, gtest: run every test in a process of its own"},
     {"--lazy", "", "pytest: import a test file only in the process that runs it"},
     {"--divide", "", "pytest: the tests of one file may run in different processes"},
-    {"--python", "PROGRAM", "pytest: the interpreter (the one of the pytest in PATH)"},
+    {"--python", "PROGRAM",
+     "pytest: the interpreter (default: the one that the pytest in PATH uses)"},
     {"--resource-spec-file", "FILE", "ctest: the resources available to RESOURCE_GROUPS"},
-    {"--node", "HOST:PORT,...", "run on the workers of this cluster (QUORATE_NODES)"},
-    {"--pool", "POOL", "the worker pool of the cluster (default)"},
+    {"--node", "HOST:PORT,...", "run on the workers of this cluster (default: $QUORATE_NODES)"},
+    {"--pool", "POOL", "the worker pool to run in (default: 'default')"},
     {"--local", "", "run on this machine, even if QUORATE_NODES is set"},
     {"--help", "", "this text"},
 };

@@ -203,8 +203,9 @@ struct Schema {
   const Schema* base = nullptr;
 };
 
-constexpr Shape kEnvironment = {"environment", is_environment,
-                                "an object of strings without NUL, and without = in a name"};
+constexpr Shape kEnvironment = {
+    "environment", is_environment,
+    "an object of strings; NUL bytes are not allowed, and names must not contain '='"};
 constexpr Shape kRuleShapes[] = {{"will_fail", is_truth, "true or false"},
                                  {"skip_code", is_small_count, "a whole number"},
                                  {"limit_after_start_ms", is_count, "a whole number"},
@@ -469,9 +470,9 @@ Result<Payload> read_payload(std::string_view text) {
   payload.separates_errors = truth_of(*object, "separate_errors");
   if (payload.command.words.empty() && payload.program.words.empty() && payload.file.empty() &&
       payload.group.empty()) {
-    return Status(
-        Code::kInvalidArgument,
-        "the payload of the task has no \"command\": a shell command, or a list of words");
+    return Status(Code::kInvalidArgument,
+                  "the payload of the task has no \"command\" field; set it to a shell command or "
+                  "a list of arguments");
   }
   return payload;
 }

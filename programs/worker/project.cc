@@ -160,8 +160,9 @@ Status ask_about(const std::vector<std::string>& files) {
     }
   }
   return Status(Code::kInvalidArgument,
-                "they do not get " + names + (count > kNamesMax ? " and others" : "") +
-                    ". Git ignores these files, or the set-up's 'keep' list names them. Specify in "
+                "these files would not be sent: " + names +
+                    (count > kNamesMax ? " and others" : "") +
+                    ". They are ignored by git or listed under 'keep'. Specify in "
                     R"(quorate-test.json which ones tests need: {"send": [GLOB], "omit": [GLOB]})");
 }
 
@@ -406,8 +407,9 @@ Result<boost::json::object> read_project_file(const fs::path& folder) {
                                "test, lock, keep, send and omit must be lists of strings");
     }
     if (name != "test" && std::any_of(texts.begin(), texts.end(), is_wrong_file)) {
-      return wrong_project(
-          folder, "lock, send and omit take paths below this folder; keep takes plain names");
+      return wrong_project(folder,
+                           "'lock', 'send' and 'omit' must list paths below this folder; 'keep' "
+                           "must list names without slashes or wildcards");
     }
   }
   return fields;
@@ -423,7 +425,8 @@ Result<std::optional<tasks::Setup>> find_setup(const fs::path& folder, const std
                                 runner::texts_of(runner::array_of(*fields, "keep"))};
     if (setup.locks.empty() != setup.keeps.empty() ||
         (setup.command.empty() && !setup.locks.empty())) {
-      return wrong_project(folder, "lock and keep must be used together, and require setup");
+      return wrong_project(
+          folder, "the fields 'lock' and 'keep' must be used together, and require 'setup'");
     }
     for (const std::string& lock : setup.locks) {
       if (!has_file(folder, lock)) {
@@ -523,7 +526,8 @@ Result<std::vector<std::string>> recognise_project() {
     }
     if (!words->empty() && words->front() != tool) {
       return Status(Code::kInvalidArgument, "this folder may have tests for " + words->front() +
-                                                " and for " + tool + "; name the tool");
+                                                " and for " + tool +
+                                                "; name the tool, as in 'quorate test TOOL'");
     }
     *words = {tool};
   }

@@ -126,7 +126,7 @@ void PytestController::wait(const std::function<bool()>& is_done) {
     if (is_interrupted || runner::Machine::now() >= options_.deadline) {
       machine_.signal(SIGKILL);
       display_.print(is_interrupted ? "Stopping pytest.\n"
-                                    : "The time limit of the run is over.\n");
+                                    : "The run has reached its time limit.\n");
       stopped_ = is_interrupted ? TestExit::kInterrupted : TestExit::kDeadline;
     }
   }

@@ -88,7 +88,8 @@ Result<Found> find_programs(const TestOptions& options, const std::string& folde
 
 Result<Found> find_list(const TestOptions& options) {
   if (options.words.size() != 1) {
-    return Status(Code::kInvalidArgument, "list needs one file with a command per line");
+    return Status(Code::kInvalidArgument,
+                  "'quorate test list' needs one file, with one command per line");
   }
   const Result<std::string> text = runner::read_text(options.words[0]);
   if (!text.ok()) {
@@ -109,8 +110,9 @@ Result<Found> find_suites(const runner::Adapter& adapter, const TestOptions& opt
   }
   constexpr std::string_view kPoolsOfVitest[] = {"forks", "threads", "vmForks", "vmThreads"};
   if (options.tool == "vitest" && runner::is_among(options.pool, kPoolsOfVitest)) {
-    return Status(Code::kInvalidArgument,
-                  "--pool names workers of a cluster; the flag of vitest must come after --");
+    return Status(
+        Code::kInvalidArgument,
+        "--pool selects a Quorate worker pool; to pass --pool to vitest, put it after --");
   }
   std::set<std::string> groups;
   if (has_chosen_groups(options)) {
@@ -299,7 +301,8 @@ Result<runner::Command> pytest_command(const TestOptions& options, const std::st
 Result<Found> plan_plain_pytest(const TestOptions& options, const runner::PlainRun& plain) {
   if (options.time_limit != Duration()) {
     return Status(Code::kInvalidArgument,
-                  "--timeout does not work with a plain pytest: use pytest-timeout, or --deadline");
+                  "--timeout does not work when all tests run in a single pytest process: use "
+                  "pytest-timeout, or --deadline");
   }
   std::vector<std::string> words = pytest_program(options);
   if (options.failures_max > 0 && options.retries == 0) {

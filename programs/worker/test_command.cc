@@ -207,7 +207,7 @@ int fail_without_tests(const TestOptions& options) {
                                     ? "shard " + std::to_string(options.shard + 1) + "/" +
                                           std::to_string(options.shards) +
                                           " has no test; use fewer shards"
-                                    : options.tool + " finds no test");
+                                    : options.tool + " found no tests");
 }
 
 // A temporary directory for the files of the run.
@@ -443,7 +443,7 @@ int run_found(const TestOptions& options, Store& store, const std::string& folde
     std::cerr << "quorate: " << warning << "\n";
   }
   if (found->tests.empty()) {
-    return fail(TestExit::kUsage, options.tool + " finds no test");
+    return fail(TestExit::kUsage, options.tool + " found no tests");
   }
   prepare(*found, options, store);
   if (cluster) {
@@ -490,7 +490,8 @@ int run_tool(const TestOptions& options, Store& store) {
     return code;
   }
   if (!plain->reason.empty()) {
-    std::cerr << "quorate: all tests run in one plain pytest, because " << plain->reason << "\n";
+    std::cerr << "quorate: all tests run in a single pytest process, because " << plain->reason
+              << "\n";
   }
   // Run all tests, because a subset might hide a failure of the pytest session as a whole.
   TestOptions all = options;
@@ -553,7 +554,7 @@ int run_chosen(TestOptions options, Store& store) {
     return code;
   }
   std::cerr << "quorate: these tests pass now. Running all tests, since " << options.tool
-            << " may also have failed outside of them.\n";
+            << " may also have had errors that belong to no test.\n";
   options.only.reset();
   options.last_failed = false;
   return run_tool(options, store);
@@ -578,8 +579,8 @@ int run_again(Store& store, const Words& words, bool only_failed) {
   if (!only_failed && options->tool == "pytest" &&
       std::ranges::none_of(run->results, &runner::PastResult::has_failed) &&
       !std::ranges::all_of(run->results, &runner::PastResult::has_run)) {
-    std::cerr << "quorate: all tests run again, since pytest was stopped before it had checked "
-                 "the session.\n";
+    std::cerr << "quorate: all tests run again, since pytest was stopped before it had finished "
+                 "its end-of-session checks.\n";
     return run_chosen(*options, store);
   }
   options->earlier = only_failed ? options->earlier : run->results;
@@ -625,7 +626,9 @@ int run_recognised(Store& store, Words flags) {
   }
   const Result<TestOptions> own = parse_test_options(found->front(), flags);
   if (own.ok() && !own->words.empty()) {
-    return fail(TestExit::kUsage, "specify the tool that takes the argument " + own->words.front());
+    return fail(TestExit::kUsage,
+                "specify the test tool, as in 'quorate test TOOL', to pass it the argument " +
+                    own->words.front());
   }
   std::cerr << "quorate: running 'quorate test";
   for (const std::string& word : *found) {

@@ -705,12 +705,12 @@ class Worker {
       if (std::exchange(drains_, true)) {
         machine_.signal(SIGKILL);
         link_.leave();
-        options_.log("killed the running tasks; they run elsewhere");
+        options_.log("killed the running tasks; the cluster will reassign them");
         _exit(128 + number);
       }
       options_.log(jobs_.empty() ? "stopping"
                                  : "finishing " + std::to_string(jobs_.size()) +
-                                       " running tasks; another signal kills them");
+                                       " running tasks; send the signal again to kill them");
       link_.drain();
     }
   }

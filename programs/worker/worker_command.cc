@@ -24,17 +24,20 @@ namespace {
 namespace fs = std::filesystem;
 
 constexpr Flag kWorkerFlags[] = {
-    {"--pool", "POOL", "the pool to join (default)"},
-    {"--name", "NAME", "name of the worker (the host name)"},
-    {"--cpu", "N", "CPUs available to tasks (all of this machine)"},
-    {"--memory", "SIZE", "memory for tasks, such as 16g (all of this machine)"},
+    {"--pool", "POOL", "the pool to join (default: 'default')"},
+    {"--name", "NAME", "name of the worker (default: the host name)"},
+    {"--cpu", "N", "CPUs available to tasks (default: all)"},
+    {"--memory", "SIZE", "memory for tasks, such as 16g (default: all)"},
     {"--slots", "NAME=N,...", "other resources that tasks may require, such as gpu=2"},
     {"--labels", "NAME,...", "labels that tasks may require; name, OS and architecture are added"},
     {"--resource-spec-file", "FILE", "resources for CTest's RESOURCE_GROUPS; adds to --slots"},
-    {"--dir", "DIRECTORY", "stores results and output (~/.local/state/quorate/workers)"},
-    {"--keep-output", "SIZE", "disk space for the complete output of tasks (1g)"},
-    {"--listen", "HOST:PORT", "address that serves task output (any free port)"},
-    {"--lease", "DURATION", "reassign its tasks after this long without a heartbeat (10s)"}};
+    {"--dir", "DIRECTORY",
+     "directory for results and output (default: ~/.local/state/quorate/workers)"},
+    {"--keep-output", "SIZE", "disk space for the complete output of tasks (default: 1g)"},
+    {"--listen", "HOST:PORT", "address that serves task output (default: any free port)"},
+    {"--lease", "DURATION",
+     "the cluster reassigns this worker's tasks after this long without a heartbeat (default: "
+     "10s)"}};
 
 constexpr std::string_view kWorkerHelp =
     R"(It runs the tasks that 'quorate exec', 'quorate test' and other clients submit, each in its

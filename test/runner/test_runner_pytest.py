@@ -119,7 +119,7 @@ def test_a_run_may_end_before_pytest_has_found_a_test(project, flags, code):
         running.send_signal(signal.SIGINT)
     output = running.communicate(timeout=60)[0]
     assert running.returncode == code, output
-    assert "finds no test" not in output
+    assert "found no tests" not in output
     assert "no tests have been run" in project.call("results").stderr
 
 

@@ -76,10 +76,10 @@ def test_jenkins_and_surefire_accept_the_junit_report(project):
 @pytest.mark.parametrize("code, tests, flags, said", [
     (0, "true\nexit 77\n", [], "1 passed, 1 skipped"),
     (1, "true\nfalse\n", [], "1 failed, 1 passed"),
-    (2, "# none\n", [], "finds no test"),
+    (2, "# none\n", [], "found no tests"),
     (2, "true\n", ["--slots", "many"], "--slots must be"),
     (3, "true\n", ["--junit", "no/such/folder/a.xml"], "cannot write no/such/folder/a.xml"),
-    (4, "true\nsleep 30\n", ["--deadline", "1s"], "The time limit of the run is over"),
+    (4, "true\nsleep 30\n", ["--deadline", "1s"], "The run has reached its time limit"),
 ])
 def test_exit_codes(project, code, tests, flags, said):
     project.write("tests", tests)

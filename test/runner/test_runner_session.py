@@ -208,7 +208,8 @@ if "QUORATE_WORKER" in os.environ and not os.path.exists("{tmp_path}/broken"):
 """)
     result, = remote.run(*PYTEST, code=0).values()
     broken = (tmp_path / "broken").read_text()
-    assert f"Without {broken}: " in remote.last.stdout and "OSError: no disk" in remote.last.stdout
+    assert f"Excluding worker {broken}: " in remote.last.stdout
+    assert "OSError: no disk" in remote.last.stdout
     assert result["worker"] != broken
 
 

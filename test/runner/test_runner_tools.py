@@ -349,7 +349,7 @@ def test_the_user_decides_about_other_files_that_would_stay_behind(remote, file)
             {"setup": "mkdir env", "lock": ["tests"], "keep": ["env"], **choice}))
         done = remote.call("list", "tests")
         assert done.returncode == code, done.stdout
-        assert (f"they do not get {file}. " in done.stdout) == (code == 3)
+        assert (f"would not be sent: {file}. " in done.stdout) == (code == 3)
 
 
 def test_workers_get_a_conftest_that_git_ignores(remote):
@@ -375,16 +375,18 @@ def test_a_worker_whose_setup_fails_leaves_the_run(remote):
     remote.write("quorate-test.json", json.dumps({"setup": "echo no compiler; exit 3"}))
     remote.write("tests", "true\n")
     done = remote.call("list", "tests")
-    assert done.returncode == 3 and "No worker of the pool can run" in done.stdout, done.stdout
+    assert done.returncode == 3 and "No worker in the pool can run" in done.stdout, done.stdout
     for name in ("w1", "w2"):
-        assert f"Without {name}: the set-up 'echo no compiler; exit 3' has failed" in done.stdout
+        assert (f"Excluding worker {name}: the set-up 'echo no compiler; exit 3' has failed"
+                in done.stdout)
     assert done.stdout.count("\n    no compiler\n") == 2
 
 
 def test_workers_without_the_tool_leave_the_run(remote):
     replay(remote, "jest", "", 127)
     done = remote.call("jest")
-    assert done.returncode == 3 and "Without w1: the tool cannot start" in done.stdout, done.stdout
+    assert done.returncode == 3, done.stdout
+    assert "Excluding worker w1: the tool cannot start" in done.stdout, done.stdout
 
 
 def test_files_that_tests_make_come_back(remote, tmp_path):

@@ -67,7 +67,7 @@ def test_a_command_gets_the_input_that_it_is_to_have(fleet):
     refused = pipe("--stdin", "--", "cat", data=most + b"x")
     assert refused.returncode == 125 and b"at most 128 KiB" in refused.stderr
     forgotten = pipe("--", "cat")
-    assert forgotten.stdout == b"" and b"--stdin passes it" in forgotten.stderr
+    assert forgotten.stdout == b"" and b"use --stdin to forward it" in forgotten.stderr
     loop = f"seq 3 | while read each; do '{BINARY}' exec -- echo $each; done"
     done = subprocess.run(["sh", "-c", loop], capture_output=True, env=fleet.environment,
                           timeout=60, check=True)
@@ -78,9 +78,9 @@ def test_a_command_without_a_worker_says_what_is_missing(fleet):
     absent = fleet.exec("--pool", "nobody", "--wait", "4s", "--", "true")
     assert absent.returncode == 125
     assert "the pool nobody has no worker; 'quorate worker' starts one" in absent.stderr
-    assert "no worker could run it in time" in absent.stderr
+    assert "no worker became available in time" in absent.stderr
     large = fleet.exec("--needs", "cpu=99", "--wait", "4s", "--", "true")
-    assert large.returncode == 125 and "with room for it" in large.stderr
+    assert large.returncode == 125 and "with enough free resources" in large.stderr
     assert fleet.exec("--wait", "30s", "--", "sleep", "1").returncode == 0
 
 
