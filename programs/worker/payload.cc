@@ -203,8 +203,9 @@ struct Schema {
   const Schema* base = nullptr;
 };
 
-constexpr Shape kEnvironment = {"environment", is_environment,
-                                "an object of strings without NUL, and without = in a name"};
+constexpr Shape kEnvironment = {
+    "environment", is_environment,
+    "an object of strings; NUL bytes are not allowed, and names must not contain '='"};
 constexpr Shape kRuleShapes[] = {{"will_fail", is_truth, "true or false"},
                                  {"skip_code", is_small_count, "a whole number"},
                                  {"limit_after_start_ms", is_count, "a whole number"},
@@ -469,9 +470,9 @@ Result<Payload> read_payload(std::string_view text) {
   payload.separates_errors = truth_of(*object, "separate_errors");
   if (payload.command.words.empty() && payload.program.words.empty() && payload.file.empty() &&
       payload.group.empty()) {
-    return Status(
-        Code::kInvalidArgument,
-        "the payload of the task has no \"command\": a shell command, or a list of words");
+    return Status(Code::kInvalidArgument,
+                  "the payload of the task has no \"command\" field; set it to a shell command or "
+                  "a list of arguments");
   }
   return payload;
 }
@@ -522,7 +523,8 @@ Result<Shared> read_shared(std::string_view text) {
 
 namespace {
 
-// Variables that are not forwarded. An entry that ends with an underscore is a prefix.
+// Environment variables that are specific to the client's machine and are not forwarded to workers.
+// A name that ends with an underscore matches all variables with that prefix.
 constexpr std::string_view kOfThisMachine[] = {
     "DISPLAY",        "HOSTNAME", "TMPDIR",        "SHLVL",    "_",        "TERM",
     "LINES",          "COLUMNS",  "INVOCATION_ID", "SSH_",     "DBUS_",    "XDG_RUNTIME_DIR",
@@ -563,7 +565,7 @@ namespace {
 // This line is prepended to an encoded list of test results that had to be shortened.
 constexpr std::string_view kPartial = "partial\n";
 constexpr size_t kShortTextBytes = 500;
-// When messages and outputs are dropped to save space, this many failed tests keep theirs.
+// If the results are too large, only this many failed tests keep their message and output.
 constexpr size_t kExplainedMax = 20;
 
 json::object attempt_object(const runner::Attempt& attempt, size_t text_bytes_max) {

@@ -88,7 +88,8 @@ Result<Found> find_programs(const TestOptions& options, const std::string& folde
 
 Result<Found> find_list(const TestOptions& options) {
   if (options.words.size() != 1) {
-    return Status(Code::kInvalidArgument, "list needs one file with a command per line");
+    return Status(Code::kInvalidArgument,
+                  "'quorate test list' needs one file, with one command per line");
   }
   const Result<std::string> text = runner::read_text(options.words[0]);
   if (!text.ok()) {
@@ -109,8 +110,9 @@ Result<Found> find_suites(const runner::Adapter& adapter, const TestOptions& opt
   }
   constexpr std::string_view kPoolsOfVitest[] = {"forks", "threads", "vmForks", "vmThreads"};
   if (options.tool == "vitest" && runner::is_among(options.pool, kPoolsOfVitest)) {
-    return Status(Code::kInvalidArgument,
-                  "--pool names workers of a cluster; the flag of vitest must come after --");
+    return Status(
+        Code::kInvalidArgument,
+        "--pool selects a Quorate worker pool; to pass --pool to vitest, put it after --");
   }
   std::set<std::string> groups;
   if (has_chosen_groups(options)) {
@@ -161,7 +163,8 @@ std::vector<FilePart> divide(const std::string& file, const Tests& tests, Durati
     groups.insert(history->group);
   }
   groups.erase("");
-  // Some tests belong to a named group, whose tests must not run concurrently. Keep the file whole.
+  // Do not split a file that uses xdist_group markers, because the tests of such a group must not
+  // run concurrently.
   if (!groups.empty()) {
     FilePart whole = {file, {}, false, {}, tests.size(), {groups.begin(), groups.end()}};
     for (const FilePart& part : parts) {
@@ -222,8 +225,9 @@ Result<Found> find_tests(const TestOptions& options, const std::string& folder, 
 }
 
 bool has_chosen_groups(const TestOptions& options) {
-  // A result that is named after the command itself, such as "go test ...", may stand for any test.
-  // If one was selected, the rerun cannot be limited to some groups.
+  // A failure of the command as a whole is recorded under the command's name, such as
+  // "go test ...". It does not say which packages or files are affected, so rerunning it means
+  // running all of them.
   const auto is_command = [&options](const std::string& name) {
     return (name + " ").starts_with(options.tool + " ");
   };
@@ -251,8 +255,9 @@ void prepare(Found& found, const TestOptions& options, const runner::Store& stor
     for (size_t at = 0; at < found.tests.size(); ++at) {
       const std::string& name = found.tests[at].name;
       const auto inner = names.lower_bound(name + "::");
-      // A tool with an adapter was already given the selection, so all its entries are kept. Any
-      // other entry is kept if it is named, or if it is a suite with a named test ("SUITE::TEST").
+      // Keep a test if it was selected by name, and a suite if one of its tests ("SUITE::TEST")
+      // was. For tools with an adapter, such as go, keep everything: the adapter has already
+      // applied the selection.
       wanted[at] = runner::find_adapter(options.tool) != nullptr || names.contains(name) ||
                    (!found.tests[at].command.adapter.empty() && inner != names.end() &&
                     inner->starts_with(name + "::"));
@@ -296,7 +301,8 @@ Result<runner::Command> pytest_command(const TestOptions& options, const std::st
 Result<Found> plan_plain_pytest(const TestOptions& options, const runner::PlainRun& plain) {
   if (options.time_limit != Duration()) {
     return Status(Code::kInvalidArgument,
-                  "--timeout does not work with a plain pytest: use pytest-timeout, or --deadline");
+                  "--timeout does not work when all tests run in a single pytest process: use "
+                  "pytest-timeout, or --deadline");
   }
   std::vector<std::string> words = pytest_program(options);
   if (options.failures_max > 0 && options.retries == 0) {

@@ -207,7 +207,7 @@ int fail_without_tests(const TestOptions& options) {
                                     ? "shard " + std::to_string(options.shard + 1) + "/" +
                                           std::to_string(options.shards) +
                                           " has no test; use fewer shards"
-                                    : options.tool + " finds no test");
+                                    : options.tool + " found no tests");
 }
 
 // A temporary directory for the files of the run.
@@ -277,9 +277,9 @@ runner::Record record_of(const runner::PastResult& result) {
   return record;
 }
 
-// For `quorate test rerun`: adds to `records` the results of the interrupted earlier run, except
-// for tests that have a newer result. Prints the added failures, and returns true if there are
-// none.
+// For `quorate test rerun`: copies the results of the interrupted run into `records`, except for
+// tests that have a newer result. Prints the failures among the copied results, and returns true if
+// there are no such failures.
 bool recall(const TestOptions& options, std::vector<runner::Record>& records) {
   std::map<std::string, size_t> newer;
   for (size_t at = 0; at < records.size(); ++at) {
@@ -333,14 +333,15 @@ int finish(const runner::Progress& run, const Driven& driven, const TestOptions&
   facts.began = driven.began;
   facts.duration = driven.duration;
   std::vector<runner::Record> records = run.ledger().records();
-  // The store only holds history for later runs, so a write error is printed but fails no run.
+  // The history only helps later runs. So if it cannot be saved, print the error but do not change
+  // the exit code.
   const Status learned = store.learn(suite_of(options), records);
   const bool has_passed_before = recall(options, records);
   const bool seems_passed = std::ranges::all_of(
       records, [](const runner::Record& each) { return each.is_done && !each.has_failed(); });
   if (options.tool == "pytest" && driven.exit != TestExit::kPassed && seems_passed) {
-    // All tests passed, but pytest has not finished its end-of-session checks. An unfinished record
-    // makes that visible in the report and to `quorate test rerun`.
+    // All tests passed, but pytest did not finish its end-of-session checks. Add a "not run" entry
+    // for the session, so that the report and `quorate test rerun` treat the run as incomplete.
     records.push_back({std::string(runner::kPytestSession), {}, false});
   }
   const Status kept = store.add_run({facts.id,
@@ -442,7 +443,7 @@ int run_found(const TestOptions& options, Store& store, const std::string& folde
     std::cerr << "quorate: " << warning << "\n";
   }
   if (found->tests.empty()) {
-    return fail(TestExit::kUsage, options.tool + " finds no test");
+    return fail(TestExit::kUsage, options.tool + " found no tests");
   }
   prepare(*found, options, store);
   if (cluster) {
@@ -489,7 +490,8 @@ int run_tool(const TestOptions& options, Store& store) {
     return code;
   }
   if (!plain->reason.empty()) {
-    std::cerr << "quorate: all tests run in one plain pytest, because " << plain->reason << "\n";
+    std::cerr << "quorate: all tests run in a single pytest process, because " << plain->reason
+              << "\n";
   }
   // Run all tests, because a subset might hide a failure of the pytest session as a whole.
   TestOptions all = options;
@@ -552,7 +554,7 @@ int run_chosen(TestOptions options, Store& store) {
     return code;
   }
   std::cerr << "quorate: these tests pass now. Running all tests, since " << options.tool
-            << " may also have failed outside of them.\n";
+            << " may also have had errors that belong to no test.\n";
   options.only.reset();
   options.last_failed = false;
   return run_tool(options, store);
@@ -577,8 +579,8 @@ int run_again(Store& store, const Words& words, bool only_failed) {
   if (!only_failed && options->tool == "pytest" &&
       std::ranges::none_of(run->results, &runner::PastResult::has_failed) &&
       !std::ranges::all_of(run->results, &runner::PastResult::has_run)) {
-    std::cerr << "quorate: all tests run again, since pytest was stopped before it had checked "
-                 "the session.\n";
+    std::cerr << "quorate: all tests run again, since pytest was stopped before it had finished "
+                 "its end-of-session checks.\n";
     return run_chosen(*options, store);
   }
   options->earlier = only_failed ? options->earlier : run->results;
@@ -624,7 +626,9 @@ int run_recognised(Store& store, Words flags) {
   }
   const Result<TestOptions> own = parse_test_options(found->front(), flags);
   if (own.ok() && !own->words.empty()) {
-    return fail(TestExit::kUsage, "specify the tool that takes the argument " + own->words.front());
+    return fail(TestExit::kUsage,
+                "specify the test tool, as in 'quorate test TOOL', to pass it the argument " +
+                    own->words.front());
   }
   std::cerr << "quorate: running 'quorate test";
   for (const std::string& word : *found) {

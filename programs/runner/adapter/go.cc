@@ -87,8 +87,9 @@ Result<Found> plan_go(const SuiteRequest& request) {
   if (request.failures_max == 1) {
     own.emplace_back("-failfast");
   }
-  // Find the position for our flags and the packages. go needs the packages before any flag that it
-  // does not know, so they go to the front. Only "-C DIR" stays before them, as it must be first.
+  // Find where to insert our flags and the package names. `go test` requires packages to precede
+  // any flag that it does not know, so insert them at the front. The exception is "-C DIR", which
+  // must remain the first argument.
   const long first = line.before.empty() || !line.before[0].starts_with("-C") ? 0
                      : line.before[0] == "-C" && line.before.size() > 1       ? 2
                                                                               : 1;
@@ -113,7 +114,7 @@ Result<Found> plan_go(const SuiteRequest& request) {
   list.words = joined(joined(list.words, line.build_flags), line.packages);
   const std::vector<std::string> packages = lines_of(output_of(list).value_or(""));
   if (packages.empty()) {
-    return undivided(std::move(whole), request, "go does not list the packages");
+    return undivided(std::move(whole), request, "'go list' returned no packages");
   }
   Found found;
   // Packages without tests get a command too, because `go test` still compiles and vets them.
@@ -189,9 +190,10 @@ class GoReader final : public Reader {
   }
 
   Status finish(Instant /*now*/) override {
-    return packages_.empty() ? Status()
-                             : Status(Code::kInvalidArgument, "go test has reported no result of " +
-                                                                  packages_.begin()->first);
+    return packages_.empty()
+               ? Status()
+               : Status(Code::kInvalidArgument,
+                        "go test reported no result for the package " + packages_.begin()->first);
   }
 
  private:
@@ -225,8 +227,8 @@ class GoReader final : public Reader {
     options_.on_result(name + "::" + test, std::move(report));
   }
 
-  // Handles the final result of a package, and reports its tests that started but have no result.
-  // They are benchmarks if the package passed, and otherwise were cut off by a crash.
+  // Handles the final result of a package, and reports any test that started but has no result. If
+  // the package passed, such a test is a benchmark. Otherwise it was interrupted by a crash.
   void end_package(const std::string& name, Report report, Instant now) {
     Package& package = packages_[name];
     const bool has_failed = is_failure(report.outcome);
@@ -235,7 +237,7 @@ class GoReader final : public Reader {
       Report rest;
       rest.outcome = has_failed ? Outcome::kCrashed : Outcome::kPassed;
       rest.duration = now - started.at;
-      rest.message = has_failed ? "its process ended before the test did" : "";
+      rest.message = has_failed ? "the process exited while this test was running" : "";
       package.running.begin()->second.output.add(package.output.text());
       end_test(name, test, std::move(rest));
     }

@@ -29,8 +29,9 @@ double amount_of(const Element& element, const std::string& name) {
 constexpr std::string_view kJunitFailures[] = {"failure", "error",        "fail",
                                                "failed",  "rerunfailure", "rerunerror"};
 
-// Copies the XML tree `from` to `to`, keeping only JUnit's elements, in lower case and without a
-// namespace prefix. An unknown element is replaced by its children, so it cannot hide a failure.
+// Copies the XML tree `from` to `to`, keeping only JUnit's elements. Their names are converted to
+// lower case and lose any namespace prefix. The children of an unknown element are still copied, so
+// that a failure nested in it is not missed.
 void add_known(const Element& from, Element& to) {
   constexpr std::string_view kOthers[] = {"testsuites", "testsuite",  "testcase",
                                           "skipped",    "system-out", "system-err"};
@@ -98,7 +99,7 @@ class JunitReader final : public Reader {
       return has_failure;
     }
     report.outcome = Outcome::kFailed;
-    report.message = "the report counts a failure that belongs to no test";
+    report.message = "the JUnit <testsuite> declares a failure, but none of its test cases failed";
     options_.on_result(options_.suite + "::" + attribute_of(suite, "name"), std::move(report));
     return true;
   }

@@ -30,9 +30,9 @@ struct TapLevel {
   // an error message if they differ or there was no plan, and otherwise "".
   [[nodiscard]] std::string miss() const {
     return plan == count ? ""
-           : plan        ? "the plan has " + std::to_string(*plan) + " tests, but " +
+           : plan        ? "the TAP plan announces " + std::to_string(*plan) + " tests, but " +
                         std::to_string(count) + " have a result"
-                  : "the output has no plan, such as 1..12";
+                  : "the output has no TAP plan line, such as 1..12";
   }
 };
 
@@ -112,7 +112,7 @@ class TapReader final : public Reader {
     }
     error_ = error_.empty() ? levels_[0].miss() : error_;
     if (error_.empty() && levels_.size() > 1) {
-      error_ = "the last subtests belong to no test";
+      error_ = "the output ends with subtests whose parent test has no result line";
     }
     if (error_.empty() && levels_[0].count == 0) {
       Report report;
@@ -140,8 +140,8 @@ class TapReader final : public Reader {
     error_ = "a block of YAML does not end with '...'";
   }
 
-  // Ends the subtests of the test at `depth`, whose result line has just been read. That test
-  // (`parent`) fails if the number of its subtests differs from what their plan line announced.
+  // Called when the result line of the test `parent`, at nesting level `depth`, has been read.
+  // Marks that test as failed if the number of its subtests differs from their plan line ("1..N").
   void end_subtests(Report& parent, size_t depth) {
     for (auto at = levels_.upper_bound(depth); at != levels_.end(); at = levels_.erase(at)) {
       const std::string miss = at->second.miss();
@@ -162,7 +162,8 @@ class TapReader final : public Reader {
     end_subtests(point.report, depth);
     const size_t count = ++levels_[depth].count;
     if (depth == 0 && point.number != 0 && point.number != count) {
-      error_ = "test " + std::to_string(count) + " has the number " + std::to_string(point.number);
+      error_ = "test " + std::to_string(count) + " is out of sequence: it is numbered " +
+               std::to_string(point.number);
     }
     if (point.name.empty()) {
       point.name = std::to_string(point.number == 0 ? count : point.number);
