@@ -132,7 +132,8 @@ constexpr MutantRow kTable[] = {
     {"stream_repeats_the_hopeless", "streams", 20, "a job is retried after a permanent failure"},
     {"stream_loses_jobs", "streams", 20, "the jobs of a lost worker wait for an hour"},
     {"stream_ignores_heartbeats", "streams", 20, "a worker's lease expires despite its heartbeats"},
-    // Bugs in the cache. Each breaks the rule of docs/internals/cache.md whose number it names.
+    // Bugs in the cache. Each description starts with the number of the violated rule in
+    // docs/internals/cache.md.
     {"cache_serves_without_a_lease", "cached", 20,
      "1: a cached value is served after the lease has expired"},
     {"cache_leases_ignore_drift", "cached", 60, "2: a caching node uses its lease for too long"},
@@ -215,8 +216,9 @@ struct Hunt {
   std::string how;
 };
 
-// Runs seeds with the mutant enabled until one fails. That seed is then run without the mutant. If
-// it still fails, it proves nothing about the mutant, and reveals a bug in the plan or in the code.
+// Runs seeds with the mutant (a deliberate bug) enabled until a seed fails, and then reruns that
+// seed without the mutant. If the seed still fails, the mutant was not the cause: there is a real
+// bug in the plan or in the code.
 Hunt hunt(const std::vector<Plan>& plans, const Plan& plan, const MutantRow& row, size_t jobs) {
   RunnerOptions options;
   options.plan = row.plan;

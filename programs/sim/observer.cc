@@ -158,8 +158,8 @@ void Observer::observe(NodeId id) {
   }
 }
 
-// Checks that a restarted or newly created replica still has the votes and entries that it has
-// promised to others.
+// Checks that a restarted or newly created replica still remembers the vote that it cast, and still
+// has the entries that it acknowledged.
 void Observer::meet(NodeId id, const node::Group& group) {
   if (group.raft().suspect()) {
     promises_.forget(id, group.id());  // the replica knows that its disk was lost
@@ -310,9 +310,9 @@ void Observer::check_commit(NodeId id, const node::Group& group, Seen& seen) {
   seen.commit = raft.commit();
 }
 
-// Checks that the replica uses the newest configuration in its log, even if that is not committed.
-// Raft needs this so that any two majorities overlap. A violation would cause visible harm only in
-// a rare sequence of restarts and elections, so the rule itself is checked.
+// Checks that the replica uses the newest membership configuration in its log, even an uncommitted
+// one. Raft requires this so that any two majorities overlap. The rule is checked directly, because
+// breaking it has visible effects only after a rare sequence of restarts and elections.
 void Observer::check_config(NodeId id, const node::Group& group, Seen& seen) {
   const raft::Node& raft = group.raft();
   for (Index i = seen.last; i > seen.commit; i = Index(i.value() - 1)) {

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Observer: examines each replica after each event that may have changed it, and compares it with
-// everything that was seen before.
+// Observer: checks Raft's safety properties during a simulation. After each event that may have
+// changed a replica, it compares that replica with all earlier observations. The properties are:
 //
 //   1. election safety       at most one node leads a group in a term
 //   2. log matching          committed entries of equal index and term are equal everywhere
@@ -9,10 +9,10 @@
 //   4. committed prefix      what is committed at an index never differs and never changes
 //   5. state machine safety  machines with the same applied index have equal digests
 //   6. monotonicity          the term and the commit index of a process never decrease
-//   7. leases                nobody begins to lead while the lease of an earlier term still runs
+//   7. leases                no node becomes leader while an earlier leader's lease is still valid
 //   8. promises              a vote or an acknowledgement that was sent still holds after a restart
 //   9. configurations        a replica uses the newest membership in its log, committed or not
-//  10. releases              only a node that was downgraded meets a command that it does not know
+//  10. releases              only a downgraded node may find an unknown command in its log
 // A violation ends the run; its text names the node, the group and the problem.
 #pragma once
 
@@ -37,18 +37,20 @@ namespace quorate::sim {
 //   an acknowledgement  the entries are still in the log after a restart, unless the leader of a
 //                       later term has overwritten them
 //
-// Promises are read from the frames that leave a node, so they are exactly those on which its peers
-// rely. A broken promise only does harm if several things go wrong together, but this check finds
-// it at once.
+// Promises are extracted from the network messages that a node sends, so they are exactly what its
+// peers rely on. This check detects a broken promise immediately, even though it would do harm only
+// in combination with other failures.
 class Promises {
  public:
-  // Records a frame that leaves `from`. Returns "" or the promise that it breaks.
+  // Records the votes and acknowledgements in a frame sent by `from`. Returns an error text if they
+  // contradict an earlier promise, and otherwise "".
   [[nodiscard]] std::string note(NodeId from, NodeId to, std::string_view frame);
-  // Checks a replica of a new process. Returns "" or the promise that it has forgotten.
+  // Checks a replica after a restart. Returns an error text if the replica has forgotten a promise,
+  // and otherwise "".
   [[nodiscard]] std::string check(NodeId id, GroupId group, const raft::Node& raft) const;
-  // Discards the promises of a replica that was removed or has lost its disk. That is safe because
-  // such a replica does not vote until it has entries of the last term in which it may have voted,
-  // and then votes only for candidates that have those entries too.
+  // Discards the promises of a replica that was removed or has lost its disk. This is safe because
+  // such a replica must first catch up to the last term in which it may have voted. Only then does
+  // it vote again, and only for candidates whose logs have reached that term too.
   void forget(NodeId id, GroupId group) { made_.erase({id, group}); }
 
  private:
@@ -83,7 +85,7 @@ class Observer {
     uint64_t hash = 0;  // hash of the entry; zero until it is seen in a replica's memory
     NodeId first_seen_at;
   };
-  // Everything known about a group, over all nodes and times.
+  // All observations of one Raft group so far, from all nodes.
   struct History {
     std::map<Term, NodeId> leaders;
     std::vector<Committed> entries;  // by index; slot 0 is unused

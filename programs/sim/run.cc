@@ -60,8 +60,9 @@ class Simulation {
     cluster_.end_all();
   }
 
-  // Runs the three phases: load with faults, healing without either, and the final reads. The
-  // recorded histories are checked only if all three succeed. Returns the first failure, or "".
+  // Runs the three phases: client load with injected faults, recovery without load or faults, and
+  // the final reads. The recorded histories are checked only if all three succeed. Returns the
+  // first failure, or "".
   [[nodiscard]] std::string run() {
     for (const NodeId id : cluster_.ids()) {
       world_.after(world_.between(Duration(), Duration::millis(200)),
@@ -109,7 +110,8 @@ class Simulation {
     Workload& workload;
     std::string_view when_left;  // describes the failure if the workload does not become idle
   };
-  // This is a member so that tracing is set before the constructors of the later members run.
+  // Configures tracing from a constructor. Members are constructed in order, so the members
+  // declared after the Tracing member can already write to the trace in their constructors.
   struct Tracing {
     Tracing(World& world, const RunOptions& options) { world.set_tracing(options.print_timeline); }
   };
@@ -125,8 +127,8 @@ class Simulation {
   void after_event(LifeId life) {
     const NodeId id = cluster_.node_of(life);
     if (!id.none()) {
-      // A node that crashed in the middle of this event runs on until the event ends. Its state
-      // does not count any more, so it is not checked.
+      // Skip a node that had a simulated crash during this event. Its code keeps running until the
+      // event ends, but its state after the crash is meaningless.
       if (cluster_.speaks(id)) {
         observer_.observe(id);
         for (const Load& load : loads_) {
@@ -241,7 +243,8 @@ Report run(const Plan& plan, uint64_t seed, const RunOptions& options) {
   return report;
 }
 
-// The failure may contain spaces and line breaks, so it comes last, after its length.
+// The failure message may contain spaces and line breaks, so it is encoded last, with a length
+// prefix.
 std::string encode(const Report& report) {
   std::ostringstream out;
   out << report.plan << ' ' << report.seed << ' ' << report.hash << ' ' << report.events << ' '

@@ -39,7 +39,8 @@ struct RunOptions {
 
 [[nodiscard]] Report run(const Plan& plan, uint64_t seed, const RunOptions& options = {});
 
-// Encodes a report for the pipe between the runner and its workers.
+// Serializes a report, so that the child process that ran the simulation can send it to its parent
+// through a pipe.
 [[nodiscard]] std::string encode(const Report& report);
 [[nodiscard]] bool decode(const std::string& line, Report& report);
 

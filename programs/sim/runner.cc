@@ -20,8 +20,8 @@ namespace {
 
 using WallClock = std::chrono::steady_clock;
 
-// With --gate, a plan that has not triggered all its must_reach counters gets up to this many more
-// rounds of seeds.
+// The maximum number of extra rounds of seeds that --gate runs for a plan whose required rare
+// events (Plan::must_reach) have not all occurred yet.
 constexpr uint64_t kMoreRounds = 4;
 
 double seconds_since(WallClock::time_point begin) {
@@ -51,8 +51,8 @@ class Worker {
       ::close(ends[0]);
       // The child's error output, such as a failed assertion, becomes part of the report.
       ::dup2(ends[1], STDERR_FILENO);
-      // The limit is CPU time, so that a seed that waits for a busy machine does not look like an
-      // endless loop.
+      // Limit CPU time rather than wall time, so that a simulation that is merely slow on a busy
+      // machine is not mistaken for an endless loop.
       const rlimit limit{options.seconds_max, options.seconds_max + 1};
       ASSERT(::setrlimit(RLIMIT_CPU, &limit) == 0);
       set_mutant(options.mutant);
@@ -69,7 +69,7 @@ class Worker {
 
   [[nodiscard]] int fd() const { return fd_; }
   void kill() { ::kill(child_, SIGKILL); }
-  // Reads the available output; returns false at its end.
+  // Reads the output that the child has written so far. Returns false at EOF.
   bool read_output() {
     char buffer[65536];
     const ssize_t n = ::read(fd_, buffer, sizeof buffer);
@@ -137,7 +137,8 @@ class Sums {
       std::fflush(stdout);
     }
   }
-  // Returns the plan's must_reach counters that are still zero although enough seeds have run.
+  // Returns the rare events that the plan requires (Plan::must_reach) but that have never occurred.
+  // The result is empty until the plan has run Plan::reach_seeds seeds.
   std::vector<std::string> unreached(const Plan& plan) {
     std::vector<std::string> paths;
     for (const std::string& path : plan.must_reach) {
@@ -178,7 +179,7 @@ class Crew {
  public:
   Crew(const RunnerOptions& options, Sums& sums) : options_(options), sums_(sums) {}
 
-  // Starts a simulation in a child process. If all jobs are busy, it first waits for one to end.
+  // Starts a simulation in a child process. If the pool is full, first waits for a child to exit.
   void begin(const Plan& plan, uint64_t seed) {
     while (workers_.size() >= options_.jobs) {
       end_one();

@@ -3,9 +3,9 @@
 // only one seed.
 //
 // Seed i runs plan number i modulo the number of plans, or the one plan that was requested. Each
-// failure is printed with the command that replays it. A plan lists counters of rare events that it
-// must trigger (must_reach), which are summed over its seeds. If one of them stays zero, the plan
-// fails; with --gate it first gets more seeds.
+// failure is printed with the command that replays it. A plan lists rare events that must occur in
+// at least one of its runs (must_reach). If one of these events never occurs, the plan fails. With
+// --gate, the runner tries additional seeds before it reports that failure.
 #pragma once
 
 #include <cstdint>
@@ -21,16 +21,16 @@ namespace quorate::sim {
 
 struct RunnerOptions {
   uint64_t first = 1;
-  // The number of seeds. Zero (--gate) runs each plan until it has triggered all its must_reach
-  // counters.
+  // The number of seeds to run. With zero (--gate), each plan runs until all the rare events that
+  // it requires (Plan::must_reach) have occurred.
   uint64_t seeds = 0;
   std::string plan;    // empty: all
   std::string mutant;  // the deliberate bug to run with; empty: none
   size_t jobs = 2;
   bool stop_at_failure = false;
   bool quiet = false;  // print nothing
-  // A seed that needs more processor time counts as hung. The longest seeds take 20 seconds on a
-  // slow machine.
+  // The CPU time limit for one simulation, after which it is considered hung. The longest
+  // simulations take 20 seconds on a slow machine.
   uint64_t seconds_max = 60;
 };
 
@@ -57,7 +57,8 @@ inline constexpr uint64_t kSeedsPerUndecided = 100;
 
 [[nodiscard]] Totals run_many(const std::vector<Plan>& plans, const RunnerOptions& options);
 
-// Runs one seed in a child process. Returns its report, or how it died.
+// Runs one seed in a child process and returns its report. If the child dies, the report gives the
+// cause.
 [[nodiscard]] Report run_isolated(const Plan& plan, uint64_t seed, const RunnerOptions& options);
 
 // A mutant (a deliberate bug), and the number of seeds within which a plan must detect it. If it

@@ -8,13 +8,14 @@ namespace queue = service::queue;
 
 constexpr Duration kAdministeredLease = Duration::seconds(77);
 constexpr Duration kAdministratorTimeout = Duration::seconds(2);
-// The keys of the messages, which spread them over the partitions.
+// The keys of the test messages. Using several keys spreads the messages over the queue's
+// partitions.
 constexpr std::string_view kAdministeredKeys[] = {"a", "b", "c", "d", "e", "f"};
 
 }  // namespace
 
-// Schedules the next request. A node's copy of the settings is stale only just after a change, so
-// half of the requests follow within a millisecond.
+// Schedules the next request. Half of the requests are sent after only a millisecond, in order to
+// reach a node before its local copy of the queue settings reflects the previous request.
 void Administrator::attempt_later() {
   ++attempt_;
   world_.after(Duration::millis(prng_.bernoulli(1, 2) ? 1 : prng_.between(1, 600)),

@@ -1,16 +1,18 @@
 // SPDX-License-Identifier: Apache-2.0
-// Administrator: changes settings while faults happen. It takes part in every plan.
+// Administrator: a simulated client that changes queue settings while faults are injected. It runs
+// in every plan.
 //
 // In each round it creates a queue, gives it a partition in every group, fills it, purges it and
-// drops it. Each request goes to a random node, and is repeated until it succeeds. A node routes by
-// its own copy of the settings, which may lag; the checks show that a client cannot notice that:
+// drops it. Each request goes to a random node, and is repeated until it succeeds. A node routes
+// requests using its local copy of the settings, which may be stale. These checks verify that
+// clients never notice the staleness:
 //
 //   settings   every node shows the acknowledged settings, and the messages of all partitions
 //   purge      a purged queue has no messages
 //   drop       a dropped queue is not found
 //
-// A request that timed out may still take effect later. After such a request, the round checks only
-// what a late request cannot change.
+// A request that timed out may still take effect later. After a timeout, the rest of the round
+// therefore skips the checks that such a late request could invalidate.
 #pragma once
 
 #include <cstdint>

@@ -241,8 +241,9 @@ int64_t Commands::value_in(uint32_t key, const RedisReply& reply) {
   return value;
 }
 
-// Reads a key while a long command has yielded, to check that its partial changes are not visible.
-// Such a pause lasts only microseconds, so ordinary clients would rarely hit one.
+// Reads a key while a long-running command has yielded to the event loop, to check that the
+// command's partial changes are not visible. Such a pause lasts only microseconds, so random reads
+// would rarely fall into it.
 void Commands::after_event(NodeId id) {
   if (clients_.empty()) {
     return;
@@ -269,8 +270,9 @@ void Commands::after_event(NodeId id) {
              });
 }
 
-// Checks the invariants of the leaders' state machines periodically. Undoing a speculatively
-// executed script must also restore the data that is derived from the stored records.
+// Periodically checks the internal invariants of each leader's state machine. A leader executes
+// scripts speculatively and then rolls them back. This check detects a rollback that restores the
+// records but not the data derived from them, such as the expiry index.
 void Commands::audit() {
   for (uint32_t number = 1; number <= cluster_.plan().groups; ++number) {
     if (const NodeId leader = cluster_.leader_of(GroupId(number)); !leader.none()) {

@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 // Commands: Redis clients that send long commands, scripts, transactions and pipelines.
 //
-// Each key represents one number. It is stored in a way that needs many elements or a script, so
-// that the commands are long enough to yield to the event loop:
+// Each key represents one number. The number is deliberately encoded so that accessing it takes
+// many elements or a script. The commands then run long enough to yield to the event loop. The
+// table shows the key's type, where the number is stored, and the commands used:
 //
 //   list    its length in hundreds          RPUSH, DEL, LLEN
 //   hash    a field                         HINCRBY, HGET, scripts that add and that only read
@@ -47,7 +48,7 @@ class Commands final : public Workload {
 
   void rest(Client& client);
   void begin(Client& client);
-  // Replaces the client's connection. Returns false if the chosen node does not run.
+  // Replaces the client's connection. Returns false if the chosen node is not running.
   [[nodiscard]] bool connect(Client& client, std::string_view user = "admin");
   void operate(Client& client, uint32_t key);
   [[nodiscard]] std::vector<Words> change(uint32_t key, Operation& operation);

@@ -74,8 +74,8 @@ LockFrontend* Documents::any_lock_frontend() {
 }
 
 void Documents::begin(Client& client) {
-  // The watcher (client 0) never stops, because a write may still be acknowledged late, and the
-  // watch must then see it.
+  // The watcher (client 0) keeps running after the other clients have stopped, because it must also
+  // see writes that are acknowledged late.
   if (stopped_ && idle() && client.number != 0) {
     return;
   }
@@ -275,8 +275,8 @@ void Documents::end_comparison(const Comparison& comparison) {
   compared_ = compared_ || stopped_;
 }
 
-// Checks that no two documents share a badge. This must hold once the unique index serves lookups,
-// because it is complete by then.
+// Checks that no two documents have the same value in the field "badge", which has a unique index.
+// An index serves lookups only once it is fully built, so no duplicates may exist by then.
 void Documents::check_unique(const Comparison& comparison) {
   if (comparison.index != kBadge || comparison.found_at != comparison.scanned_at) {
     return;
@@ -347,8 +347,8 @@ void Documents::check_for_lost(Revision from, Revision through) {
   }
 }
 
-// Restarts the watch at the newest revision, after it was told that its position is compacted. The
-// writes in between need not be seen any more.
+// Restarts the watch at the newest revision, after the server has reported that the watch's
+// position was compacted. The watch is not required to see the writes that it skips.
 void Documents::restart_watch(Client& client, LockFrontend& via) {
   const uint64_t step = client.step;
   via.kv().stats_of(kHome, {.keyspace = kSpace}, {.timeout = kTimeout},

@@ -7,8 +7,8 @@
 // dropped and rebuilt now and then. The checks, at any node and with any consistency level, are:
 //
 //   entries     each document that an index returns has the value that was searched for
-//   complete    an index and a scan of one revision have the same documents, in order of values
-//   unique      no two documents have one badge
+//   complete    at the same revision, an index has the same documents as a scan, sorted by value
+//   unique      no two documents have the same badge
 //   watch       revisions grow; each acknowledged write is seen once with its value, unless the
 //               watcher was told that its revision is compacted
 //   freshness   a linearizable read includes every revision that was acknowledged before it began
@@ -32,9 +32,9 @@ class Documents final : public Workload {
   explicit Documents(Cluster& cluster);
 
   void start() override;
-  // Returns true once, after the faults have stopped, an index has been compared with a scan and
-  // the watcher has caught up. Until then the clients keep reading, and create an index if there is
-  // none.
+  // Returns true when the final checks are done: an index lookup has been compared with a scan
+  // since stop(), and the watcher has caught up. Until then the clients keep reading, and create an
+  // index if none exists.
   [[nodiscard]] bool idle() override;
   [[nodiscard]] std::string unfinished() override;
 
@@ -44,7 +44,8 @@ class Documents final : public Workload {
     uint32_t number = 0;
     uint64_t step = 0;  // responses to earlier steps are ignored
   };
-  // An index and a scan that were requested at the same time.
+  // The results of an index lookup and of a full scan, which are requested together and then
+  // compared.
   struct Comparison {
     std::string index;
     Revision least;  // the read must see at least this revision

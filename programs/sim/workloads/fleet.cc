@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// The users of the task workload, who submit runs, cancel some, and follow all of them until they
-// end. The workers are in workers.cc.
+// The simulated users of the task service. They submit runs (named sets of tasks), cancel some of
+// them, and watch each run's events until it ends. The simulated workers are in workers.cc.
 #include "programs/sim/workloads/fleet.h"
 
 #include <algorithm>
@@ -112,7 +112,7 @@ void Fleet::send(uint64_t number) {
                       send(number);
                     } else if (!answer.ok() && sent.is_cancelled &&
                                answer.status().code() == Code::kPreconditionFailed) {
-                      // The run was cancelled; the rest cannot be submitted.
+                      // The run was cancelled, so its remaining tasks can no longer be submitted.
                       sent.tasks.resize(sent.sent);
                     }
                   });

@@ -12,7 +12,7 @@
 //   order        a task starts only after its dependencies have ended
 //   capacity     no worker has tasks beyond its capacity; no two tasks or processes hold the same
 //                lock, even if one of them is being stopped
-//   events       a client that follows a run, at any nodes, sees the end of each task exactly once
+//   events       a client that watches a run sees each task end exactly once, on whichever nodes
 //   leases       a worker whose heartbeat arrived is not declared dead before its lease expires
 //
 // Responses arrive in any order, so the checks order them by the log index at which they were
@@ -48,7 +48,8 @@ class Fleet final : public Workload {
 
  private:
   using Attempt = service::task::Attempt;
-  // Pool and attempt; attempt ids are unique only within a pool.
+  // Identifies an attempt (one execution of a task) by its worker pool and its id. The id alone is
+  // unique only within a pool.
   using Named = std::pair<std::string_view, Attempt>;
   using TaskNumber = service::task::TaskNumber;
   using Sequence = service::task::Sequence;
@@ -71,8 +72,9 @@ class Fleet final : public Workload {
     std::set<TaskNumber> ended = {};
     bool is_over = false;
   };
-  // An attempt that a worker has received. `is_certain` means that the cluster cannot have
-  // reassigned the task: the worker has not died, lost its lease or been told to stop the attempt.
+  // An attempt (one execution of a task) that a worker has received. `is_certain` means that the
+  // cluster cannot have reassigned the task: the worker has not died, lost its lease or been told
+  // to stop the attempt.
   struct Lease {
     uint64_t run = 0;
     Index at = {};
@@ -125,8 +127,8 @@ class Fleet final : public Workload {
   void doubt(const Worker& worker);
 
   [[nodiscard]] Task& task_of(const Named& attempt);
-  // Runs the action after `delay`, as an event of the worker's process: never if the worker has
-  // died, and late if it is stalled.
+  // Schedules the action to run in the worker's process after `delay`. The action is dropped if the
+  // worker dies, and postponed while the worker is stalled.
   void later(const Worker& worker, Duration delay, World::Action action) {
     world_.after(worker.life, delay, std::move(action));
   }

@@ -51,9 +51,9 @@ void Jobs::stop() {
 
 // ---- users --------------------------------------------------------------------------------------
 
-// Submits a random job. The "steady" names are reused again and again. Only the jobs with unique
-// "brief" names are ever cancelled, because a delayed Cancel would otherwise hit the next job of
-// the same name.
+// Submits a random job. Names of the form "steady-N" are reused, whereas each "brief-N" is unique.
+// Only jobs with unique names are ever cancelled, because a delayed Cancel request could otherwise
+// cancel a later job with the same name.
 void Jobs::submit() {
   if (stopped_) {
     return;
@@ -124,7 +124,8 @@ void Jobs::begin(Worker& worker) {
         [this, &worker] { disturb(worker); });
 }
 
-// The worker stalls for longer than its lease, or it exits, with or without telling the cluster.
+// Injects a worker failure: the worker either stalls for longer than its lease, or exits with or
+// without notifying the cluster.
 void Jobs::disturb(Worker& worker) {
   if (stopped_) {
     return;
@@ -243,8 +244,9 @@ void Jobs::on_beat(Worker& worker, const Beat& beat, const Result<stream::Beaten
     const auto known = worker.missing.find(job.token);
     const Instant since = known == worker.missing.end() ? world_.now() : known->second;
     missing[job.token] = since;
-    // The worker has not received this job. The response to its Take may still arrive, so the job
-    // is handed back only after that request has timed out.
+    // The cluster has assigned this job to the worker, but the worker has not received it. The
+    // response to the worker's Take request may still be in flight, so return the job to the
+    // cluster only after that request has timed out.
     if (world_.now() - since > kJobTimeout * 3) {
       return_job(worker, job.name, job.token);
     }
@@ -425,8 +427,8 @@ std::string Jobs::active() {
   return "";
 }
 
-// Returns "" if no job is active any more and each submitted job was ended by a worker or a user. A
-// job that disappeared otherwise was lost.
+// Describes a job that is still active or was lost, or returns "" if there is none. A job counts as
+// lost if it disappeared although no worker or user asked to end it.
 std::string Jobs::unfinished() {
   if (std::string active = this->active(); !active.empty()) {
     return active;

@@ -3,15 +3,16 @@
 // random nodes.
 //
 // A worker is a process outside the cluster. It waits for jobs, sends heartbeats, and completes one
-// checkpoint after the other; now and then it stalls, dies or leaves. The result of its computation
-// does not matter here: the state of a checkpoint names the attempt that wrote it. The checks are:
+// checkpoint after the other; now and then it stalls, dies or leaves. Workers compute nothing: the
+// state that they store in a checkpoint only identifies the attempt (the execution of the job) that
+// wrote it. The checks are:
 //
 //   one attempt  once a job is reassigned, all requests of its previous worker are rejected
 //   no way back  every attempt begins with the newest complete checkpoint; their numbers only grow
 //   one state    a checkpoint is completed once, however often a worker reports it
 //   the end      a job that has finished or failed permanently is not assigned again
 //   leases       a worker whose heartbeat arrived is not declared dead before its lease expires
-//   no loss      a healed cluster brings every job to its end
+//   no loss      a healed cluster eventually ends every job
 //
 // Responses arrive in any order, so the checks order them by the log index at which they were
 // produced.
@@ -50,8 +51,8 @@ class Jobs final : public Workload {
     uint64_t checkpoint = 0;
     bool is_end = false;
   };
-  // One submitted job. Its script is just its number, so that a worker can tell apart jobs with the
-  // same name.
+  // One submitted job. Its number is submitted in place of a real script, so that a worker can
+  // distinguish jobs with the same name.
   struct Job {
     std::string name = {};
     std::string_view pool = {};
@@ -79,8 +80,8 @@ class Jobs final : public Workload {
     Duration lease = {};
     Instant heard = {};  // when the last acknowledged heartbeat was sent; zero: never
     std::map<Token, Attempt> attempts = {};
-    // Jobs that the cluster has assigned to the worker but that it has not received, and since
-    // when.
+    // Jobs that the cluster has assigned to this worker but that the worker has not received, each
+    // with the time when this was first noticed.
     std::map<Token, Instant> missing = {};
   };
 
@@ -105,10 +106,11 @@ class Jobs final : public Workload {
 
   void note(uint64_t job, const Event& event);
   void note_state(uint64_t job, uint64_t number, std::string_view state);
-  // Describes a job that is still waiting or running on the most advanced replicas, or returns "".
+  // Describes a job that is still waiting or running according to the most up-to-date replicas, or
+  // returns "".
   [[nodiscard]] std::string active();
-  // Runs the action after `delay`, as an event of the worker's process: never if the worker has
-  // died, and late if it is stalled.
+  // Schedules the action to run in the worker's process after `delay`. The action is dropped if the
+  // worker dies, and postponed while the worker is stalled.
   void later(const Worker& worker, Duration delay, World::Action action) {
     world_.after(worker.life, delay, std::move(action));
   }

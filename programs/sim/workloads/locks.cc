@@ -100,10 +100,11 @@ bool Given::may_have_entered(const Acquire& asked, Token token) const {
   return is_of_one;
 }
 
-// Returns true if the owner can still have the hold `own`, judging by the later grants of the lock.
-// A conflicting grant to another owner shows that the hold has ended. So does an exclusive grant to
-// the same owner after a shared hold, because an upgrade changes the token. Other later tokens of
-// the same owner come from acquiring this lock together with another one.
+// Returns true if the grant `own` may still be in effect, judging by the later grants of the same
+// lock. Two kinds of later grants prove that it has ended: a conflicting grant to another owner,
+// and an upgrade from shared to exclusive by the same owner, which replaces the token. Any other
+// later grant to the same owner proves nothing, because the owner also gets a new token when it
+// re-acquires this lock together with another lock.
 bool Given::has_still(const Tokens& tokens, Tokens::const_iterator own) {
   const Told& mine = own->second;
   return !mine.is_over && std::none_of(std::next(own), tokens.end(), [&](const auto& entry) {
@@ -117,8 +118,8 @@ namespace {
 
 namespace lock = service::lock;
 
-// A client considers a request lost if there is no response this long after its wait should have
-// ended.
+// A client considers a request lost if the response is overdue by this much, not counting the time
+// for which the request may wait for a lock.
 constexpr Duration kLockTimeout = Duration::seconds(2);
 constexpr std::string_view kSemaphore = "permits";
 constexpr uint64_t kPermits = 3;
@@ -226,8 +227,9 @@ void Locks::on_beat(Client& client, uint32_t domain, Instant sent, const Status&
   }
 }
 
-// Called when a heartbeat has failed with lease_lost. That is a violation if the client held a lock
-// when it sent the heartbeat, and its lease has not run out by its own clock.
+// Called when a heartbeat has failed with lease_lost. Reports that the lease expired too early if
+// the client held a lock when it sent the heartbeat, and the lease is still valid by the client's
+// own clock.
 void Locks::check_lease(const Client& client, uint32_t domain, Instant sent) {
   for (const Held& held : client.held) {
     if (held.key.first == domain && held.since <= sent && believes(client, held)) {
@@ -237,9 +239,9 @@ void Locks::check_lease(const Client& client, uint32_t domain, Instant sent) {
   }
 }
 
-// Extends the time until which the client assumes that its lease is valid. If the lease had already
-// expired, its locks stay lost: the response may refer to a new owner of the same name, which the
-// client's own acquire has created.
+// Extends the client's view of its lease after a successful request. If the lease had already
+// expired, the client forgets its old locks. The success does not prove that they survived: the
+// server may have expired the owner, and then recreated it for the client's next acquire.
 void Locks::renew(Client& client, uint32_t domain, Instant sent) {
   Instant& until = client.valid[domain];
   if (world_.now() >= until) {
@@ -479,8 +481,9 @@ void Locks::granted(Client& client, Token token) {
   step(client);
 }
 
-// Checks that the token was not granted before. Returns false if the client has only re-acquired a
-// lock that it still held. That is legal only without waiting, or when adding semaphore permits.
+// Checks that the token was not granted before, and returns true if it is new. A token may be
+// repeated only if the client re-acquires a lock that it still holds. Such a request must not have
+// been queued, unless it asks for more permits of a semaphore.
 bool Locks::is_given_first(const Client& client, Token token) {
   const GroupId group = group_of(client.asked.who.domain.value());
   const Given::Kind kind = given_.note(group, client.asked, token, world_.now());
@@ -495,9 +498,9 @@ bool Locks::is_given_first(const Client& client, Token token) {
   return kind == Given::Kind::kNew;
 }
 
-// Checks fairness: a client that was queued before this client sent a conflicting request must get
-// a smaller token. That client may receive its token later, so the conflict is recorded in its
-// `overtakers` and checked at its grant.
+// Checks fairness: if client A was already queued when client B sent a conflicting request, A must
+// get the smaller token. B's response may arrive before A's, so B's token is saved in A's
+// `overtakers`, and compared when A receives its own token.
 void Locks::check_fair(const Client& client, Token token) {
   for (const auto& [number, theirs] : client.overtakers) {
     if (theirs < token) {
@@ -611,8 +614,8 @@ namespace {
 namespace lock = service::lock;
 
 constexpr Duration kWaitCheckInterval = Duration::millis(10);
-// The longest time for which a deadlock across domains may last in a plan without faults or network
-// distances.
+// The time within which a deadlock across lock domains must be resolved. It applies only to plans
+// without faults and without added latency between zones.
 constexpr Duration kDeadlockMax = Duration::millis(100);
 
 void add(const lock::State& state, uint32_t domain, std::string_view name, Waits& waits) {
@@ -622,7 +625,8 @@ void add(const lock::State& state, uint32_t domain, std::string_view name, Waits
   }
 }
 
-// Returns the holders and waiters of the contended locks of a domain, as one replica has them.
+// Returns the holders and waiters of all contended locks in a lock domain, read from one replica's
+// state.
 Waits waits_in(const lock::State& state, uint32_t domain) {
   Waits waits;
   const lock::Answer answer = state.query(lock::List{.domain = lock::DomainId(domain)}, Stamp());
@@ -756,8 +760,9 @@ void Locks::judge_deadlock(const Client& client, const Status& status,
   }
 }
 
-// Verifies that a wait which was rejected at once would really have deadlocked. A rejection changes
-// nothing, so the state can be examined as long as no later entry has been applied.
+// Called when an acquire was rejected immediately with a deadlock error. Verifies that waiting
+// would really have caused a deadlock. The rejection did not change the lock state, so the check
+// can use the current state, provided that no later log entry has been applied.
 void Locks::check_refused(const Client& client, const Status& status, const state::Origin& origin) {
   const GroupId group = group_of(client.asked.who.domain.value());
   const state::LocalRead here = newest(group, state::ServiceId::kLock);

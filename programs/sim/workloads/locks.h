@@ -1,10 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-// Locks: random clients of the lock service that use random nodes.
+// Locks: the workload for the lock service. Its clients send random requests to random nodes.
 //
-// A client has one session after the other. In each it is a new owner, which acquires locks of
-// several domains one after the other (shared, exclusive, two at once, permits; upgrades some),
-// uses them, and releases them. Meanwhile it renews its lease by heartbeats, waits, cancels waits
-// and runs into deadlocks. Now and then it dies, or continues with locks that it has lost.
+// A client runs a series of sessions, each under a new owner name. In a session it acquires locks
+// in several domains (lock namespaces), uses them, and releases them. It requests shared locks,
+// exclusive locks, two locks at once, semaphore permits and upgrades. Meanwhile it renews its lease
+// by heartbeats, waits, cancels waits and runs into deadlocks. Now and then it dies, or continues
+// with locks that it has lost.
 //
 // A client "believes" that it holds a lock from the grant until it releases the lock, but for no
 // longer than one lease after it sent its last successful request. The checks are:
@@ -62,8 +63,8 @@ class Fenced {
 
   explicit Fenced(World& world) : world_(world) {}
 
-  // Writes the lock's key through the node `via`, fenced with `token`. The token is from an
-  // exclusive hold, which may have expired.
+  // Writes the key that the lock protects, through the node `via` and with the fencing token
+  // `token`. The token comes from an exclusive grant, which may have expired since.
   void write(LockFrontend& via, const LockKey& lock, Token token);
   // Returns the first violation, or "".
   [[nodiscard]] const std::string& complaint() const { return complaint_; }
@@ -109,8 +110,8 @@ class Given {
   // `token`. Such a re-entrant acquire may overtake the waiters.
   [[nodiscard]] bool was_entered(const service::lock::Acquire& asked,
                                  const service::lock::Acquire::Item& item, Token token) const;
-  // Records that a request sent at the time `asked` found the owner expired. It has lost all locks
-  // that it had received until then.
+  // Records that a request sent at the time `asked` failed because the owner's lease had expired.
+  // The owner has therefore lost all locks that were granted to it before that time.
   void lost(const std::string& owner, uint32_t domain, Instant asked);
 
  private:
@@ -167,11 +168,12 @@ class Locks final : public Workload {
     std::vector<std::string> names;  // owns the strings that `asked` points to
     bool is_upgrade = false;
     Instant sent;
-    // The largest token of each lock before the request; the grant must exceed it.
+    // For each lock, the largest token seen before the request was sent. The granted token must be
+    // larger.
     std::map<LockKey, Token> floors;
     Instant queued;  // when the request was first seen in a lock's queue
-    // Conflicting requests that were sent later but whose grants were seen first, by client and
-    // token. Their tokens must turn out to be larger than this client's.
+    // The client number and token of each conflicting request that was sent after this client was
+    // queued, but got its response first. For fairness, this client must receive a smaller token.
     std::vector<std::pair<uint32_t, Token>> overtakers;
   };
   struct Told {
@@ -201,9 +203,9 @@ class Locks final : public Workload {
   void check_waits();
   void check_domain(const Waits& waits);
   void check_cycles(const std::set<std::string>& owners);
-  // Returns the holders and waiters of each domain, as the most advanced replicas have them.
+  // Returns the holders and waiters of each domain, read from the most up-to-date replicas.
   [[nodiscard]] std::vector<Waits> waits_by_domain();
-  // Returns the lock state machine of the group's most advanced replica, or null if none is
+  // Returns the lock state machine of the group's most up-to-date replica, or null if none is
   // running.
   [[nodiscard]] const service::lock::State* state_of(GroupId group);
   void judge_deadlock(const Client& client, const Status& status, const state::Origin& origin);

@@ -136,7 +136,8 @@ void Messages::toggle(Subscriber& subscriber, size_t channel) {
     command += "SUBSCRIBE";
   } else if (subscription.state == Subscription::State::kActive) {
     subscription.state = Subscription::State::kLeaving;
-    // The last message need not arrive, because its PUBLISH may still be in flight.
+    // The subscriber is allowed to miss the newest message, because its PUBLISH may still be in
+    // flight and may take effect after this UNSUBSCRIBE.
     subscription.end = std::max<size_t>(channels_[channel].is_acknowledged.size(), 1) - 1;
     command += "UNSUBSCRIBE";
   } else {
@@ -209,9 +210,9 @@ void Messages::track_later(Tracker& tracker) {
   }
 }
 
-// Reads a counter and caches it, as a client with CLIENT TRACKING does. If the node sent an
-// invalidation before the reply that it refers to, the stale value would stay cached and be
-// detected.
+// Reads a counter and caches it, as a client with CLIENT TRACKING does. This detects an
+// invalidation that overtakes the reply with the old value: the client would cache that value
+// forever, and the final check would find it.
 void Messages::track(Tracker& tracker) {
   if (!is_connected(tracker.connection)) {
     tracker = {

@@ -5,11 +5,11 @@ namespace quorate::sim {
 namespace {
 
 constexpr size_t kPopWorkers = 6;
-// For at least this long after a pop, the node does not put the job back into its queue unless the
-// connection breaks.
+// A node requeues a popped job if its delivery fails. This is the minimum time after the pop during
+// which the node does so only if the connection breaks.
 constexpr Duration kHeldForCertain = Duration::millis(900);
-// The longest time for which a worker stops reading. It exceeds the one second for which a node
-// keeps track of a delivered job.
+// The maximum time for which a simulated worker stops reading from its socket. It is longer than
+// the one second for which a node tracks the delivery of a popped job.
 constexpr Duration kWorkerStallMax = Duration::seconds(2);
 
 }  // namespace
@@ -63,8 +63,8 @@ void Pops::pop_later(Worker& worker) {
   world_.after(pause(), [this, &worker] { pop(worker); });
 }
 
-// Sends one or several blocking pops. After the faults have stopped, they have no timeout, so that
-// a lost wake-up leaves a job undelivered and is detected.
+// Sends one or several blocking pops. Once fault injection has stopped, the pops block without a
+// timeout. If the server then fails to wake a worker, a job stays undelivered and the run fails.
 void Pops::pop(Worker& worker) {
   if (worker.connection == nullptr || !worker.connection->is_open()) {
     worker.connection = RedisConnection::open(cluster_, cluster_.any_entry_node(prng_), prng_,
@@ -91,8 +91,8 @@ void Pops::pop(Worker& worker) {
         complain("a blocking pop got an error: " + reply->text);
       } else if (reply != nullptr && !reply->elements.empty()) {
         const Delivery delivery{leading_number(reply->elements.at(1).text), asked};
-        // The next pop acknowledges only the last job of a pipeline, so only that one is
-        // remembered.
+        // If several pops were pipelined, the worker's next pop implicitly acknowledges only the
+        // last of their jobs, so remember only that job.
         worker.last = left == 1 ? delivery : Delivery();
         on_job(delivery, previous);
       }
@@ -103,11 +103,11 @@ void Pops::pop(Worker& worker) {
   }
 }
 
-// Records a delivered job. `previous` is the job that the worker had received on the same
-// connection before it sent this pop, which the pop acknowledges.
+// Records a delivered job. `previous` is the job that the worker received before on the same
+// connection. By sending the current pop, the worker has implicitly acknowledged `previous`.
 void Pops::on_job(const Delivery& delivery, const Delivery& previous) {
-  // A stalled worker may receive an old delivery late. So a delivery is wrong only if its pop was
-  // sent after the acknowledgement.
+  // An acknowledged job must not be delivered again. But a stalled worker may read an old reply
+  // late, so report a violation only if the pop was sent after the job was acknowledged.
   const auto acknowledged = acknowledged_.find(delivery.job);
   if (acknowledged != acknowledged_.end() && acknowledged->second < delivery.asked) {
     complain("job " + std::to_string(delivery.job) + " was delivered after it was acknowledged");

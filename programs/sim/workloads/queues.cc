@@ -8,8 +8,8 @@ namespace {
 
 namespace queue = service::queue;
 
-// The three queues. "patient" has no delivery limit, "strict" has one and so produces dead
-// messages, and "spread" has partitions.
+// The names of the three queues. "patient" redelivers messages without limit, "strict" dead-letters
+// them after a few deliveries, and "spread" is partitioned.
 constexpr std::string_view kNames[] = {"patient", "strict", "spread"};
 constexpr size_t kStrict = 1;
 constexpr size_t kSpread = 2;
@@ -20,8 +20,8 @@ constexpr std::string_view kLock = "leader";
 // A client repeats a request after this time, which is longer than any request should take.
 constexpr Duration kQueueTimeout = Duration::seconds(2);
 
-// Returns the body of a message. Most are too long to be stored inline, so that the spill files are
-// tested.
+// Returns the body of a message. Most bodies are too long to be stored inline, in order to exercise
+// the spill files, in which a node keeps message bodies on disk.
 std::string body_of(uint64_t number) {
   return std::to_string(number) + std::string(1 + number * 37 % 900, ' ');
 }
@@ -99,7 +99,8 @@ void Queues::consume(uint32_t client) {
     return;
   }
   const size_t at = prng_.below(std::size(kNames));
-  // No fences are used in the final phase, because rejections would only delay draining the queues.
+  // Consumers use no fencing tokens in the final phase, because rejections would only delay
+  // draining the queues.
   const bool is_fenced = !stopped_ && at != kSpread && prng_.bernoulli(1, 4);
   const Token token = is_fenced ? ++last_token_ : Token();
   verb::Fence fence;
@@ -304,7 +305,7 @@ uint64_t Queues::left_in(std::string_view name) {
 }
 
 // Returns "" if the queues are empty and an Ack was sent for every message. A message that
-// disappeared without one was lost.
+// disappeared without an Ack is reported as lost.
 std::string Queues::unfinished() {
   for (const auto& [number, message] : messages_) {
     if (!message.is_taken) {

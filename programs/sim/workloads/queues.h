@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Queues: random producers and consumers that use random nodes.
+// Queues: the workload for the queue service. Producers and consumers send random requests to
+// random nodes.
 //
 // A producer resends a message with the same deduplication id until it gets a response. A consumer
 // waits for messages and keeps them for a while. It then acknowledges them, returns them, extends
@@ -75,7 +76,7 @@ class Queues final : public Workload {
   void acknowledge(const Taken& taken);
   void on_acknowledged(const Taken& taken, Index at);
   void redrive();
-  // Returns the number of messages left in the queue, according to the most advanced replicas.
+  // Returns the number of messages left in the queue, according to the most up-to-date replicas.
   [[nodiscard]] uint64_t left_in(std::string_view queue);
 
   const uint64_t clients_;

@@ -25,7 +25,8 @@ resp::Table::Families simulated_commands() {
   return kFamilies;
 }
 
-// Plays the part of server::Assembly: it connects a resp::Frontend to the node.
+// Connects the Redis protocol server (resp::Frontend) to a simulated node, as server::Assembly does
+// in production.
 class RedisFrontend final : public Frontend, private resp::Topology, private listener::Gate {
  public:
   explicit RedisFrontend(const Parts& parts)
@@ -219,8 +220,8 @@ class RedisConnection::ServerEnd final : public listener::Stream {
   }
 
  private:
-  // Sends bytes to the client. After a simulated crash in the middle of an event, the process runs
-  // on until the event ends, so its bytes are discarded.
+  // Sends bytes to the client, unless the server has crashed. That check is needed because a
+  // process keeps running until the end of the event in which its crash is simulated.
   size_t transmit(boost::asio::const_buffer bytes) {
     if (link_->cluster_.speaks(link_->node_)) {
       link_->in_flight_.append(static_cast<const char*>(bytes.data()), bytes.size());

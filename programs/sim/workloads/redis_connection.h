@@ -39,8 +39,8 @@ struct RedisReply {
 // Prefixes the name with a hash tag that places the key in this group.
 [[nodiscard]] std::string key_in(const Plan& plan, GroupId group, std::string_view name);
 
-// Access control is on in plans with `redis_clients`. This user may access only keys that begin
-// with "guest".
+// A user who may access only keys that begin with "guest". Access control is enabled in plans that
+// set `redis_clients`.
 inline constexpr std::string_view kGuest = "guest";
 
 // Creates the Redis protocol server (resp::Frontend) of one simulated process.
@@ -58,7 +58,7 @@ class RedisConnection : public std::enable_shared_from_this<RedisConnection> {
     bool is_resp3 = false;
   };
 
-  // Returns null if the node does not run.
+  // Returns null if the node is not running.
   [[nodiscard]] static std::shared_ptr<RedisConnection> open(Cluster& cluster, NodeId node,
                                                              Prng& prng, const Login& login);
   RedisConnection(Cluster& cluster, NodeId node, Prng prng);
@@ -66,9 +66,10 @@ class RedisConnection : public std::enable_shared_from_this<RedisConnection> {
   // Sends a command without waiting for earlier ones. `on_reply` runs once, in a later event. Pass
   // a null `on_reply` for a command that is answered by push messages. REQUIRES: is_open().
   void send(const Words& words, OnReply on_reply);
-  // Sends several commands, and passes on the reply to the last one.
+  // Sends several commands, and calls `on_reply` only with the reply to the last command.
   void send_all(const std::vector<Words>& commands, OnReply on_reply);
-  // Sets the receiver of push messages. Without one, such a message fails the run.
+  // Sets the callback for push messages. If a push message arrives and no callback is set, the
+  // simulation fails.
   void on_push(OnPush on_push) { on_push_ = std::move(on_push); }
   // Makes the client stop reading for this long, which causes backpressure at the server.
   void stall(Duration time);

@@ -52,9 +52,10 @@ Registers::Registers(Cluster& cluster)
   }
 }
 
-// Returns true if the register is a Redis key, and false if it is in the RegisterMachine. In plans
-// with two releases, the counters are in the RegisterMachine, because addition is the command that
-// its older release lacks.
+// Returns true if the register is stored as a Redis key, and false if it is stored in the test
+// state machine RegisterMachine. Plans that simulate rolling upgrades put all counters into the
+// RegisterMachine, because they need a command that the older release lacks, and "add" is that
+// command.
 bool Registers::is_in_redis(uint32_t key) const {
   if (!cluster_.has_services()) {
     return false;
@@ -83,8 +84,8 @@ void Registers::rest(Client& client) {
   world_.after(rest, [this, &client] { begin(client); });
 }
 
-// Starts one request, or a pipeline of a few. The pause afterwards grows with their number, so that
-// the average load stays the same.
+// Starts one request, or a short pipeline of requests. The client then pauses in proportion to the
+// number of requests, so that the average load stays the same.
 void Registers::begin(Client& client) {
   if (stopped_) {
     return;
@@ -135,8 +136,8 @@ void Registers::choose_read(Request& request) {
   }
 }
 
-// Chooses a random write. It can be a transaction only if it is not pipelined with other requests
-// (`is_alone`), because any EXEC on the connection ends a WATCH.
+// Chooses a random write. A transaction is chosen only if the write is not part of a pipeline
+// (`is_alone`), because the EXEC of one request would cancel the WATCH of another.
 void Registers::choose_write(Request& request, bool is_alone) {
   const uint64_t way = prng_.below(4);
   if (way == 0) {
@@ -200,8 +201,8 @@ void Registers::attempt(Request& request) {
   if (is_in_redis(request.key) && !request.is_cached) {
     return send_to_redis(request, attempt);
   }
-  // Run the call as an event of the node's process, so that a paused node responds late and a dead
-  // one never.
+  // Run the call inside the node's simulated process, so that it is delayed if the node is paused,
+  // and dropped if the node dies.
   world_.after(cluster_.life(client.node), Duration(), [this, attempt] {
     const Request* const current = find(attempt);
     if (current != nullptr && current->is_cached) {

@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
 // Registers: the main workload, which runs in every plan. Random clients read and write registers
-// through random nodes. Even registers hold values that are written only once; odd ones are
-// counters.
+// through random nodes. In even-numbered registers, every write stores a unique value. Odd-numbered
+// registers are counters.
 //
-// Most registers are keys of Redis. Their clients send RESP bytes to the real connection code:
-// single commands, pipelines, MULTI, WATCH, ONCE, and READ with each consistency. The others live
-// in the RegisterMachine and are reached through the node's Proposer. They test what Redis clients
+// Most registers are Redis keys. Their clients send RESP bytes to the real connection code: single
+// commands, pipelines, MULTI, WATCH, ONCE, and READ at each consistency level. The others live in
+// the RegisterMachine and are reached through the node's Proposer. They test what Redis clients
 // cannot: commands of a newer release, commands without deduplication, and the log index at which a
 // read was served.
 //
@@ -45,7 +45,7 @@ class Registers final : public Workload {
 
  private:
   using Words = RedisConnection::Words;
-  // Selects the side that retries a write with an unknown outcome, and how the group recognizes
+  // Determines who retries a write whose outcome is unknown, and how the Raft group deduplicates
   // the retry.
   enum class Dedup : uint8_t {
     kSlot,  // the node retries it under its session id; the client does not
@@ -102,7 +102,8 @@ class Registers final : public Workload {
   void end(Request& request);
   void release_client(Request& request);
 
-  // Returns null if the attempt no longer counts.
+  // Returns the request to which the attempt belongs, or null if the request has ended or has been
+  // retried since.
   [[nodiscard]] Request* find(const Attempt& attempt);
   [[nodiscard]] bool is_in_redis(uint32_t key) const;
   [[nodiscard]] GroupId group_of(uint32_t key) const {

@@ -32,8 +32,8 @@ class LockFrontend final : public Frontend {
   kv::Api kv_;
 };
 
-// StoreFrontend: the key-value API of one node, and its watches. Each group gets a keyspace of its
-// own, with the group's number, because unique indexes and revisions work only within one group.
+// StoreFrontend: the key-value API of one node, and its watches. Keyspace n is stored entirely in
+// Raft group n, because unique indexes and revisions work only within one group.
 class StoreFrontend final : public Frontend {
  public:
   explicit StoreFrontend(node::Node& node) : api_(node), watches_(api_) {

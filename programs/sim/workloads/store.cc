@@ -11,8 +11,8 @@ namespace {
 
 constexpr uint64_t kWatchers = 4;
 constexpr uint64_t kStoreKeys = 16;
-// The keyspace's quota of keys, including the two that transactions write. The clients use more
-// keys than this, so that the quota is reached.
+// The maximum number of keys in the keyspace, including the two keys that the transactions write.
+// The clients try to create more keys than this, in order to hit the quota.
 constexpr uint64_t kKeysMax = 14;
 constexpr uint64_t kNumbers = 4;
 constexpr uint64_t kStoreOwners = 8;
@@ -111,8 +111,8 @@ void Store::begin(Client& client) {
   }
   client.busy = true;
   ++operations_;
-  // Run the request as an event of the node's process, so that a paused node responds late and a
-  // dead one never.
+  // Run the request inside the node's simulated process, so that it is delayed if the node is
+  // paused, and dropped if the node dies.
   world_.after(cluster_.life(client.node), Duration(), [this, &client, operation] {
     StoreFrontend* const frontend = cluster_.frontend<StoreFrontend>(client.node);
     if (client.operation == operation && frontend != nullptr && cluster_.speaks(client.node)) {
@@ -253,7 +253,8 @@ void Store::put(Client& client, kv::Api& api) {
 
 void Store::put_many(Client& client, kv::Api& api) {
   const std::string first = "k" + std::to_string(prng_.below(kStoreKeys));
-  // The second key must differ from the first. Apart from "k10", put() never writes these keys.
+  // Append "0" to get a second, different key: "k3" becomes "k30". Of the resulting keys, only
+  // "k10" is also written by put().
   const std::string last = first + "0";
   const std::string text = make(any_value());
   kv::PutMany command{.keyspace = keyspace_of(client.group)};
@@ -305,7 +306,7 @@ void Store::remove(Client& client, kv::Api& api) {
             });
 }
 
-// Creates or drops the third index at random, so that indexes are built and removed under load.
+// Randomly creates or drops the index "late", to test building and removing an index under load.
 void Store::turn_index(Client& client, kv::Api& api) {
   const kv::WriteOptions options{.timeout = cluster_.plan().attempt};
   const auto done = [this, &client, operation = client.operation, node = client.node](
@@ -374,8 +375,8 @@ void Store::get(Client& client, kv::Api& api) {
           });
 }
 
-// Returns the wall clock of a node, or zero in plans with wrong clocks, where the checks must not
-// rely on it.
+// Returns the node's wall-clock time. Returns zero if the plan injects clock errors, because the
+// checks must then not rely on the clock.
 Stamp Store::clock_of(NodeId node) {
   const std::vector<FaultRule>& faults = cluster_.plan().faults;
   const bool is_right = std::none_of(faults.begin(), faults.end(), [](const FaultRule& rule) {

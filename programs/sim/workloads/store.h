@@ -1,11 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
-// Store: random clients and watchers of the key-value service that use random nodes.
+// Store: the workload for the key-value service. Its clients and watchers send random requests to
+// random nodes.
 //
-// Each group has a keyspace of its own with a quota and two indexes, one of them unique, that are
-// created before the first key; a third is created and dropped under load. Clients put, delete, put
-// many, write pairs in a transaction, read keys, search indexes and take tokens from buckets.
-// Watchers follow the changes, continue at another node when theirs fails, and start again when
-// their revision has been compacted. store_judge.h checks the results.
+// Each Raft group has its own keyspace with a quota. Two indexes, one of them unique, are created
+// before the first key is written. A third index is created and dropped under load. Clients put and
+// delete keys, write batches, write pairs of keys in a transaction, read keys, query indexes, and
+// take tokens from rate limiters. Watchers follow the changes, continue at another node when theirs
+// fails, and start again when their revision has been compacted. store_judge.h checks the results.
 #pragma once
 
 #include <cstdint>
@@ -63,7 +64,7 @@ class Store final : public Workload {
   void rest(Client& client);
   void begin(Client& client);
   // Runs one of the setup steps that precede the random load: creating the two indexes, writing the
-  // first pair, and setting the quota. Each is repeated until it succeeds.
+  // first pair of keys, and setting the quota. Each is repeated until it succeeds.
   void prepare(Client& client, kv::Api& api, uint64_t step);
   void act(Client& client, kv::Api& api);
   void put(Client& client, kv::Api& api);

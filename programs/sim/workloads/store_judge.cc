@@ -10,8 +10,8 @@ namespace {
 
 using Kind = kv::Change::Kind;
 
-// While a node's clock is being corrected, it runs up to 1/kSlewShare fast or slow. The TTL checks
-// allow for that.
+// While a node's clock is being corrected (slewed), it runs too fast or too slow by up to one part
+// in kSlewShare. The TTL checks tolerate this error.
 constexpr int64_t kSlewShare = 8;
 // The tolerance for a key that expires early because the clocks of two successive leaders differ.
 constexpr Duration kApart = Duration::millis(200);
@@ -100,8 +100,8 @@ std::string StoreJudge::judge(const Truth& truth, const Group& group) const {
   return why;
 }
 
-// Replays the change with this revision on the model of the keys, and checks it. Returns a
-// violation, or "".
+// Applies the change with this revision to the checker's model of the keyspace, and checks that the
+// change was valid. Returns a description of the violation, or "".
 std::string StoreJudge::happen(Case& it, uint64_t revision) const {
   const Event& event = it.truth.events[revision - 1];
   if (!event.is_ours || !is_of_a_key(event.kind)) {
@@ -223,9 +223,9 @@ std::string StoreJudge::judge(const Case& it, const Got& got) {
       return got.key + " was read long after it had expired" + at(got.floor);
     }
   }
-  // Check for a stale read: if the key had a change after the returned value but before the read
-  // began, the read should have seen it. A missing key is accepted if the key may have expired or
-  // been deleted.
+  // Check for a stale read: the key must not have changed between the revision that the read
+  // returned and the start of the read. A result of "not found" is accepted if the key may have
+  // expired or been deleted.
   for (uint64_t revision = got.floor; revision > got.modified; --revision) {
     const Event& event = it.truth.events[revision - 1];
     if (event.is_ours && event.key == got.key && is_of_a_key(event.kind)) {

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// StoreJudge: compares the answers that clients of the store received with the changes that the
-// groups made.
+// StoreJudge: checks the responses that key-value clients received against the changes that the
+// Raft groups actually applied.
 //
 // The reference is each group's own history of changes, taken from the replica that applies them
 // first. It determines the keys of a group at any revision. The checks run at the end:
@@ -101,16 +101,16 @@ class StoreJudge {
   explicit StoreJudge(uint64_t keys_max) : keys_max_(keys_max) {}
 
   void made(const std::string& text, const StoreValue& value) { made_[text] = value; }
-  // Copies from the replica's change history the changes that are not recorded yet. They are the
-  // reference for all checks.
+  // Copies any new changes from the replica's change history. These copies are the ground truth
+  // against which all responses are checked.
   void learn(GroupId group, const kv::State& state, Instant now);
   // Returns the newest revision that some replica is known to have applied.
   [[nodiscard]] uint64_t known(GroupId group) const;
   [[nodiscard]] Group& of(GroupId group) { return groups_[group]; }
   // Runs all checks. Returns the first violation, or "".
   [[nodiscard]] std::string judge() const;
-  // Returns true if some changes had already left a replica's history before learn() could copy
-  // them. The reference is then incomplete, and that group is not checked.
+  // Returns true if some changes had already been dropped from a replica's history before learn()
+  // could copy them. The reference is then incomplete, and that group is not checked.
   [[nodiscard]] bool has_gap() const;
 
  private:

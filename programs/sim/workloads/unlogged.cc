@@ -46,8 +46,8 @@ void Unlogged::rest(Client& client) {
   });
 }
 
-// Sends a request to a random node. It runs as an event of the node's process, so a paused node
-// responds late and a dead one never.
+// Sends a request to a random node. The request runs inside the node's simulated process, so it is
+// delayed if the node is paused, and dropped if the node dies.
 void Unlogged::begin(Client& client) {
   const NodeId id = cluster_.any_entry_node(prng_);
   if (!cluster_.running(id)) {

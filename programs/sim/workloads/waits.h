@@ -29,12 +29,12 @@ class Waits {
   void add(const LockKey& key, const service::lock::LockDetails& shown);
   // Adds the waits of other domains.
   void join(const Waits& other);
-  // Adds a wait that the service has not queued, to find out whether it would deadlock. REQUIRES:
-  // those of its locks that are in use have been added.
+  // Adds a hypothetical wait, to find out whether it would cause a deadlock. REQUIRES: add() has
+  // been called for each requested lock that is currently in use.
   void ask(const service::lock::Acquire& asked, bool is_upgrade);
 
-  // all() returns every waiting owner. needless() returns those that nobody blocks, which the
-  // service should have granted.
+  // all() returns every waiting owner. needless() returns the owners that wait although nothing
+  // blocks them; the lock service should already have granted their requests.
   [[nodiscard]] std::set<Who> all() const;
   [[nodiscard]] std::set<Who> needless() const;
   // The owners that can never continue.

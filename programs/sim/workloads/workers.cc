@@ -119,9 +119,10 @@ void Fleet::request_tasks(Worker& worker) {
     }
     if (taken.ok()) {
       worker.last = taken->last;
-      // A response without a lease number, such as that of an expired wait, ends push mode. The
-      // next request is then a Take, which reconciles the attempts of the worker with those of the
-      // cluster.
+      // In push mode, the cluster assigns tasks by itself and the worker fetches them with Next,
+      // using `last` as a cursor. If a response has no cursor, for example because the wait timed
+      // out, the worker leaves push mode. It then sends a Take request, which lists the attempts
+      // that it holds, so that the cluster can detect lost ones.
       worker.is_pushed = !taken->last.none();
       on_taken(worker, *taken, origin.index);
     } else if (taken.status().code() == Code::kNotFound) {
@@ -282,8 +283,8 @@ void Fleet::stop_process(Worker& worker, const Attempt& attempt) {
   });
 }
 
-// Tells the cluster that a cancelled attempt no longer runs. No retry is needed: the next Take
-// omits the attempt, which has the same effect.
+// Notifies the cluster that a cancelled attempt has stopped. This request is never retried: the
+// worker's next Take request no longer lists the attempt, which has the same effect.
 void Fleet::confirm_stop(const Worker& worker, const Attempt& attempt) {
   NodeId node;
   if (TaskFrontend* const via = any_frontend<TaskFrontend>(node)) {
@@ -293,9 +294,9 @@ void Fleet::confirm_stop(const Worker& worker, const Attempt& attempt) {
   }
 }
 
-// Checks the attempts that a heartbeat response confirmed as current at the log index `at`. None
-// may share its task or its lock with an attempt that was leased later, and together they must fit
-// the worker.
+// Checks the attempts (task executions) in `living`, which according to a heartbeat response still
+// belonged to the worker at log index `at`. Up to that index, the cluster must not have given their
+// tasks or locks to newer attempts. Their total CPU demand must not exceed the worker's capacity.
 void Fleet::check_living(const Worker& worker, const std::vector<Attempt>& living, Index at) {
   uint64_t cpu = 0;
   for (const Attempt& attempt : living) {

@@ -70,8 +70,8 @@ void WrittenBack::configure() {
 }
 
 // Simulates an administrator who keeps dropping and recreating the region's settings through random
-// nodes, without waiting for the outcome. Each change moves the values between the leaders' memory
-// and the log.
+// nodes, without waiting for the outcome. Each change switches the region between keeping new
+// values in the leaders' memory (write-back) and writing them to the Raft log.
 void WrittenBack::move() {
   if (stopped_) {
     return;
@@ -109,8 +109,8 @@ void WrittenBack::rest(Client& client) {
   });
 }
 
-// Sends a request to a random node. It runs as an event of the node's process, so a paused node
-// responds late and a dead one never.
+// Sends a request to a random node. The request runs inside the node's simulated process, so it is
+// delayed if the node is paused, and dropped if the node dies.
 void WrittenBack::begin(Client& client) {
   const NodeId id = cluster_.any_entry_node(prng_);
   if (!cluster_.running(id)) {

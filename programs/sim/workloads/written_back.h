@@ -2,11 +2,12 @@
 // WrittenBack: clients of a write-back cache region, which acknowledges writes before they are
 // saved. They use the same API as the server's protocols.
 //
-// Each client counts up a key of its own and reads those of others, at any node. The region has
-// room for a few values only, so most reads load a value from the keyspace behind it. Writes that
-// were not saved may be lost with the leader of their group. While one leader stays, nothing may be
-// lost: a read returns at least the largest number that this leader had acknowledged, or returned,
-// before the read began. Versions of values begin with the leader's term.
+// Each client increments a key of its own and reads those of others, at any node. The region has
+// room for a few values only, so most reads load a value from the backing keyspace. Writes that
+// were not saved may be lost when the leader of their group fails. As long as the leader does not
+// change, nothing may be lost: a read returns at least the largest number that this leader had
+// acknowledged, or returned, before the read began. The version of a value contains the Raft term,
+// which identifies that leader.
 #pragma once
 
 #include <cstdint>

@@ -104,7 +104,8 @@ node::Options Cluster::options_of(NodeId id, uint64_t start) const {
   options.raft.lease_reads = plan_.lease_reads != 0;
   options.raft.lease = options.raft.election_timeout_min = plan_.lease;
   options.raft.election_timeout_max = plan_.lease * 2;
-  // A third of the starts use longer timeouts, so that the nodes of one cluster differ.
+  // One in three process starts uses longer timeouts, to test clusters whose nodes are configured
+  // differently.
   if (plan_.mixed_presets != 0 && (start + id.value()) % 3 == 0) {
     options.raft.election_timeout_min = options.raft.election_timeout_min * 2;
     options.raft.election_timeout_max = options.raft.election_timeout_max * 2;
@@ -137,8 +138,8 @@ bool Cluster::start(NodeId id) {
   if (m.process != nullptr || m.retired) {
     return m.process != nullptr;
   }
-  // After a power cut the machine boots, and its monotonic clock starts at a new value. After a
-  // mere kill, the clock runs on.
+  // After a power cut the machine reboots, and its monotonic clock restarts at a new value. If only
+  // the process was killed, the clock keeps running.
   if (std::exchange(m.is_off, false)) {
     m.clock.boot(prng_);
     ++m.boots;
@@ -160,8 +161,8 @@ bool Cluster::start(NodeId id) {
       {*process->clock, *process->timer, *process->disk, *process->net, process->registry},
       options);
   if (!opened.ok() || m.image.frozen()) {
-    // If the disk is frozen, the machine lost power during startup, and the result of open() does
-    // not count.
+    // A frozen disk means that a simulated power cut happened during startup. In that case, ignore
+    // the result of open().
     const Status status =
         m.image.frozen() ? Status(Code::kUnavailable, "crashed") : opened.status();
     world_.end_life(process->life);
@@ -189,8 +190,8 @@ bool Cluster::start(NodeId id) {
   return true;
 }
 
-// Sets up a new process: opens its frontends, and either starts placement or tells the node its
-// peers.
+// Sets up a new process and opens its client frontends. Then starts automatic replica placement or,
+// in plans without placement, gives the node the addresses of its peers.
 void Cluster::enter(NodeId id, Process& process) {
   for (const SimulatedService& service : services_) {
     if (service.open != nullptr && service.is_used(plan_)) {
@@ -275,10 +276,10 @@ void Cluster::end(NodeId id, End how) {
   }
 }
 
-// Creates the replicas that each group's Raft configuration names. This is for simulations that do
-// not run node::Placement, which does so in production. A node also activates the format level that
-// all nodes have reported. Unlike a real finalization, this is not stored, so the simulator can
-// still downgrade a node and check that its replicas halt.
+// Stands in for node::Placement in plans that do not run it: creates a replica on every node that a
+// group's Raft configuration lists. Also finalizes upgrades, by activating on each node the highest
+// format level (data format version) that all nodes support. Unlike in production, that level is
+// not persisted, so the simulator can still downgrade a node and check that its replicas halt.
 void Cluster::place() {
   for (const NodeId id : ids_) {
     if (running(id)) {
@@ -307,8 +308,8 @@ void Cluster::invite(GroupId group, const raft::Config& config) {
   }
 }
 
-// Updates the counters behind birth(). Each grows when the replica appears and when it disappears,
-// so it is odd while the replica exists.
+// Updates the per-group counters that birth() returns. A counter is incremented when the replica is
+// created and again when it is destroyed, so it is odd while the replica exists.
 void Cluster::count_births(Machine& machine) {
   for (uint32_t g = 0; g < machine.births.size(); ++g) {
     const bool here = machine.process->node->group(GroupId(g)) != nullptr;
@@ -507,7 +508,8 @@ bool Cluster::is_paused(NodeId id) const { return running(id) && world_.paused(l
 
 bool Cluster::speaks(NodeId id) const { return running(id) && !machine(id).image.frozen(); }
 
-// A deposed leader may not know it yet, so the one with the highest term counts.
+// Several nodes may consider themselves leader, because a deposed leader does not find out
+// immediately. Choose the one with the highest term.
 NodeId Cluster::leader_of(GroupId group) {
   NodeId leader;
   Term newest;

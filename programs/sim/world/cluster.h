@@ -4,13 +4,14 @@
 // A machine (clock, disk) outlives the processes that run on it. A process is a node::Node with its
 // own Clock, Timer, Net and Disk. A crash destroys the process between two events. A crash in the
 // middle of an event is simulated by freezing the disk (see disk.h). A restart opens a new node on
-// the same disk. A process whose node reports a failure (a flush that failed) is ended and
-// restarted, as by a supervisor.
+// the same disk. If a node reports a fatal error, such as a failed flush, the simulator restarts
+// its process, as a supervisor would.
 //
-// Replicas are placed in one of two ways. With `placement 1` each process runs node::Placement as
-// in production, machines are added and removed (admit, retire), and numbers are never reused.
-// Otherwise the fault injector proposes random membership changes, and the simulator creates the
-// replicas for the new members. That tests changes that node::Placement never makes.
+// Replicas are placed in one of two ways. If the plan sets `placement 1`, each process runs
+// node::Placement as in production, machines are added and removed (admit, retire), and node ids
+// are never reused. Otherwise the fault injector proposes random membership changes, and the
+// simulator creates the replicas for the new members. That tests changes that node::Placement never
+// makes.
 #pragma once
 
 #include <memory>
@@ -50,8 +51,8 @@ class Frontend {
   virtual void close_connections() {}
 
  protected:
-  // Polls only when a real server's timer would fire. If the service forgets to ask for a poll, the
-  // simulated client is then delayed too, and the bug shows.
+  // Polls only at the times that the service has requested, as a real server's timer does. Polling
+  // more often would hide bugs in which the service forgets to request a poll.
   static void poll_if_due(auto& polled, Instant now) {
     if (polled.next_poll() <= now) {
       polled.poll(now);
@@ -59,10 +60,11 @@ class Frontend {
   }
 };
 
-// A service that the processes of a plan may run. The list is in workloads/services.cc.
+// Describes a service that simulated nodes can run. All services are listed in
+// workloads/services.cc.
 struct SimulatedService {
   bool (*is_used)(const Plan& plan);
-  // Adds the state machine. Null if another entry adds it.
+  // Registers the service's state machine. Null if another SimulatedService already registers it.
   void (*add)(const Plan& plan, state::SpillDisk& disk, state::Registry& registry) = nullptr;
   // Creates the frontend for one process. Null if the service needs none.
   std::unique_ptr<Frontend> (*open)(const Frontend::Parts& parts) = nullptr;
@@ -79,7 +81,7 @@ class Cluster {
     kPowerCut,  // the machine loses power; unsynced writes may be lost or torn
   };
 
-  // The processes run those of the `services` that the plan uses.
+  // Each node runs only those `services` that the plan uses.
   Cluster(World& world, const Plan& plan, SimulatedServices services = {});
   ~Cluster();
 
@@ -96,16 +98,18 @@ class Cluster {
   // Ends the process, and starts it again after `delay` unless something else has started it by
   // then.
   void restart_after(NodeId id, End how, Duration delay);
-  // For plans with two releases: restarts the node with the newer or the older release, unless it
-  // already runs that one.
+  // For plans that simulate rolling upgrades: restarts the node with the newer or the older
+  // release, unless it already runs that one.
   void run_release(NodeId id, bool is_newer);
-  // In plans with two releases, moves all nodes to the newer one and prevents further downgrades.
+  // For plans that simulate rolling upgrades: moves all nodes to the newer release and prevents
+  // further downgrades.
   void upgrade();
   // Commands of the newer release need this format level.
   static constexpr uint8_t kNewerLevel = state::kFormatLevel + 1;
 
   // ---- machines, with placement ---------------------------------------------------------------
-  // Adds a machine with the next number. Returns none if the plan's spares are used up.
+  // Adds a machine with the next unused node id, and returns that id. Returns an empty id if the
+  // plan has no spare machines left.
   [[nodiscard]] NodeId admit();
   // Switches a machine off for good.
   void retire(NodeId id);
@@ -117,7 +121,8 @@ class Cluster {
   [[nodiscard]] bool running(NodeId id) const;
   [[nodiscard]] bool is_paused(NodeId id) const;
   // Returns true if the process is running and has not crashed in the middle of the current event.
-  // After such a crash it runs on until the event ends, but nothing that it does may count.
+  // After such a simulated crash, the code keeps running until the event ends, but callers must
+  // ignore everything that it does.
   [[nodiscard]] bool speaks(NodeId id) const;
   // Returns true if the node refused to start because of damage on its disk that it cannot repair.
   [[nodiscard]] bool refused(NodeId id) const { return machine(id).refused; }
@@ -147,8 +152,9 @@ class Cluster {
   // Returns a number that changes whenever the node's replica of the group is created or destroyed.
   // Observations made under an earlier number do not apply to the current replica.
   [[nodiscard]] uint64_t birth(NodeId id, GroupId group) const;
-  // For plans with placement: returns "" if every replica is where the cluster map wants it and
-  // none may be missing data. Otherwise describes the first difference.
+  // For plans with automatic replica placement: returns "" if every replica is on the node that the
+  // cluster map assigns it to, and no replica is suspected of missing data. Otherwise describes the
+  // first problem.
   [[nodiscard]] std::string unsettled();
   [[nodiscard]] bool is_spare(NodeId id) const { return id.value() > plan_.nodes; }
   // Returns the node that acts as the group's leader in the highest term, or none.
@@ -174,8 +180,8 @@ class Cluster {
   void after_event(LifeId life);
   // Returns the node whose process has this LifeId, or zero if there is none.
   [[nodiscard]] NodeId node_of(LifeId life) const;
-  // Adds the counters of all running processes to the world's; those of ended processes are there
-  // already.
+  // Adds the counters of all running processes to the simulation's totals. The counters of the
+  // other processes were added when they ended.
   void collect_all_counters();
   void forgive_damage(NodeId id) { machine(id).damaged = true; }
   [[nodiscard]] bool damaged(NodeId id) const { return machine(id).damaged; }
@@ -222,8 +228,8 @@ class Cluster {
   [[nodiscard]] std::string unsettled(NodeId id, const meta::Map& map);
   [[nodiscard]] bool is_exposed(const std::vector<NodeId>& voters, const meta::Map& map) const;
   // Stands in for node::Placement in plans without it: creates a replica on each node that is a
-  // member of a group. It looks at the configurations of all replicas, because the leader that
-  // proposed one may be gone.
+  // member of a group. It reads the membership from every replica, because the leader that proposed
+  // a membership change may have died since.
   void place();
   void invite(GroupId group, const raft::Config& config);
   void collect_counters(const node::Node& node);

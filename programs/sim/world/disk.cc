@@ -160,8 +160,8 @@ Status File::complete(const Submitted& submitted) {
   if (!image_.admit()) {
     return gone();
   }
-  // Search by number. The write need not be the first in the list, because the writes of a file
-  // that was closed early stay there until a crash.
+  // Find the write by its number. It is not necessarily first in the list: if the file was once
+  // closed with writes in progress, those writes remain in the list until the next crash.
   const auto mine = std::find_if(
       inode_->under_way.begin(), inode_->under_way.end(),
       [&submitted](const DiskImage::Change& one) { return one.number == submitted.number; });
@@ -281,8 +281,8 @@ void DiskImage::process_exit() {
 }
 
 void DiskImage::resolve_unsynced() {
-  // Resolve the contents of the files before their names. A file may be reachable by its durable
-  // name, its current name or both, and must be resolved only once.
+  // First decide which unsynced writes survive the crash, and then which directory changes do.
+  // Process each file only once, even if it is reachable by both its durable and its current name.
   std::vector<InodeRef> inodes;
   for (const Tree* tree : {&durable_, &now_}) {
     for (const auto& [path, inode] : *tree) {
@@ -396,8 +396,8 @@ void DiskImage::rename_change(NameChange change) {
 std::string DiskImage::rot(const std::string& part) { return damage(part, 1); }
 
 std::string DiskImage::garble(const std::string& part) {
-  // Garble at most 16 bytes. That is less than the smallest record of the log, so that of two
-  // copies of a record, one stays intact.
+  // Garble at most 16 bytes, which is less than the smallest WAL record. If the WAL stores a record
+  // twice, one copy then stays intact.
   return damage(part, 2 + prng_.below(15));
 }
 
@@ -547,8 +547,8 @@ Status Disk::sync_directory(const std::string& raw) {
   }
   RETURN_IF_ERROR(image_.check(true));
   const std::string path = clean(raw);
-  // The sync makes durable the creates, renames and removes in this directory, but not those in
-  // others.
+  // Syncing a directory makes only its own creates, renames and removes durable. Changes in other
+  // directories stay unsynced.
   std::vector<DiskImage::NameChange> kept;
   for (DiskImage::NameChange& change : image_.names_unsynced_) {
     const bool covered = parent_of(change.source) == path ||

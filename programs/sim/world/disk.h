@@ -3,10 +3,10 @@
 // process accesses that image.
 //
 // The image has two versions of each file and of the directory tree: what a read returns now, and
-// what remains after a power cut. They differ by the changes that no completed sync covers. A crash
-// decides each of them at random, as env/disk.h permits: kept, lost, torn (a prefix, a suffix, or
-// some of its sectors), in any order. The changes of a failed sync are never covered by a later one
-// (Linux treats dirty pages that could not be written in the same way).
+// what remains after a power cut. The difference between them is the unsynced changes. In a crash,
+// each such change is randomly kept, lost or torn (only a prefix, a suffix or some sectors
+// survive), in any order, as env/disk.h permits. If a sync fails, no later sync makes its changes
+// durable. Linux treats dirty pages in the same way after a failed writeback.
 //
 // A crash in the middle of an event is scheduled with arm_freeze(n). After n more disk operations
 // the image freezes in the state that a power cut would leave. Every later operation of the process
@@ -40,10 +40,10 @@ struct DiskModel {
   uint32_t write_fails_ppm = 0;
   uint32_t sync_fails_ppm = 0;
   uint32_t read_fails_ppm = 0;
-  // The total size of all files; a write that would exceed it fails.
+  // The maximum total size of all files. A write that would exceed it fails.
   uint64_t capacity_bytes = 4ull * 1024 * 1024 * 1024;
-  // The chances, in thousandths, that a crash keeps or tears an unsynced write. Otherwise it is
-  // lost.
+  // The probabilities, in thousandths, that an unsynced write survives a crash intact or torn. In
+  // the remaining cases the write is lost.
   uint32_t crash_keeps_per_mille = 400;
   uint32_t crash_tears_per_mille = 300;
 };
@@ -75,8 +75,8 @@ class DiskImage {
   // "path@offset", or "" if it found no such byte.
   std::string rot(const std::string& part);
   // Like rot(), but overwrites several bytes with garbage. The most recently synced writes are
-  // spared: the log records a sync only with its next write, so it could not tell such damage at
-  // its very end from a torn write.
+  // never damaged. The WAL records a completed sync only in its next write, so recovery could not
+  // distinguish damage to those last writes from a torn write.
   std::string garble(const std::string& part);
   void wipe();
   // copy() saves the contents of the machine's disk, and put_back() restores them. REQUIRES: no

@@ -12,8 +12,8 @@
 namespace quorate::sim {
 namespace {
 
-// The maximum number of concurrent operations, including unknown ones. A slot is reused when its
-// operation returns.
+// The maximum number of concurrent operations, including those with an unknown outcome. Each
+// occupies one slot, which is reused after the operation returns.
 constexpr size_t kSlots = 256;
 using Slots = std::bitset<kSlots>;
 
@@ -29,10 +29,10 @@ struct ConfigurationHash {
   }
 };
 
-// A set of configurations (possible pasts) without redundant ones. They are grouped by the key's
-// value and by the operations with known outcomes that have taken effect. Within a group, a
-// configuration is dropped if another has used only a subset of its unknown operations (rule 2 in
-// linearizable.h).
+// A set of configurations (possible linearizations so far) that drops redundant members. Two
+// configurations are comparable if they have the same value and have applied the same operations
+// with known outcomes. If A has applied only a subset of B's operations with unknown outcomes, then
+// B is redundant, because A keeps more options open (rule 2 in linearizable.h).
 class Pasts {
  public:
   // Returns false if the set already has this configuration, or one that makes it redundant.
@@ -66,8 +66,8 @@ class Pasts {
   size_t size_ = 0;
 };
 
-// Returns the key's value after the operation, or nothing if the operation could not have got its
-// response when the value was `state`.
+// Applies the operation to a key whose value is `state`, and returns the new value. Returns nullopt
+// if the operation's recorded response is impossible for `state`.
 std::optional<int64_t> effect(const Operation& op, int64_t state) {
   switch (op.kind) {
     case OpKind::kRead:
@@ -132,7 +132,7 @@ Verdict Search::run() {
   std::vector<TimePoint> points;
   slot_of_op_.resize(history_.size());
   for (uint32_t i = 0; i < history_.size(); ++i) {
-    // An unknown read gives no information.
+    // A read that got no response says nothing about the value.
     if (history_[i].unknown && history_[i].kind == OpKind::kRead) {
       continue;
     }
@@ -246,7 +246,8 @@ bool Search::extend(const Configuration& from, size_t slot, Pasts& out) {
   return true;
 }
 
-// Unknown operations with the same effect are interchangeable: only the first is tried.
+// Pending operations with an unknown outcome and the same effect are interchangeable, so the search
+// tries only the first of them. Returns true if an earlier slot holds such an equivalent operation.
 bool Search::has_twin_before(size_t slot, const Slots& open) const {
   if (!unknown_[slot]) {
     return false;
@@ -262,8 +263,8 @@ bool Search::has_twin_before(size_t slot, const Slots& open) const {
   return false;
 }
 
-// Marks as done every pending operation whose response fits the current value and which does not
-// change it, such as a matching read. Returns true if there was any.
+// Linearizes every pending operation that leaves the value unchanged and is consistent with it,
+// such as a read that returned this value. Returns true if there was such an operation.
 bool Search::absorb(Configuration& c) const {
   bool absorbed = false;
   const Slots open = under_way_ & ~c.done & ~unknown_;

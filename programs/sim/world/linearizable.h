@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Checks whether some order of the operations on one key explains every response.
+// A linearizability checker: tests whether some sequential order of the operations on one key
+// explains every response.
 //
 // Each operation took effect at one instant between its start and its end. If its outcome is
 // unknown, it took effect at some time after its start, or never. The question is NP-hard in
@@ -16,7 +17,8 @@
 //      that has used more unknown operations is dropped. Equal unknown operations are used in
 //      order.
 //
-// An empty set of configurations is a violation; the first return that empties it is named.
+// If the set becomes empty, the history is not linearizable. The verdict names the operation whose
+// return emptied the set.
 #pragma once
 
 #include <cstdint>
@@ -56,13 +58,14 @@ struct Operation {
 struct Verdict {
   enum class Kind : uint8_t { kLinearizable, kViolated, kUndecided };
   Kind kind = Kind::kLinearizable;
-  // For a violation: the operation that no order explains, and its neighbours in time.
+  // Describes a violation: the operation that cannot be linearized, and the operations around it.
   std::string story;
   size_t configurations_max = 0;
 };
 
 struct CheckLimits {
-  // The check gives up (kUndecided) if it has more configurations than this at once.
+  // The checker gives up (kUndecided) if it has to track more than this many possible
+  // linearizations at once.
   size_t configurations_max = 20'000;
 };
 

@@ -71,8 +71,8 @@ Nemesis::Nemesis(Cluster& cluster)
       prng_(world_.fork_prng()),
       operator_(cluster),
       rules_(cluster.plan().faults) {
-  // Choose the machines that bit rot may hit. There are so few that they are a minority of any
-  // group's replicas.
+  // Choose the machines whose disks may suffer bit rot. Their number is limited so that they are
+  // always a minority of a group's replicas.
   const uint64_t minority = (cluster.plan().replication - 1) / 2;
   while (rot_victims_.size() < minority) {
     const NodeId id = cluster_.ids()[prng_.below(cluster.plan().nodes)];
@@ -253,7 +253,8 @@ void Nemesis::isolate_leader(const FaultRule& rule) {
   mend_after(rule, [this, leader] { isolate(leader, false); });
 }
 
-// Simulates a rolling upgrade, node by node, and the downgrade after the rule's length.
+// Simulates a rolling upgrade, followed by a rolling downgrade when the fault's duration has
+// passed.
 void Nemesis::upgrade(const FaultRule& rule) {
   note("a rolling upgrade begins");
   rolling_upgrade(true);
@@ -315,9 +316,9 @@ void Nemesis::flap(const FaultRule&) {
   }
 }
 
-// The leader is cut off from all but a few nodes, too few for a majority, and later it usually
-// loses power. Its last entries then exist only on a minority, and are either overwritten or
-// committed later. A series of such leaders reproduces figure 8 of the Raft paper.
+// Partitions the leader so that it reaches only a minority of the nodes, and usually cuts its power
+// later. Its last entries then exist only on that minority, and a later leader either overwrites or
+// commits them. Repeating this fault reproduces figure 8 of the Raft paper.
 void Nemesis::half_told(const FaultRule& rule) {
   const NodeId leader = any_leader();
   if (leader.none()) {
@@ -496,7 +497,7 @@ void Nemesis::bit_rot(const FaultRule& rule) {
       note("n" + std::to_string(id.value()) + (garbles ? " garbled " : " bit rot in ") + where);
     }
   }
-  // Damage on a disk only shows when it is read, so the node is often restarted.
+  // Usually restart the node, because it notices disk corruption only when it reads the data.
   if (cluster_.running(id) && prng_.bernoulli(2, 3)) {
     cluster_.restart_after(id, Cluster::End::kPowerCut, around(rule.length));
   }
@@ -534,7 +535,7 @@ void Nemesis::damaged_election(const FaultRule& rule) {
 void Nemesis::drift(const FaultRule&) {
   constexpr int64_t kDriftPpmMax = 45'000;
   const NodeId id = any_node();
-  // Leases are most likely to fail at the limit of the allowed drift, so that is chosen most often.
+  // Usually choose the maximum allowed drift, because that is most likely to expose bugs in leases.
   const int64_t drift = prng_.bernoulli(1, 3)   ? prng_.between(-kDriftPpmMax, kDriftPpmMax)
                         : prng_.bernoulli(1, 2) ? kDriftPpmMax
                                                 : -kDriftPpmMax;
@@ -553,8 +554,8 @@ void Nemesis::jump(const FaultRule&) {
   world_.count("clock_jumped");
 }
 
-// A machine starts with a clock that is hours off, because its time service does not work. The
-// other nodes know the time.
+// Restarts one machine with a clock that is wrong by hours, as if its time service had failed. The
+// clocks of the other machines are unaffected.
 void Nemesis::wrong_clock(const FaultRule& rule) {
   const std::vector<NodeId>& ids = cluster_.ids();
   if (std::all_of(ids.begin(), ids.end(), [this](NodeId id) { return cluster_.running(id); })) {
@@ -640,9 +641,9 @@ void Nemesis::exile_leader(const FaultRule& rule) {
   mend_after(rule, [this, leader, voters] { cut_off(leader, voters, false); });
 }
 
-// Transfers the leadership to another node, and back as soon as that node may have written.
-// Meanwhile a third node is cut off from the first leader, so it misses both changes, and its
-// cached values must not become valid again.
+// Transfers leadership from node A to node B, waits just long enough for B to accept writes, and
+// transfers it back. Meanwhile node C is cut off from A, and so misses both changes. C must not
+// treat its cached values as valid just because A is the leader again.
 void Nemesis::there_and_back(const FaultRule&) {
   const GroupId group(1 + static_cast<uint32_t>(prng_.below(cluster_.plan().groups)));
   const NodeId leader = cluster_.leader_of(group);
@@ -685,9 +686,9 @@ void Nemesis::cut_off(NodeId id, const std::vector<NodeId>& others, bool cut) {
 }
 
 // Makes a random membership change that adds a member, removes one, or does both. Sometimes it
-// changes two of each, so that the old and the new majority share only one voter. New voters start
-// as learners, as with placement, because a group whose new voters are empty could not replace a
-// dead leader.
+// replaces two members at once, so that the old and the new majority share only one voter. New
+// members start as learners, as in production, because a group whose new voters have no data yet
+// could not replace a dead leader.
 void Nemesis::membership(const FaultRule&) {
   const GroupId group(static_cast<uint32_t>(prng_.below(cluster_.plan().groups + 1)));
   change_members(group);
@@ -766,8 +767,8 @@ raft::ConfigChange Nemesis::random_change(const raft::Node& leader, std::string&
   return outlives_rot(inside) ? change : raft::ConfigChange();
 }
 
-// Bit rot may destroy the disks of its victims. A group in which half of the voters are victims
-// could then never elect a leader, so no such group is created.
+// The machines chosen for bit rot may lose all their data. If they made up half of a group's
+// voters, the group might never elect a leader again, so such memberships are avoided.
 bool Nemesis::outlives_rot(const std::vector<NodeId>& voters) const {
   const bool rots = std::any_of(rules_.begin(), rules_.end(),
                                 [](const FaultRule& rule) { return rule.kind == "bit_rot"; });
@@ -786,7 +787,8 @@ void Nemesis::replace(const FaultRule&) { operator_.replace(); }
 void Nemesis::lose_node(const FaultRule&) { operator_.lose_node(); }
 
 // All machines of a zone lose power or are cut off. If the cluster was healthy before and no other
-// fault occurs meanwhile, each group must have a leader in another zone by the end.
+// fault occurs meanwhile, each group must have a leader in another zone by the time the outage
+// ends.
 void Nemesis::lose_zone(const FaultRule& rule) {
   const Plan& plan = cluster_.plan();
   const uint64_t zone = plan.zone_of(any_node());

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 // Nemesis: injects the faults of a plan.
 //
-// Each fault rule of the plan fires repeatedly, at random intervals around its mean, and hits a
-// random victim. If the rule has a length, the fault is repaired after a random time around that
-// length. Only faults that a cluster must survive are injected:
+// A fault rule such as "crash every 4s for 1s" fires repeatedly, each time on a random victim. The
+// interval (4s) and the optional time until the fault is repaired (1s) are the means of random
+// durations. Only faults that a cluster must survive are injected:
 //
 //   - Raft must be safe under any loss of unsynced writes, messages or processes, and under any
 //     clock drift within the lease margin.
@@ -40,7 +40,8 @@ class Nemesis {
   void schedule(size_t rule);
   void strike(size_t rule);
   void note(const std::string& what);
-  // Repairs the fault after about the rule's length, unless stop() has repaired everything by then.
+  // Calls `mend` to repair the fault after roughly the duration given in the rule, unless stop()
+  // has already repaired all faults.
   void mend_after(const FaultRule& rule, UniqueFunction<void()> mend);
   [[nodiscard]] Duration around(Duration mean);
   [[nodiscard]] NodeId any_node();

@@ -213,9 +213,9 @@ void Net::transmit(NodeId peer, Link& link, Link::Channel& channel, std::string 
   deliver(peer, link, arrival, std::move(frame));
 }
 
-// Schedules the arrival of a frame. The event belongs to the world and not to the receiver's
-// process, which may be restarted before then. If it was, or if it has closed its end of the link,
-// the frame is lost and the link is reset.
+// Schedules the arrival of a frame. The event is not tied to the receiver's process, because that
+// process may end while the frame is in flight. If the receiver has restarted or closed the link in
+// the meantime, the frame is lost and the sender gets a connection reset.
 void Net::deliver(NodeId peer, const Link& link, Instant when, std::string frame) {
   Network* network = &network_;
   world_.at(when, [network, from = self_, life = life_, peer, expected = link.target,

@@ -53,7 +53,7 @@ class Network {
   explicit Network(World& world) : world_(world), prng_(world.fork_prng()) {}
 
   void set_model(const LinkModel& model) { model_ = model; }
-  // Sets the distance between nodes. Half of the round-trip time is added to the delay of each
+  // Sets the round-trip time between each pair of nodes. Half of it is added to the delay of each
   // frame.
   using RoundTrip = UniqueFunction<Duration(NodeId from, NodeId to)>;
   void set_round_trip(RoundTrip round_trip) { round_trip_ = std::move(round_trip); }
@@ -61,11 +61,11 @@ class Network {
   using Tap = UniqueFunction<void(NodeId from, NodeId to, std::string_view frame)>;
   void set_tap(Tap tap) { tap_ = std::move(tap); }
   [[nodiscard]] const LinkModel& model() const { return model_; }
-  // Drops all frames of this direction from now on.
+  // Silently drops all further frames from `from` to `to`. The opposite direction is unaffected.
   void cut(NodeId from, NodeId to);
   void heal(NodeId from, NodeId to) { cuts_.erase({from, to}); }
   void heal_all() { cuts_.clear(); }
-  // Both ends notice that the link breaks; frames in flight are lost.
+  // Breaks the link between two nodes. Both are notified, and frames in flight are lost.
   void flap(NodeId a, NodeId b);
   [[nodiscard]] bool is_cut(NodeId from, NodeId to) const { return cuts_.contains({from, to}); }
   [[nodiscard]] const NetworkStats& stats() const { return stats_; }
@@ -100,7 +100,8 @@ class Net : public env::Net {
   bool send_first(NodeId peer, std::string frame) override;
   [[nodiscard]] size_t queued_bytes(NodeId peer) const override;
 
-  // The process is dying inside the current event, so it sends no more frames.
+  // Discards all further outgoing frames. Called when the process is killed, so that its
+  // destructors cannot send anything.
   void silence() { silent_ = true; }
 
  private:
@@ -138,8 +139,8 @@ class Net : public env::Net {
   LifeId life_;
   env::NetHandler* handler_ = nullptr;
   std::map<NodeId, Link> links_;
-  // For each peer node, the newest of its processes that has had a link with this process. Frames
-  // from the peer's earlier processes are dropped, because their connections are closed by then.
+  // For each peer, the newest incarnation (process) that has been connected to this process. Frames
+  // from older incarnations are dropped, because their connections have been closed.
   std::map<NodeId, LifeId> newest_;
   uint64_t epochs_ = 0;
   bool silent_ = false;

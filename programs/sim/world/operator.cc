@@ -78,8 +78,8 @@ void Operator::replace() {
   begin(Kind::kJoin, id, lost);
 }
 
-// Destroys a machine for good, without any command. It does so only if the cluster would be allowed
-// to evict the node, because the cluster must recover by itself.
+// Destroys a machine permanently without notifying the cluster, which must then evict the node by
+// itself. Does nothing if the cluster would not be allowed to evict that node.
 void Operator::lose_node() {
   const NodeId lost = choose_loss();
   if (lost.none()) {
@@ -201,9 +201,9 @@ void Operator::answered(const Errand& errand, const Status& status) {
   }
 }
 
-// Resumes each node that the cluster map shows as drained although its temporary drain (rest()) has
-// ended. A single resume command would not do, because a delayed drain command may be applied after
-// it.
+// Sends a resume command for each node that is still marked as drained although its temporary drain
+// (see rest()) is over. This is checked repeatedly, because a delayed drain command may be applied
+// after the first resume command.
 void Operator::resume_rested(const meta::Map& map) {
   for (const meta::Node& node : map.nodes) {
     const bool rests = std::find(resting_.begin(), resting_.end(), node.id) != resting_.end();

@@ -2,20 +2,20 @@
 // Operator: simulates the administrator who adds and removes the machines of a cluster, in plans
 // with `placement 1`.
 //
-// Each task is a command to the meta group. It is repeated through some node until the map shows
-// its effect or the group refuses it; the nodes do everything else themselves (node/placement.h).
+// Each task is a command to the meta group, the Raft group that stores the cluster map. The command
+// is retried until the map shows its effect or the group rejects it. The nodes do everything else
+// themselves (node/placement.h).
 //
-//   join             a new machine, with a number never used before
+//   join             a new machine joins, with a node id that was never used before
 //   leave            a node is drained and removed; then its machine is switched off
-//   rest             a node is drained, and takes its share again some time later
-//   replace          a machine is lost for good; a new one takes over its share
+//   rest             a node is drained, and is assigned replicas again some time later
+//   replace          a machine is lost for good; a new one takes over its replicas
 //   lose_node        a machine is lost for good, and the cluster must evict it by itself
-//   lose_directory   a machine loses its disk and comes back under its own number
+//   lose_directory   a machine loses its disk and comes back with the same node id
 //
-// An acknowledged write is on a majority of the replicas, but perhaps on no more. So a disk may be
-// lost only while every replica is where it should be and has all its data (see
-// Cluster::unsettled()). The next disk may be lost only after the data of the first has been
-// rebuilt.
+// An acknowledged write may exist on only a bare majority of the replicas. So a disk may be lost
+// only while every replica is where it should be and has all its data (see Cluster::unsettled()).
+// The next disk may be lost only after the data of the first has been rebuilt.
 #pragma once
 
 #include <vector>
@@ -30,8 +30,8 @@ class Operator {
  public:
   explicit Operator(Cluster& cluster);
 
-  // Each of these starts the task of the same name, or does nothing if that is not safe or possible
-  // now.
+  // These functions start the tasks that are described at the top of this file. They do nothing if
+  // the task is currently unsafe or impossible.
   void join();
   void leave();
   void rest(Duration length);
@@ -61,8 +61,8 @@ class Operator {
   void resume_rested(const meta::Map& map);
   void switch_off_removed(const meta::Map& map);
   [[nodiscard]] const meta::Map* newest_map();
-  // Returns a random active node if the cluster has more of them than its replication factor, and
-  // otherwise none.
+  // Returns a random active node that the cluster can spare. Returns an empty id unless there are
+  // more active nodes than the replication factor.
   [[nodiscard]] NodeId spare_node();
   void note(const std::string& what);
 

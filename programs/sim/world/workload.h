@@ -14,8 +14,8 @@ namespace quorate::sim {
 
 class Workload {
  public:
-  // A workload with zero `clients` takes no random numbers from the World. Adding a new workload to
-  // the simulator thus does not change what the existing seeds do.
+  // A workload with zero `clients` draws no random numbers from the World. Adding a workload to the
+  // simulator therefore does not change the runs of plans that do not use it.
   Workload(Cluster& cluster, uint64_t clients);
   virtual ~Workload() = default;
   Workload(const Workload&) = delete;

@@ -7,9 +7,9 @@
 // the bytes that nodes send and write, verifies that: two runs of one seed must end with the same
 // hash.
 //
-// A Life is one run of a process. Events belong to a life, or to the world itself. When a life ends
-// its events are dropped, never run. While a life is paused (SIGSTOP) its events wait, in order,
-// and come all at once when it resumes; its clock goes on.
+// A Life is one run of a process. Each event belongs either to a process or to the world itself.
+// When a process ends, its pending events are dropped. While a process is paused (SIGSTOP), its
+// clock keeps running and its events are queued. They all run, in order, when it resumes.
 #pragma once
 
 #include <cstdint>
@@ -50,7 +50,8 @@ class World {
   }
   // Runs the next event; false if there is none.
   bool step();
-  // Runs all events up to `when`, and leaves the time there, unless stop() is called.
+  // Runs all events up to `when` and advances the simulated time to `when`. Returns early if stop()
+  // is called.
   void run_until(Instant when);
   // Makes run_until() return after the current event.
   void stop() { stopped_ = true; }
@@ -75,8 +76,8 @@ class World {
   [[nodiscard]] uint64_t hash() const { return hash_; }
   [[nodiscard]] uint64_t events() const { return events_; }
   [[nodiscard]] Instant now() const { return now_; }
-  // Counts that a rare code path was reached. A plan can require under must_reach that certain
-  // counters are not zero.
+  // Increments the coverage counter of a rare code path. A plan fails if a counter in its
+  // must_reach list stays zero.
   void count(std::string_view path, uint64_t times = 1);
   [[nodiscard]] const std::map<std::string, uint64_t, std::less<>>& counts() const {
     return counts_;
@@ -132,8 +133,8 @@ class World {
 // parts per million, which may change while it runs) and its wall clock jumps. Clock and Timer are
 // what a node sees of it. A timer is due by the node's own monotonic clock.
 //
-// Timer::defer() runs its callback after a random delay of up to kTurnDelayMax, so that the inputs
-// that one iteration of the event loop handles together vary from seed to seed.
+// Timer::defer() runs its callback after a random delay of up to kTurnDelayMax, so that different
+// seeds group the inputs into different iterations of the event loop.
 
 inline constexpr Duration kTurnDelayMax = Duration::micros(40);
 
@@ -144,13 +145,13 @@ class ClockModel {
   // Simulates a reboot: the monotonic clock restarts at a random value.
   void boot(Prng& prng);
   void set_drift(int64_t parts_per_million);
-  // Moves the wall clock; the monotonic clock does not notice.
+  // Makes the wall clock jump. The monotonic clock is unaffected.
   void jump(Duration by) { wall_offset_ = wall_offset_ + by; }
 
   [[nodiscard]] Instant local() const;
   [[nodiscard]] Stamp wall() const;
-  // Returns the simulated time at which this machine's monotonic clock will show `when`, or now if
-  // it has passed that.
+  // Converts `when` from this machine's monotonic clock to global simulated time. Returns the
+  // current time if `when` is in the past.
   [[nodiscard]] Instant world_time_of(Instant when) const;
   [[nodiscard]] int64_t drift() const { return drift_; }
 
