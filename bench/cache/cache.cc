@@ -35,8 +35,8 @@ namespace {
 constexpr size_t kRatedKeys = 10'000;
 constexpr size_t kRatedEntries = 1'000;
 
-// Simulates a cache with the node's eviction policy but without a node. Its hit rate is the
-// reference for the hit rate of the real cache.
+// A standalone model of a cache with the same eviction policy as a node. The hit rate of the real
+// cache is compared with the hit rate of this model.
 class Policy {
  public:
   explicit Policy(coherence::Eviction eviction)

@@ -2,9 +2,9 @@
 // bench regions: three nodes that are connected through a relay which delays their traffic, to
 // simulate a round-trip time R between regions.
 //
-// The results for R up to 70 ms have no target here; docs/originals.md compares them with published
-// ones. For larger R, each target is computed from R. Traffic between a client and its node is not
-// delayed.
+// Measurements with R up to 70 ms have no target value; docs/originals.md compares them with the
+// published results of another system. For larger R, the target values are computed from R. Traffic
+// between a client and its node is not delayed.
 #include <algorithm>
 #include <atomic>
 #include <thread>
@@ -287,8 +287,8 @@ void measure_regions(Report& report, const Arguments& arguments, const std::stri
     if (wants(trip, "preset")) {
       Regions(report, arguments, directory, trip, {"--consensus-preset", "global"}).with_preset();
     }
-    // The flag makes snapshots frequent. The rebuilt node then receives most of the data as a
-    // snapshot, as it would in a cluster that has run for a long time.
+    // Configure frequent snapshots. The rebuilt node then receives most of its data as a snapshot,
+    // as it would in a cluster that has run for a long time.
     if (wants(trip, "rebuild")) {
       Regions(report, arguments, directory, trip, {"--storage-snapshot-state-percent", "1"})
           .rebuild();

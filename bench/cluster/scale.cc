@@ -2,8 +2,8 @@
 // bench scale: how throughput grows with the number of nodes.
 //
 // All nodes share the cores of this machine, so the measured rates cannot grow. The bench therefore
-// also reports operations per CPU second of the busiest node. That figure is derived: it estimates
-// the rate of a cluster with one core per node.
+// also reports operations per CPU second of the busiest node. That figure estimates the rate of a
+// cluster with one core per node.
 #include <algorithm>
 #include <cmath>
 #include <cstdio>
@@ -161,8 +161,9 @@ class Scale {
   }
 
  private:
-  // Returns the number of lock grants in the cluster. The statistics for a domain cover all domains
-  // in its Raft group, so they are stored per group to avoid counting a group twice.
+  // Returns the total number of lock grants in the cluster. Querying one lock domain returns the
+  // statistics of its whole Raft group, and several domains share a group, so each group is counted
+  // only once.
   [[nodiscard]] uint64_t count_grants(uint32_t domains) const {
     std::vector<uint64_t> grants(groups_);
     for (uint32_t domain = 0; domain < domains; ++domain) {

@@ -3,9 +3,9 @@
 // workloads of another system, which docs/originals.md calls B. Clients connect to any node, as
 // behind a load balancer.
 //
-// Each service is first saturated, which gives its rate. Its latency is then measured at the rate
-// that B has published, because the latency of a saturated closed loop only reflects the number of
-// clients.
+// Each service is first saturated to measure its maximum throughput. Its latency is then measured
+// at the rate that B has published, because the latency of a saturated closed loop only reflects
+// the number of clients.
 #include <algorithm>
 #include <cmath>
 #include <string>
@@ -136,8 +136,8 @@ class ServicesBench {
             .seconds = seconds_};
   }
 
-  // At a fixed rate, the queues are filled with a backlog first, so that the latency of a dequeue
-  // includes no wait for a message.
+  // For a fixed-rate run, the queues are filled in advance, so that the dequeue latency does not
+  // include time spent waiting for a message.
   Loaded queue(double per_second) {
     QueueLoadOptions options = queue_options(per_second);
     options.stock = per_second > 0 ? 500 : 0;
@@ -214,7 +214,8 @@ class ServicesBench {
     }
   }
 
-  // The leader of a key counts neither hits nor misses, so these are the rates of the followers.
+  // Measures the cache hit rate on followers. Reads at a key's leader count as neither hits nor
+  // misses.
   void measure_hit_rate(const std::string& name, uint64_t reads_percent) {
     const uint64_t requests = arguments_.sized(200'000, 15'000, 200);
     cache_.begin(reads_percent);
@@ -256,8 +257,9 @@ class ServicesBench {
                         {"duplicates", static_cast<double>(result.doubles), "messages"}},
                        result.proof());
     if (arguments_.smallest) {
-      // A smoke test does not wait for leader balancing after a restart. The loads below do not
-      // retry, so they could fail while a leader moves.
+      // Skip the rest in a smoke test (--smallest), which does not wait for leader balancing after
+      // a restart. The workloads below do not retry, so they could fail during a leadership
+      // transfer.
       return;
     }
     std::erase(ports_, QuorateStore::http_of(victim));

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// The entry point of each bench, and the measurements that one source file provides to another. A
-// "row" is one measurement in the report of a bench.
+// Declares the entry point of each benchmark, and the measurements that are shared between source
+// files. A "row" is one measurement in a benchmark's report.
 #pragma once
 
 #include <cstdint>
@@ -13,8 +13,8 @@ namespace quorate::bench {
 
 class QuorateStore;
 
-// The entry point of "quorate-bench node ...", which runs one node for the class Child (load.h).
-// The process runs until it is killed or its parent dies.
+// The entry point of "quorate-bench node ...", the command with which Child (load.h) starts a node
+// in a subprocess. The process runs until it is killed or its parent dies.
 [[nodiscard]] int node_main(int argc, char** argv);
 
 [[nodiscard]] int run_core(const Arguments& arguments);
@@ -36,9 +36,9 @@ void run_kv_reads(Report& report, const Arguments& arguments, const std::string&
 [[nodiscard]] int run_lock(const Arguments& arguments);
 [[nodiscard]] int run_queue(const Arguments& arguments);
 [[nodiscard]] int run_cache(const Arguments& arguments);
-// Parts of the cache bench. The first compares the hit rate on a follower with that of a
-// simulation of the eviction policy. The second measures the
-// latency of a hit in a program that embeds a node.
+// These two functions are part of the cache bench. The first compares a follower's hit rate with a
+// simulation of the eviction policy. The second measures the latency of a cache hit in a program
+// that embeds a node.
 void measure_hit_rates(Report& report, const Arguments& arguments, const QuorateStore& store);
 void measure_embedded_hits(Report& report, const Arguments& arguments,
                            const std::string& directory);

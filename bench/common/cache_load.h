@@ -115,8 +115,9 @@ class CacheLoad final : public Conversation {
     ++now_;
     if (question.reads) {
       const size_t write = std::strtoull(std::string(body.substr(0, 20)).c_str(), nullptr, 10);
-      // Keys are never deleted, and a cache miss reads from the keyspace. A missing value, or one
-      // from an earlier workload, is therefore valid only before the key's first write.
+      // A read may return no value, or a value left by an earlier workload, only until this
+      // workload first writes the key. This holds even after an eviction, because a cache miss
+      // loads the value from the backing keyspace, and keys are never deleted.
       const bool is_known = write != 0 && write < acknowledged_.size();
       const bool is_stale =
           is_known ? acknowledged_[write] != 0 && acknowledged_[write] < question.replaced

@@ -22,8 +22,8 @@ namespace {
 
 constexpr size_t kAnswerBytes = 4096;  // receive buffer per client
 
-// Socket I/O for all clients. The load shares the machine with the servers that it measures, so
-// each of its system calls takes time from them. With io_uring, one call sends the requests of many
+// Socket I/O for all clients. The load generator runs on the same machine as the servers, so its
+// system calls take CPU time away from them. With io_uring, one call sends the requests of many
 // clients and receives their responses. EpollTraffic, the fallback, needs two calls per request.
 class Traffic {
  public:
@@ -34,8 +34,8 @@ class Traffic {
 
   // The request is sent now or by the next wait().
   [[nodiscard]] virtual bool send(size_t client, std::string_view request) = 0;
-  // Waits up to `nanos`, less than a second, for incoming bytes, and calls `hear` for each client
-  // that has some. Returns false if a connection has failed.
+  // Waits up to `nanos` for incoming data, and calls `hear` for each client that has received data.
+  // `nanos` must be less than a second. Returns false if a connection has failed.
   [[nodiscard]] virtual bool wait(int64_t nanos, Hear& hear) = 0;
 };
 
@@ -172,7 +172,8 @@ class RingTraffic final : public Traffic {
   bool is_open_ = false;
 };
 
-// Client n uses descriptors[n], which must stay open during the lifetime of the result.
+// Client n uses descriptors[n]. The descriptors must stay open as long as the returned object
+// exists.
 std::unique_ptr<Traffic> open_traffic(const std::vector<int>& descriptors) {
   auto ring = std::make_unique<RingTraffic>(descriptors);
   if (ring->open()) {

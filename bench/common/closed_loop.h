@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Closed-loop load: each client has one connection, sends a request, waits for the response, and
-// repeats. The same code loads every server in a comparison, whatever its protocol, so the load
-// generator takes the same share of the machine on both sides.
+// repeats. All servers in a comparison are driven by this same code, whatever their protocol, so
+// the overhead of the load generator is the same for each.
 #pragma once
 
 #include <cmath>
@@ -31,7 +31,8 @@ class Conversation {
   // Returns the next request of `client`. The bytes are valid until the next call.
   [[nodiscard]] virtual std::string_view next(size_t client) = 0;
   // Checks the response to the request of `client`. `answer` has all bytes received since that
-  // request. After kPart, this is called again when more bytes have arrived.
+  // request. If the result is kPart (incomplete), this is called again when more bytes have
+  // arrived.
   [[nodiscard]] virtual Heard hear(size_t client, std::string_view answer) = 0;
 };
 
@@ -69,8 +70,8 @@ struct Ran {
   [[nodiscard]] double per_second() const { return static_cast<double>(operations) / seconds; }
 };
 
-// Returns when every request has its response. An error response or a lost connection fails the
-// run. Client n connects to ports[n % ports.size()].
+// Runs the clients, and returns once all requests have been answered. An error response or a lost
+// connection aborts the benchmark. Client n connects to ports[n % ports.size()].
 Ran run_closed_loop(const std::vector<uint16_t>& ports, uint32_t clients, Extent extent,
                     Conversation& conversation);
 

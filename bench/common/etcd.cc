@@ -83,8 +83,8 @@ class Channel {
   }
 
   // Parses the response. `answer` has all bytes received since call(). Returns the protobuf
-  // message, or nullopt if the response is incomplete. A gRPC error has no message, and fails the
-  // run.
+  // message, or nullopt if the response is incomplete. A complete response without a message is a
+  // gRPC error, and aborts the benchmark.
   std::optional<std::string> hear(std::string_view answer) {
     unread_ += answer.substr(std::exchange(seen_, answer.size()));
     bool has_ended = false;

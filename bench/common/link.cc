@@ -20,9 +20,9 @@
 
 namespace quorate::bench {
 
-// Benches use ports from 31,000: black-box tests use lower ones, and ephemeral ports start at
-// 32,768. A block is reserved by binding an abstract Unix socket that is named after it. The kernel
-// frees the name when the process exits.
+// Benchmarks use ports from 31,000 upwards, above those of the black-box tests and below the
+// ephemeral range (32,768). A process reserves a block of ports by binding an abstract Unix socket
+// whose name identifies the block. The kernel frees the name when the process exits.
 uint16_t take_ports() {
   const int descriptor = socket(AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC, 0);
   for (int block = 0; block < 50; ++block) {

@@ -78,7 +78,8 @@ class Host {
   [[nodiscard]] node::Options node_options(const HostOptions& options) const;
 };
 
-// A node in a process of its own. Killed with the parent, and by the destructor.
+// A node that runs in a child process. The process is killed when this object is destroyed or the
+// parent process dies.
 class Child {
  public:
   explicit Child(const HostOptions& options) : options_(options) { start(); }
@@ -133,8 +134,8 @@ struct StoredKey {
 // flight. Finally reads back the last key that each client wrote.
 [[nodiscard]] LoadResult run_load(Cluster& cluster, const LoadOptions& options, Duration duration);
 
-// A cluster for an embedded load. Node 1 runs in this process and leads every group. The other
-// nodes are child processes.
+// A cluster whose benchmark clients run inside the leader's process. Node 1 runs in this process
+// and leads every group. The other nodes are child processes.
 class Cluster {
  public:
   Cluster(const HostOptions& options, uint32_t members);

@@ -51,8 +51,8 @@ struct Worker {
   std::string heard = {};
 };
 
-// A scheduled release: worker `number` holds its lock until `until`. The entry is ignored if the
-// worker has since become a new owner, which changes its `life`.
+// A scheduled release: worker `number` releases its lock at the time `until`. The entry is ignored
+// if the worker has switched to a new owner name in the meantime, which increments its `life`.
 struct Stay {
   uint32_t number;
   uint64_t life;
@@ -103,8 +103,8 @@ class LockLoad {
   // Errors are expected only after the injected server failure. An earlier error fails the run.
   void note_error(std::string_view what) const { require(fault_at_ != Time::time_point(), what); }
 
-  // Runs one iteration of the load's event loop. It visits only workers that have something to do,
-  // because the load shares the CPUs with the servers that it measures.
+  // Runs one iteration of the load generator's event loop. It visits only workers that have
+  // something to do, to leave as much CPU time as possible to the servers on the same machine.
   void turn() {
     connect_lost();
     std::array<epoll_event, kEventsMax> events;
@@ -124,8 +124,9 @@ class LockLoad {
     let_go();
   }
 
-  // Releases the locks whose hold time is over. Even with a hold time of zero, this runs only after
-  // all responses of this iteration were read, so that two simultaneous holders are detected.
+  // Releases the locks whose hold time is over. Even with a hold time of zero, a lock is held until
+  // all responses of the current iteration have been read. If it were released immediately, two
+  // conflicting grants would never overlap, and could not be detected.
   void let_go() {
     const Time::time_point now = Time::now();
     while (!inside_.empty() && inside_.front().until <= now) {
@@ -170,9 +171,9 @@ class LockLoad {
     worker.reconnect_at = Time::now() + kReconnectPause;
     lost_.push_back(worker.number);
   }
-  // Closes the worker's connection. The server keeps its lock until the lease expires. The check
-  // for mutual exclusion stops counting the worker as a holder, because it cannot know when that
-  // is.
+  // Closes the worker's connection. On the server, the worker keeps its lock until its lease
+  // expires. The mutual exclusion check cannot know when that happens, so it stops counting the
+  // worker as a holder now.
   void drop(Worker& worker) {
     if (worker.descriptor >= 0) {
       close(worker.descriptor);
@@ -273,8 +274,8 @@ class LockLoad {
     enter(worker, now);
     inside_.push_back({worker.number, worker.life, now + hold_});
   }
-  // Handles an error response. The old owner may or may not hold the lock now, so the worker
-  // continues under a new owner name.
+  // Handles an error response. It is now unknown whether the worker holds the lock, so it continues
+  // under a new owner name.
   void start_over(Worker& worker, const std::string& answer) {
     note_error("a client got the response " + answer);
     ++worker.life;

@@ -143,8 +143,9 @@ bool Relay::deliver(Direction& direction) {
 namespace {
 
 // Leader balancing starts only after a leader has led for three seconds, and then moves about three
-// groups per second and node. A bench must wait for it: otherwise it could look up a leader that
-// then moves, and would measure a node that only forwards requests.
+// groups per second and node. A benchmark must wait until balancing has ended. Otherwise the node
+// that it connects to could lose its leadership, and the benchmark would measure forwarded
+// requests.
 constexpr auto kBalanceBegins = std::chrono::milliseconds(3'500);
 constexpr auto kLeaderPollInterval = std::chrono::milliseconds(250);
 constexpr int kStablePolls = 5;
@@ -379,8 +380,9 @@ void QuorateStore::wait_until_ready() const {
   }
 }
 
-// Waits until every node leads a group and no leader has moved for kStablePolls polls, but at most
-// for kPollsMax polls. A request may fail while its leader moves, which would fail the run.
+// Waits until every node leads a group and the leaders have been unchanged for kStablePolls polls.
+// Gives up after kPollsMax polls. Without this wait, a request could fail during a leadership
+// transfer and abort the benchmark.
 void QuorateStore::wait_for_balance() const {
   if (ports_.size() == 1) {
     std::this_thread::sleep_for(std::chrono::seconds(is_smallest_ ? 0 : 1));

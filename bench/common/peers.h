@@ -27,8 +27,8 @@ namespace quorate::bench {
 // Simulates network latency between nodes on one machine. Each node advertises a port of the relay,
 // which delays all bytes by half the round-trip time plus up to 10 % jitter.
 //
-// It has no bandwidth limit and no congestion window, so bulk transfers are slower on a real
-// network.
+// The relay has no bandwidth limit and no congestion window, so bulk transfers are faster than they
+// would be on a real network.
 class Relay {
  public:
   explicit Relay(std::chrono::milliseconds round_trip);
@@ -186,8 +186,8 @@ class QuorateStore final : public Store {
 class UsageMeter {
  public:
   explicit UsageMeter(const QuorateStore& store);
-  // Returns the processor use, the bytes sent to other nodes, and the memory, each for the node
-  // with the highest value.
+  // Returns the CPU use, the rate of bytes sent to other nodes, and the memory use. Each value is
+  // the maximum over all nodes.
   [[nodiscard]] std::vector<NamedValue> read() const;
 
  private:
@@ -218,8 +218,8 @@ class RabbitCluster final : public Broker {
   const std::string epmd_port_;
 };
 
-// NATS JetStream, configured to sync every message as RabbitMQ and Quorate do. By default it does
-// not.
+// A NATS JetStream cluster. It is configured to sync every message to disk, as RabbitMQ and Quorate
+// do; this is not the default in NATS.
 class NatsCluster final : public Broker {
  public:
   explicit NatsCluster(const std::string& directory);

@@ -17,12 +17,12 @@
 namespace quorate::bench {
 namespace {
 
-// The real-time priority of the threads that detect suspensions. It is above the prober's, so that
-// the prober cannot delay them.
+// The real-time priority of the watchdog threads that detect when the machine is suspended (see
+// Standstills). It is higher than the prober's priority, so that the prober cannot delay them.
 constexpr int kRank = 2;
-// The sleep time of those threads. It must not be much shorter: a hypervisor that polls for a
-// core's next wakeup counts the polling as work. With wakeups every 200 us, the core would look
-// permanently busy and be throttled.
+// The interval at which the watchdog threads wake up. It must not be much shorter, because a
+// hypervisor may busy-wait through short sleeps and charge that time to the virtual machine. With
+// an interval of 200 us, the core would appear permanently busy and be throttled.
 constexpr Duration kSleep = Duration::millis(1);
 // A wakeup that is late by more than this counts as a suspension. A normal wakeup on an idle core
 // is late by about a tenth of this.
@@ -135,8 +135,8 @@ void Prober::stop() {
 }
 
 void Prober::run() {
-  // Use a real-time priority, so that the prober does not wait for a core behind the server and the
-  // load. A real client on another machine would not have to either.
+  // Use a real-time priority, so that the prober does not compete for a core with the server and
+  // the load generator. This mimics a real client, which runs on another machine.
   (void)take_rank(1);
   const std::string value(kProbeValueBytes, 'p');
   const Instant begin = clock_.now();

@@ -24,8 +24,8 @@ constexpr auto kTurnLongest = std::chrono::milliseconds(5);
 constexpr auto kComeBackPause = std::chrono::milliseconds(20);
 // After this long without progress, undelivered messages count as lost.
 constexpr auto kQueueTimeout = std::chrono::seconds(kTimeoutSeconds / 2);
-// If the response to an acknowledgement was lost, the acknowledgement counts as successful when the
-// message is not redelivered within this many lease periods.
+// If the response to an acknowledgement is lost, the benchmark waits this many lease periods. If
+// the message has not been redelivered by then, the acknowledgement is assumed to have succeeded.
 constexpr uint32_t kLeasesOfDoubt = 2;
 constexpr int kAnswersMax = 256;
 
@@ -118,8 +118,9 @@ class QueueLoad {
     });
   }
   [[nodiscard]] bool has_fault() const { return first_after_fault_ != 0; }
-  // Returns true once there is something to report: an acknowledged message or, with an injected
-  // failure, a recovery of every queue. On a slow machine this can take longer than `seconds`.
+  // Returns true once the run has produced a result. Normally that takes one acknowledged message.
+  // If a failure is injected, every queue must have recovered from it. On a slow machine, this can
+  // take longer than the configured duration.
   [[nodiscard]] bool has_measured() const {
     return options_.fault ? recovered_.size() == options_.queues : result_.settled > 0;
   }
@@ -152,7 +153,7 @@ class QueueLoad {
            (worker.produces || options_.stock > 0);
   }
 
-  // Starts the worker's next request, or queues the worker until one is due.
+  // Sends the worker's next request, or puts the worker on the idle list until a request is due.
   void go_on(QueueClient& worker) {
     if (worker.descriptor < 0 || !worker.asked.empty()) {
       return;

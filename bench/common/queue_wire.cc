@@ -150,7 +150,8 @@ uint64_t QueueWire::number_in(std::string_view text) {
 std::unique_ptr<QueueWire> http_wire(size_t bytes) { return std::make_unique<HttpWire>(bytes); }
 std::unique_ptr<QueueWire> resp_wire(size_t bytes) { return std::make_unique<RespWire>(bytes); }
 
-// The subset of AMQP 0-9-1 that the workload on quorum queues needs. Numbers are big-endian.
+// The subset of AMQP 0-9-1 that is needed to benchmark RabbitMQ's quorum queues. Numbers are
+// big-endian.
 //
 //   frame   = type u8, channel u16, size u32, payload, 0xCE
 //   method  = class u16, method u16, arguments          (type 1)
@@ -330,8 +331,8 @@ class AmqpWire final : public QueueWire {
     return send_all(descriptor, frames) && hear(descriptor, answer);
   }
 
-  // Returns the size of the publisher confirms for the last batch, or 0 if some are still missing.
-  // They arrive in any order, and each confirms one message or all messages up to its tag.
+  // Returns the size in bytes of the publisher confirms for the last batch, or 0 if some are still
+  // missing. They arrive in any order, and each confirms one message or all messages up to its tag.
   [[nodiscard]] size_t confirmed(std::string_view heard) const {
     std::vector<bool> is_there(sent_ - first_ + 1);
     size_t size = 0;
@@ -372,8 +373,8 @@ class AmqpWire final : public QueueWire {
 
 std::unique_ptr<QueueWire> amqp_wire(size_t bytes) { return std::make_unique<AmqpWire>(bytes); }
 
-// The subset of the NATS protocol that the workload on JetStream needs. A request is a message with
-// a reply subject.
+// The subset of the NATS protocol that is needed to benchmark JetStream. A request is a message
+// with a reply subject.
 //
 //   client  PUB subject [reply] size\r\nbody\r\n
 //   server  MSG subject sid [reply] size\r\nbody\r\n, HMSG ... size-of-headers size\r\n...

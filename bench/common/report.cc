@@ -88,8 +88,9 @@ std::string json_of(const std::vector<std::pair<std::string, double>>& metrics) 
   return "{" + out + "}";
 }
 
-// Returns the processor seconds that were idle, or used by this process and its children that have
-// exited. All other time went to other programs, to kernel threads or to the hypervisor.
+// Returns the sum, in CPU seconds, of the machine's idle time and the time used by this process and
+// its exited children. All remaining CPU time went to other programs, kernel threads or the
+// hypervisor.
 double idle_or_own_seconds() {
   std::ifstream stat("/proc/stat");
   std::string skipped;

@@ -80,7 +80,7 @@ struct Arguments {
   std::string json;       // file to write; empty: none
   std::string only;       // comma-separated ID prefixes of the rows to run
   std::string directory;  // where data goes; empty: under the current directory
-  // The following options are used only by the benches redundancy and regions.
+  // The following options apply only to `bench redundancy` and `bench regions`.
   std::vector<uint32_t> cluster_sizes = {1, 3, 5};
   uint64_t operations = 1'000;
   uint32_t runs = 3;
@@ -90,8 +90,8 @@ struct Arguments {
                         std::type_identity_t<T> if_smallest) const {
     return smallest ? if_smallest : quick ? if_quick : if_full;
   }
-  // Returns true if --only is absent or selects `id`, which is the ID of a row or the common prefix
-  // of rows that are measured together.
+  // Returns true if the measurement `id` should run, because --only either selects it or was not
+  // given. `id` may also be the common prefix of several rows that are measured together.
   [[nodiscard]] bool wants(std::string_view id) const;
 };
 
@@ -116,7 +116,8 @@ class Report {
   // Adds the row and prints it immediately, so that a long run shows progress. Fails the run if the
   // value is not finite.
   void add(Row row, const Proof& proof);
-  // Adds rows without a target, all from one load. Each ID is `prefix`, "_" and the name.
+  // Adds one row for each value of a single workload. These rows have no target value, and their
+  // IDs are "<prefix>_<name of the value>".
   void add_values(const std::string& prefix, const std::string& what,
                   const std::vector<NamedValue>& values, const Proof& proof);
   // Adds a row that was not measured, with the reason.
@@ -142,7 +143,8 @@ void describe_machine(Report& report);
 
 // Runs a bench: prints `about` and a description of the machine, calls `run` with a temporary
 // directory, and writes the JSON file. `run` must call Report::header() after its last fact() and
-// before its first row. It warns if other programs kept the machine busy. Returns the exit code.
+// before its first row. Prints a warning if other programs kept the machine busy. Returns the exit
+// code.
 int run_bench(const Arguments& arguments, const char* about,
               const std::function<void(Report& report, const std::string& directory)>& run);
 

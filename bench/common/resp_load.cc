@@ -18,7 +18,7 @@ uint64_t number_after(uint64_t number, uint64_t numbers) {
 }
 
 // Overwrites a kNumber placeholder with `number`. Patching a request is cheaper than building a new
-// one, which matters because the load shares the CPUs with the servers.
+// one, which matters because the load generator shares the CPUs with the servers.
 void write_digits(uint64_t number, char* digits) {
   for (size_t at = kNumber.size(); at > 0; number /= 10) {
     digits[--at] = static_cast<char>('0' + number % 10);

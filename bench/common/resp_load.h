@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// Comparisons with another server. The same closed loop runs against each server in alternation, so
-// that a slow phase of the machine affects all of them. The round with the median rate is reported.
+// Compares Quorate with another server. The servers take turns running the same closed-loop
+// workload, so that a temporary slowdown of the machine affects them all. For each server, the
+// round with the median throughput is reported.
 #pragma once
 
 #include <cstdint>
@@ -16,7 +17,8 @@
 
 namespace quorate::bench {
 
-// Verifies that the server has stored the data of this many requests, and fails the run otherwise.
+// Verifies that the server has stored the data written by `requests` requests, and aborts the
+// benchmark otherwise.
 using Check = std::function<Proof(uint64_t requests)>;
 
 // One side of a comparison: a server, the workload for it, and the check of its data.
@@ -73,8 +75,9 @@ struct Workload {
 // that order.
 [[nodiscard]] std::vector<Measured> beside_redis(const Arguments& arguments, const Store& ours,
                                                  const Store* redis, const Workload& workload);
-// Returns a check that reads back what a workload wrote. It sends the command `words`, with kNumber
-// replaced by the numbers that the workload used first, and expects `response` each time.
+// Returns a check that reads back what a workload wrote. The check sends the command `words`
+// repeatedly, replacing kNumber with the same sequence of numbers that the workload used, and
+// expects `response` each time.
 [[nodiscard]] Check read_back(uint16_t port, Words words, std::string response, uint64_t numbers);
 // Returns a workload of SETs with 100-byte values over 100,000 keys.
 [[nodiscard]] Workload set_workload();

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Zipf: draws numbers below a bound with a Zipf distribution, like the keys of most caches.
+// Zipf: generates Zipf-distributed random numbers below a bound, to model the skewed key popularity
+// that most caches see.
 #pragma once
 
 #include <algorithm>

@@ -204,8 +204,8 @@ class SteadyWriter {
   Histogram latency_;
 };
 
-// Writes a key and reads it at another node. Every result needs a Proof, and an idle cluster has no
-// data to verify, so this proves that it serves requests instead.
+// Writes a key and reads it from another node. Every reported result needs a Proof that the cluster
+// worked. An idle cluster has no workload data to read back, so this write serves as the proof.
 Proof write_and_read(const QuorateStore& store) {
   RedisClient(store.leader()).ask({"SET", "idle", "1"});
   return {"keys read back",
@@ -266,7 +266,8 @@ void CoreBench::failover() {
 }
 
 // Measures idle servers with default settings (HTTP, RESP, placement and all services), once with
-// many groups and once with few. Both clusters settle at the same time.
+// many groups and once with few. The large cluster finishes starting while the small one is
+// measured.
 void CoreBench::idle() {
   const uint32_t groups = arguments_.sized(10'000, 1'000, 16);
   const QuorateStore large(arguments_, directory_ + "/idle_groups", 3,
@@ -464,7 +465,8 @@ void CoreBench::lease_reads() {
   uint64_t reads = 0;
   uint64_t found = 0;
   uint64_t refused = 0;
-  // Read in slices of about a millisecond, so that the node's loop can renew its lease in between.
+  // Read in bursts of about a millisecond, so that the node's event loop can renew the leader lease
+  // in between.
   while (host.clock.now() < end || reads == refused) {
     for (int i = 0; i < 2000; ++i) {
       const std::string& key = keys[reads++ % keys.size()];
@@ -489,7 +491,7 @@ void CoreBench::lease_reads() {
 }
 
 void CoreBench::scale() {
-  // A quick run reuses the result of put64() as the baseline.
+  // With --quick, reuse the three-node throughput from put64() instead of measuring it again.
   const double three = arguments_.quick && put64_ > 0 ? put64_ : load64(3, 12).per_second();
   const LoadResult five = load64(5, 12);
   const LoadResult seven = load64(7, 12);

@@ -3,11 +3,11 @@
 // (Database::run_on_loop), in clusters of 1, 3, 5 and 7 nodes that share the machine's cores. The
 // blocking calls of Database add two thread switches to this.
 //
-// Each size is measured with and without syncing the log. The report includes the latency of one
-// sync, which is the lower bound for a synced write, and the rates of many concurrent callers.
-// docs/originals.md compares the results with published ones.
+// Each cluster size is measured with and without syncing the log. The report includes the latency
+// of one sync, which is the lower bound for a synced write, and the rates of many concurrent
+// callers. docs/originals.md compares the results with published ones.
 //
-// This file also has the rows of bench kv for reads on a follower.
+// This file also contains the part of `bench kv` that measures reads on a follower.
 #include <unistd.h>
 
 #include <algorithm>
@@ -227,7 +227,8 @@ class EmbeddedBench {
   Caller caller_;
 };
 
-// Measures a write without Quorate: into a hash table, and to the disk.
+// Measures two baselines that do not involve Quorate: an insert into a hash table, and a synced
+// disk write.
 void measure_bare_writes(Report& report, const Arguments& arguments, const std::string& directory) {
   constexpr uint64_t kKeys = 10'000;
   std::unordered_map<std::string, std::string> table;

@@ -222,8 +222,8 @@ std::vector<SessionResult> run_sessions(uint16_t port, const SessionLoad& load) 
   // Run the clients on a separate thread. If the main thread took the real-time priority, the
   // servers that it starts later would inherit it.
   std::thread client([&] {
-    // Use a real-time priority, because real clients on other machines would not have to wait for a
-    // core behind the servers.
+    // Use a real-time priority, so that the clients do not compete with the servers for a core.
+    // Real clients would run on other machines.
     (void)take_rank(1);
     results = Sessions(port, load).run();
   });
@@ -345,7 +345,8 @@ class KvBench {
   // Measures tail latency at fixed request rates, because latency under saturation says little. The
   // load runs at 3,000 requests per second and, in a full run, at higher rates until p99.9 exceeds
   // the target. 30 % of the requests are writes, so the disk's tail latency dominates at any rate.
-  // The result includes that latency; the note also shows it alone, from measure_bare_round().
+  // For comparison, the note in the report also gives the tail latency of the hardware alone, from
+  // measure_bare_round().
   void sessions() {
     constexpr double kBarMs = 5;
     const bool wants_rates =

@@ -6,9 +6,10 @@
 //
 // The maximum of a few thousand latencies is mostly noise: on a virtual machine, two consecutive
 // intervals without a snapshot differ by several milliseconds. Several snapshots are therefore
-// measured, each against the interval before it, and the medians are compared. A pause that occurs
-// in half of the snapshots shows in full. The time during which the machine itself was suspended
-// (Standstills in prober.h) is subtracted from every latency.
+// measured, each against the interval before it, and the medians are compared. The median still
+// shows the full length of any pause that occurs in at least half of the snapshots. The time during
+// which the machine itself was suspended (Standstills in prober.h) is subtracted from every
+// latency.
 #include "bench/common/benches.h"
 
 #include <algorithm>
@@ -38,8 +39,8 @@ struct ExpiryPlan {
   Duration ends_within;    // all keys expire within this time
   Duration stored_within;  // time to store the keys and measure the baseline
 };
-// The target is that all keys are gone within ten seconds. Their expiry times span only nine, which
-// leaves one second for the node to remove the last of them.
+// The target is that all keys are removed within ten seconds. Their expiry times are spread over
+// only nine seconds, which leaves the node one second to remove the last keys.
 constexpr ExpiryPlan kExpiry = {kKeysOfPauses, Duration::seconds(9), Duration::seconds(30)};
 constexpr ExpiryPlan kSmallestExpiry = {1'000, Duration::millis(100), Duration::millis(500)};
 // The keys are counted this long before the first one expires.
@@ -109,7 +110,8 @@ class ExpiryPause {
   }
 
  private:
-  // Returns false if the machine was too slow to store and count the keys before the first expired.
+  // Returns false if the machine was too slow to store and count all keys before they began to
+  // expire.
   bool measure(Duration stored_within) {
     const uint16_t port = node_.leader();
     const Instant first_end = clock_.now() + stored_within;
@@ -268,7 +270,9 @@ class SnapshotPause {
     return result;
   }
 
-  // Returns the medians during the snapshots and before them, with `standstills` subtracted.
+  // Returns two sets of median latencies: during the snapshots, and in equally long intervals just
+  // before them. If `standstills` is given, the time for which the machine was suspended is
+  // subtracted.
   static std::pair<Seen, Seen> compare(const Prober& prober, const std::vector<Span>& made,
                                        const Standstills* standstills) {
     std::vector<Seen> with;

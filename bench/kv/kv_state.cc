@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The rows of bench kv that measure one replica with a million keys of 100 bytes.
+// The part of `bench kv` that measures a single replica with a million keys and 100-byte values.
 //
 // The state machine is driven as a node drives it, one command or snapshot chunk at a time, so the
 // longest step is the longest time for which it blocks the event loop. Everything runs on one

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 // bench redis: Redis commands at the leader of three nodes, compared with one Redis server that
-// syncs each write. That Redis has no replica, so it guarantees less.
+// syncs each write. That Redis has no replica, so its durability guarantee is weaker.
 //
-// The three nodes and the load share the machine, so the ratios vary between machines. If SET is
-// slower than in Redis, the target of every other ratio is lowered by the same factor.
+// The three nodes and the load share the machine, so the ratios vary between machines. If Quorate's
+// SET is slower than Redis's, the targets for all other commands are lowered by the same factor.
 #include <algorithm>
 #include <atomic>
 #include <chrono>
@@ -37,7 +37,7 @@ for i = 1, tonumber(ARGV[1]) do
 end
 return 1)";
 
-// Returns the collection element with this number, which is 16 bytes long.
+// Returns the 16-byte collection element with the given number.
 std::string element_of(uint64_t number) { return "elem" + digits_of(number); }
 
 struct Collection {

@@ -70,8 +70,8 @@ class LockBench {
         std::make_unique<QuorateStore>(arguments_, directory_ + "/" + std::to_string(nodes), nodes);
     (void)store_->leader();  // waits until the cluster has started and balanced its leaders
   }
-  // HTTP clients use all nodes, as behind a load balancer. RESP clients use the leader, as clients
-  // that know the slot map do.
+  // HTTP clients connect to all nodes, as if through a load balancer. RESP clients connect directly
+  // to the leader, as Redis Cluster clients do.
   [[nodiscard]] LockLoadOptions load(LockProtocol protocol) {
     LockLoadOptions options;
     // Each run uses its own lock names, because an earlier run may have ended with locks still
@@ -85,8 +85,8 @@ class LockBench {
     return options;
   }
 
-  // Returns how many locks the cluster has granted. This count is replicated, so it survives the
-  // kill of a leader.
+  // Returns how many locks the cluster has granted. The count is replicated, so it is not lost when
+  // the leader is killed.
   [[nodiscard]] uint64_t grants() const {
     return json_number(store_->get("/v1/locks:stats"), "grants");
   }
@@ -209,7 +209,8 @@ class LockBench {
   // Checks that the deadlock detector reports no false deadlocks. In each round, A waits for a lock
   // that B holds in one lock domain. B releases it and immediately requests a lock that A holds in
   // another domain. A detector that reads the domains one after the other could see a cycle that
-  // never existed. The rounds vary A's waiting time around the delay after which detection starts.
+  // never existed. Deadlock detection starts only after a request has waited for a while, so the
+  // rounds vary how long A waits in order to hit that moment.
   void no_deadlocks() {
     if (!arguments_.wants("lock_deadlocks_false")) {
       return;
@@ -264,7 +265,7 @@ class LockBench {
                 {"waits that have ended", granted + false_ones, 2 * rounds * pairs});
   }
 
-  // Returns a domain whose group has a different leader than that of domain 0.
+  // Returns a lock domain that is led by a different node than the default domain "0".
   [[nodiscard]] std::string domain_elsewhere() const {
     const uint16_t first = store_->leader_of_name(kDomain);
     for (int domain = 1; domain < 100; ++domain) {
@@ -343,9 +344,9 @@ class LockBench {
       LockLoadOptions options = load(LockProtocol::kResp);
       options.ports = store_->ports();
       options.seconds = arguments_.sized(5.0, 2.5, 0.1);
-      // Clients of the killed node keep their locks until their leases expire. With many locks, few
-      // other clients wait for those, so the longest time without a grant measures the failover and
-      // not the lease.
+      // Use many locks. The clients of the killed node keep their locks until their leases expire.
+      // With only a few locks, all other clients would block on those, and the result would show
+      // the lease duration instead of the failover time.
       options.resources = 400;
       options.hold_ms = 2;  // long enough to detect a second holder
       const uint16_t leader = store_->leader_of_name(kDomain);

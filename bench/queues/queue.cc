@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// bench queue: messages that are sent, delivered and acknowledged, over HTTP and RESP. All servers
-// and the load share the machine's cores.
+// bench queue: measures sending, delivering and acknowledging messages over HTTP and RESP. All
+// servers and the load generator share the machine's cores.
 #include <algorithm>
 #include <cmath>
 #include <cstdio>
@@ -47,7 +47,7 @@ class QueueBench {
  private:
   [[nodiscard]] bool is_short() const { return quick_ && arguments_.only.empty(); }
 
-  // Clients use HTTP and all nodes, as behind a load balancer.
+  // Clients connect to all nodes over HTTP, as if through a load balancer.
   [[nodiscard]] QueueLoadOptions http_load() {
     QueueLoadOptions options;
     options.wire = [] { return http_wire(kBodyBytes); };
@@ -57,7 +57,7 @@ class QueueBench {
     options.ports = store_->http_ports();
     return options;
   }
-  // Clients use RESP and the leader of their queue, as clients that know the slot map do.
+  // Clients connect over RESP directly to the leader of their queue, as Redis Cluster clients do.
   [[nodiscard]] QueueLoadOptions resp_load() {
     QueueLoadOptions options = http_load();
     options.wire = [] { return resp_wire(kBodyBytes); };
@@ -137,9 +137,9 @@ class QueueBench {
         waiting.delivery, 2);
   }
 
-  // Other brokers get the same batched load, each over its own protocol. They too confirm a message
-  // only when a majority has synced it. They start too slowly for --quick, which measures them only
-  // if --only selects them.
+  // RabbitMQ and NATS get the same batched workload, each over its own protocol. Like Quorate, they
+  // confirm a message only after a majority has synced it. They are slow to start, so --quick skips
+  // them unless --only selects them.
   static constexpr const char* kTooSlow = "too slow for --quick; --only measures it";
   void against_rabbitmq() {
     if (!arguments_.wants("queue_rabbitmq")) {

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 // bench tasks: the task service over HTTP, on three nodes. Clients submit tasks to a "run" (a named
 // set of tasks), and workers lease them and report results. All servers and the load share the
-// machine's cores. The targets are at least the published results of another coordinator for
-// distributed tests, which does not sync its log.
+// machine's cores. The targets match or beat the published results of another coordinator for
+// distributed tests, although that system does not sync its log.
 #include <fcntl.h>
 #include <spawn.h>
 #include <sys/wait.h>
@@ -245,7 +245,7 @@ class TaskBench {
                 {"tasks in the run", count("memory"), (kHundredThousands + 1) * 100 * bulk_});
   }
 
-  // Measures the time from the kill of the leader to the first task that the others accept.
+  // Measures the time from killing the leader until one of the remaining nodes accepts a task.
   void failover() {
     if (!arguments_.wants("task_failover")) {
       return;

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 // bench redundancy: measures the task service as a coordinator of distributed tests, at several
-// cluster sizes. docs/originals.md compares the results with those of another coordinator, whose
-// HTTP paths the clients use. The ID of a result consists of its table (a group of measurements,
-// such as "batch"), the number of nodes, and a name.
+// cluster sizes. docs/originals.md compares the results with those of another coordinator, and the
+// clients use HTTP endpoints that are compatible with that system. The ID of a result consists of
+// its table (a group of measurements, such as "batch"), the number of nodes, and a name.
 #include <algorithm>
 #include <cmath>
 #include <map>
@@ -196,8 +196,8 @@ class RedundancyBench {
 
   // ---- batching and concurrency -----------------------------------------------------------------
 
-  // Larger batches get fewer requests, so that their tasks do not fill the cluster's memory for the
-  // later measurements.
+  // Send fewer requests for larger batch sizes. Otherwise their tasks would fill the cluster's
+  // memory and affect the later measurements.
   void measure_batches() {
     for (const uint64_t size : {1U, 10U, 50U, 100U, 500U}) {
       const uint64_t requests =
@@ -270,9 +270,9 @@ class RedundancyBench {
     measure_failure("all", "all nodes are killed", Failure::kKill, nodes_);
   }
 
-  // Fails `count` nodes, including the leader, and brings them back. "gap" is the time from before
-  // the signal until another node accepts a task. "back" is the time from the restart until each of
-  // the failed nodes has a new task in its own replica.
+  // Injects a failure into `count` nodes, including the leader, and then brings them back. Reports
+  // two times: "gap", from the failure until another node accepts a task; and "back", from the
+  // restart until every failed node has replicated a newly submitted task.
   void measure_failure(const char* name, const std::string& what, Failure failure, size_t count) {
     std::vector<double> gaps;
     std::vector<double> returns;
