@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Sessions, a feature flag and a rate limiter, on a node that runs inside this program.
+// Example: stores user sessions, a feature flag and a rate limiter in a Quorate node that is
+// embedded in this program. To build and run it:
 //   ./dev build && cmake --build build/release --target example-a_embedded
 //   build/release/clients/cpp/examples/example-a_embedded [DIRECTORY]
 #include "clients/cpp/examples/example.h"
