@@ -49,7 +49,7 @@ std::string Promises::note(NodeId from, GroupId group, const raft::Message& mess
   if (vote != nullptr) {
     if (message.term == made.voted_in && message.to != made.candidate) {
       return who(from, group) + "votes for node " + std::to_string(message.to.value()) +
-             " in term " + std::to_string(message.term.value()) + ", and voted for node " +
+             " in term " + std::to_string(message.term.value()) + ", but already voted for node " +
              std::to_string(made.candidate.value());
     }
     if (message.term > made.voted_in) {
@@ -79,7 +79,7 @@ std::string Promises::check(NodeId id, GroupId group, const raft::Node& raft) co
            std::to_string(made.voted_in.value());
   }
   if (raft.term() == made.acked_in && raft.last_index() < made.acked) {
-    return who(id, group) + "was restarted and has entries up to " +
+    return who(id, group) + "was restarted and has entries only up to " +
            std::to_string(raft.last_index().value()) + ", but had acknowledged " +
            std::to_string(made.acked.value());
   }
@@ -252,7 +252,7 @@ void Observer::check_leader(NodeId id, const node::Group& group, const History& 
   }
   if (raft.last_index().value() < newest) {
     report(id, group,
-           "was elected with last entry " + text(raft.last_index()) + ", but " +
+           "was elected with a log that ends at index " + text(raft.last_index()) + ", but index " +
                std::to_string(newest) + " is committed");
     return;
   }

@@ -221,13 +221,13 @@ class Simulation {
                            {jobs_, "does not finish its jobs"},
                            {fleet_, "does not finish its task runs"},
                            {documents_, "does not serve its index reads and watches"},
-                           {store_, "leaves the store's clients waiting"},
+                           {store_, "does not respond to its key-value clients"},
                            {unlogged_, "leaves cached values unwritten"},
                            {written_back_, "leaves cached values unsaved"},
-                           {commands_, "leaves the clients of Redis waiting"},
+                           {commands_, "does not respond to its Redis clients"},
                            {pops_, "loses a job"},
                            {messages_, "does not notify its Redis clients"},
-                           {administrator_, "leaves the administrator waiting"}};
+                           {administrator_, "does not respond to the administrator"}};
   std::string failure_;
 };
 

@@ -117,9 +117,10 @@ class Sums {
       counts_[report.plan][path] += times;
     }
     if (report.undecided != 0 && !options.quiet) {
-      std::printf("undecided: %llu registers of seed %llu plan %s\n",
-                  static_cast<unsigned long long>(report.undecided),
-                  static_cast<unsigned long long>(report.seed), report.plan.c_str());
+      std::printf(
+          "undecided: the linearizability check gave up on %llu registers, seed %llu plan %s\n",
+          static_cast<unsigned long long>(report.undecided),
+          static_cast<unsigned long long>(report.seed), report.plan.c_str());
     }
     if (report.failure.empty()) {
       return;

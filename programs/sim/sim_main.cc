@@ -15,11 +15,11 @@ namespace quorate::sim {
 namespace {
 
 constexpr std::string_view kUsage =
-    "quorate-sim --seeds N [--first S] [--plan P] [--jobs J]   N seeds over all plans, or one\n"
-    "quorate-sim --gate [--first S]                            what CI runs: all plans, in full\n"
-    "quorate-sim --seed S --plan P [--quiet] [--mutant M]      replays one, printing its timeline\n"
-    "quorate-sim --mutants [--mutant M]                       the mutation table (preset mutants)\n"
-    "quorate-sim --list                                        the plans\n";
+    "quorate-sim --seeds N [--first S] [--plan P] [--jobs J]   run N seeds on all plans, or on P\n"
+    "quorate-sim --gate [--first S]                            run all plans in full, as CI does\n"
+    "quorate-sim --seed S --plan P [--quiet] [--mutant M]      replay a seed, print its timeline\n"
+    "quorate-sim --mutants [--mutant M]                        test that injected bugs are found\n"
+    "quorate-sim --list                                        list the plans (test scenarios)\n";
 
 struct Arguments {
   RunnerOptions runner;
@@ -147,7 +147,7 @@ int main_of(const std::vector<std::string_view>& words) {
 #ifdef QUORATE_MUTANTS
     return run_mutants(*plans, arguments.runner.mutant, arguments.runner.jobs) == 0 ? 0 : 1;
 #else
-    std::puts("this build has no mutants: use the preset mutants");
+    std::puts("this build has no mutants (injected bugs); build with the CMake preset 'mutants'");
     return 2;
 #endif
   }

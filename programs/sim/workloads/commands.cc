@@ -334,7 +334,7 @@ void Commands::exceed_rights(Client& client) {
                         std::string(kGuest)};
   client.connection->send(script, [this, &client](const RedisReply* reply) {
     if (status_of(reply).ok()) {
-      complain("a script read a key without the right to do so");
+      complain("a script read a key that its user is not permitted to access");
     }
     client.connection->reset();
     rest(client);

@@ -232,7 +232,7 @@ void Documents::take_hits(Comparison& comparison, const Status& status, const kv
     const std::string place = ordered_of(hit.item.value, comparison.index) + key;
     comparison.found.push_back(place);
     if (hit.place != place) {
-      complain("the index " + comparison.index + " gives " + key +
+      complain("the index " + comparison.index + " returned " + key +
                " under a value that the document does not have: " +
                std::string(hit.item.value.substr(0, 40)));
     }
@@ -322,8 +322,8 @@ void Documents::on_changes(const state::ReadMode& mode, const Status& status,
   Revision last = watched_;
   for (const kv::Change& change : list.changes) {
     if (change.revision <= last || change.revision > list.through) {
-      complain("a watch goes from revision " + std::to_string(last.value()) + " to " +
-               std::to_string(change.revision.value()));
+      complain("a watch is out of order: it went from revision " + std::to_string(last.value()) +
+               " to " + std::to_string(change.revision.value()));
     }
     last = change.revision;
     seen_[change.revision] = {std::string(change.key), std::string(change.value)};
@@ -340,9 +340,11 @@ void Documents::check_for_lost(Revision from, Revision through) {
        ++write) {
     const auto seen = seen_.find(write->first);
     if (seen == seen_.end() || seen->second != write->second) {
-      complain("the watch " + std::string(seen == seen_.end() ? "missed" : "saw another") +
-               " write of " + write->second.first + " at revision " +
-               std::to_string(write->first.value()));
+      complain(
+          "the watch " +
+          std::string(seen == seen_.end() ? "missed the" : "saw a wrong key or value for the") +
+          " write of " + write->second.first + " at revision " +
+          std::to_string(write->first.value()));
     }
   }
 }
@@ -373,7 +375,7 @@ bool Documents::idle() {
 }
 
 std::string Documents::unfinished() {
-  return std::string(compared_ ? "" : "no index could be compared; ") +
+  return std::string(compared_ ? "" : "no index has been compared with a scan; ") +
          "the watch is at revision " + std::to_string(watched_.value()) + " of " +
          std::to_string(newest_.value());
 }

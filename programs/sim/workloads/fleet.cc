@@ -235,7 +235,7 @@ void Fleet::check_proof(Run& run, const task::Proof& proof,
   });
   const bool was_reported = task::is_success(proof.verdict) || task::is_failure(proof.verdict);
   if (was_reported && (lease == leases_.end() || lease->second.reported != proof.verdict)) {
-    complain(name + " has a verdict that nobody reported");
+    complain(name + " has a result that no worker reported");
   }
   if (proof.token.none() || proof.task.value() > run.tasks.size()) {
     return;

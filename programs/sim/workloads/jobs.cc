@@ -435,7 +435,7 @@ std::string Jobs::unfinished() {
   }
   for (const auto& [number, job] : jobs_) {
     if (job.is_submitted && !job.may_have_ended) {
-      return job.name + " (script " + std::to_string(number) + ") was submitted, and is lost";
+      return job.name + " (script " + std::to_string(number) + ") was accepted and then lost";
     }
   }
   return "";

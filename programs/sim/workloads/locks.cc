@@ -590,7 +590,7 @@ std::string Locks::unfinished() {
                                   ? lock::Usage()
                                   : std::get<lock::Usage>(state->query(lock::Stats{}, Stamp()));
     if (usage.owners + usage.locks != 0 && !has_fault("jump")) {
-      return "group " + std::to_string(number) + " keeps " + std::to_string(usage.owners) +
+      return "group " + std::to_string(number) + " still has " + std::to_string(usage.owners) +
              " owners and " + std::to_string(usage.locks) + " locks of clients that are gone";
     }
   }

@@ -60,7 +60,7 @@ std::string Messages::unfinished() {
     for (const Tracker& tracker : trackers_) {
       if (is_connected(tracker.connection) &&
           tracker.cached[at].value_or(channel.counter) < channel.counter) {
-        return "a tracker still caches an old value of " + channel.name;
+        return "a client with CLIENT TRACKING still caches a stale value of " + channel.name;
       }
     }
   }

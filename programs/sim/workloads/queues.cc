@@ -176,7 +176,7 @@ void Queues::check_delivery(Message& message, const queue::MessageView& view, In
     message.last_at = at;
   }
   if (message.done != Index() && view.delivery > message.done_by && at < message.done) {
-    complain(name + " was acknowledged with a receipt that was stale");
+    complain(name + " was acknowledged with a stale receipt");
   }
   check_order(message);
 }
@@ -252,7 +252,7 @@ void Queues::on_acknowledged(const Taken& taken, Index at) {
     complain(name + " was acknowledged twice");
   }
   if (message.last > taken.receipt.delivery && message.last_at < at) {
-    complain(name + " was acknowledged with a receipt that was stale");
+    complain(name + " was acknowledged with a stale receipt");
   }
   const std::map<Index, Token>& used = fences_[message.queue].used;
   for (auto each = used.begin(); each != used.end() && each->first < at; ++each) {
@@ -314,7 +314,7 @@ std::string Queues::unfinished() {
   }
   for (const std::string_view name : kNames) {
     if (const uint64_t left = left_in(name); left != 0) {
-      return std::string(name) + " keeps " + std::to_string(left) + " messages";
+      return std::string(name) + " still has " + std::to_string(left) + " messages";
     }
   }
   for (const auto& [number, message] : messages_) {

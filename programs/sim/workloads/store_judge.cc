@@ -166,7 +166,8 @@ std::string StoreJudge::judge_put(const Case& it, uint64_t revision) const {
 std::string StoreJudge::judge(const Case& it, const Search& search) const {
   const std::string name = search.by_owner ? "the unique index" : "an index";
   if (search.revision < search.floor) {
-    return name + " was read" + at(search.revision) + ", behind " + std::to_string(search.floor);
+    return name + " was read" + at(search.revision) + ", older than the required revision " +
+           std::to_string(search.floor);
   }
   std::set<std::string> seen;
   // The replica had applied this revision, so its clock was at least at the revision's timestamp.
@@ -254,7 +255,8 @@ std::string StoreJudge::judge(const Case& it, const Refusal& refusal) {
       }
     }
   }
-  return refusal.key + " was refused for a unique value that nobody had between revisions " +
+  return refusal.key +
+         " was rejected as a duplicate, but no other key had its value between revisions " +
          std::to_string(refusal.floor) + " and " + std::to_string(last);
 }
 

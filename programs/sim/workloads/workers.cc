@@ -172,7 +172,7 @@ void Fleet::on_taken(Worker& worker, const task::Taken& taken, Index at) {
     const uint64_t run = std::stoull(std::string(given.name));
     world_.count(given.tries > 0 ? "task_taken_again" : "task_taken");
     if (leases_.contains({worker.pool, given.attempt})) {
-      complain("an attempt was given to two workers");
+      complain("the same task attempt was assigned to two workers");
       return;
     }
     leases_[{worker.pool, given.attempt}] = {.run = run, .at = at, .instance = worker.instance};
@@ -205,7 +205,7 @@ void Fleet::check_locks(const Worker& worker, const Attempt& attempt) {
     for (const Attempt& running : other.running) {
       const Named named = {other.pool, running};
       if (leases_.at(named).instance == other.instance && task_of(named).lock == lock) {
-        complain("two processes have the same lock");
+        complain("two running tasks hold the same lock");
       }
     }
   }

@@ -325,7 +325,7 @@ std::string Cluster::unsettled() {
   const NodeId leader = leader_of(meta::kMetaGroup);
   const meta::Map* const map = leader.none() ? nullptr : placement(leader)->map();
   if (map == nullptr) {
-    return "the meta group has no leader, or no map";
+    return "the meta group has no leader or no cluster map";
   }
   for (const meta::Node& one : map->nodes) {
     if (one.evicted && machine(one.id).retired) {

@@ -330,7 +330,8 @@ void Nemesis::half_told(const FaultRule& rule) {
   while (others.size() > cluster_.ids().size() - 1 - told) {
     others.erase(others.begin() + static_cast<std::ptrdiff_t>(prng_.below(others.size())));
   }
-  note("n" + std::to_string(leader.value()) + " reaches " + std::to_string(told) + " others only");
+  note("n" + std::to_string(leader.value()) + " can reach only " + std::to_string(told) +
+       " other nodes");
   world_.count("half_told");
   for (const NodeId id : others) {
     cluster_.network().cut(leader, id);

@@ -191,7 +191,7 @@ Result<Duration> parse_duration(std::string_view text) {
   if (unit == "us") {
     return Duration::micros(n);
   }
-  return Status(Code::kInvalidArgument, "a duration needs a unit: s, ms, us");
+  return Status(Code::kInvalidArgument, "a duration must end in a unit: s, ms or us");
 }
 
 Result<Plan> parse_plan(const std::string& name, std::string_view text) {
