@@ -23,10 +23,10 @@ constexpr const char* kHelp =
     "              restart\n"
     "  kv          keys and values: sessions, expiry, snapshots; vs. Redis, etcd\n"
     "  redis       Redis commands, compared with Redis itself; 4 minutes\n"
-    "  embedded    one caller inside a node's process, at one to seven nodes\n"
-    "  lock        locks over HTTP and by RESP: rates, hand-over, deadlocks, failover\n"
-    "  queue       messages over HTTP and by RESP: rates, latencies, losses, memory,\n"
-    "              a node killed; vs. RabbitMQ and NATS JetStream, if installed\n"
+    "  embedded    latency of calls to an embedded node, with 1 to 7 nodes\n"
+    "  lock        locks over HTTP and RESP: rates, hand-over, deadlocks, failover\n"
+    "  queue       messages over HTTP and RESP: rates, latencies, losses, memory,\n"
+    "              failover; vs. RabbitMQ and NATS JetStream, if installed\n"
     "  cache       the in-memory cache of each node, over HTTP and RESP;\n"
     "              stale reads\n"
     "  tasks       tasks submitted, reported and read over HTTP; memory, failover\n"
@@ -35,17 +35,18 @@ constexpr const char* kHelp =
     "  regions     nodes that are 2 to 300 ms apart; 10 minutes\n"
     "  scale       the capacity of 3 to 9 nodes; 50 idle nodes; 3 minutes\n"
     "\n"
-    "  --quick     shorter loads, mostly within 40 seconds; results are less precise\n"
-    "  --smallest  only show that each row works; results are meaningless\n"
+    "  --quick     run shorter, less precise measurements (usually under 40 s)\n"
+    "  --smallest  run a minimal smoke test; the measured values are meaningless\n"
     "  --json FILE also write {\"machine\": ..., \"rows\": [...]} to FILE\n"
-    "  --only ID   run only the rows that begin with ID, or with one of ID,ID\n"
+    "  --only ID   run only the measurements whose ID begins with this prefix;\n"
+    "              separate several prefixes with commas\n"
     "  --dir PATH  where the nodes keep their data (default: ./bench-data); use a\n"
     "              real disk\n"
     "\n"
     "  for redundancy: --cluster-sizes 1,3,5 --operations 1000 --runs 3\n"
     "\n"
-    "An unexpected error, or data that is missing after a load, ends the run with\n"
-    "exit code 1. A result that misses its target (bar) does not.\n";
+    "The exit code is 1 if an unexpected error occurs or written data is missing.\n"
+    "A result that misses its target (the column 'bar') is not an error.\n";
 
 int usage(const char* complaint) {
   std::fprintf(stderr, "%s\n\n%s", complaint, kHelp);
@@ -135,7 +136,7 @@ int bench_main(int argc, char** argv) {
       return run(arguments);
     }
   }
-  return usage(("bench: there is no bench called " + arguments.name).c_str());
+  return usage(("bench: unknown benchmark " + arguments.name).c_str());
 }
 
 }  // namespace

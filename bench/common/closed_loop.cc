@@ -222,7 +222,7 @@ class ClosedLoop {
       }
       require(traffic_->wait(wait.count(), on_bytes), "a client has lost its connection");
       require(Time::now() - heard_at_ < std::chrono::seconds(kTimeoutSeconds),
-              "a client gets no response");
+              "a client timed out waiting for a response");
     }
     ran_.seconds = micros_since(begun_) / 1e6;
     return ran_;
@@ -255,7 +255,7 @@ class ClosedLoop {
     switch (conversation_.hear(n, answer)) {
       case Conversation::Heard::kPart: return;
       case Conversation::Heard::kWhole: break;
-      case Conversation::Heard::kWrong: fail("a client got the response " + answer);
+      case Conversation::Heard::kWrong: fail("a client got an unexpected response: " + answer);
     }
     answer.clear();
     ++ran_.operations;

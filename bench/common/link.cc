@@ -141,7 +141,7 @@ std::string RedisClient::hear() {
   std::string response = try_hear();
   require(!response.empty(), "a client has lost its connection");
   if (response[0] == '-') {
-    fail("a client got the response " + response);
+    fail("a client got an error response: " + response);
   }
   return response;
 }

@@ -277,7 +277,7 @@ class LockLoad {
   // Handles an error response. It is now unknown whether the worker holds the lock, so it continues
   // under a new owner name.
   void start_over(Worker& worker, const std::string& answer) {
-    note_error("a client got the response " + answer);
+    note_error("a client got an unexpected response: " + answer);
     ++worker.life;
     leave(worker);
     acquire(worker);
@@ -286,7 +286,7 @@ class LockLoad {
   void enter(Worker& worker, Time::time_point now) {
     Resource& resource = resources_[worker.resource];
     require(resource.writers == 0 && (worker.shared || resource.readers == 0),
-            "a lock has a second holder");
+            "mutual exclusion was violated: a lock has two conflicting holders");
     has_granted_ = has_granted_ || worker.sent > fault_at_;
     (worker.shared ? resource.readers : resource.writers) += 1;
     worker.inside = true;
@@ -342,7 +342,8 @@ std::optional<double> time_deadlock(const std::vector<uint16_t>& ports, uint64_t
   const Time::time_point begun = Time::now();
   right.send(command_of({"LOCK.ACQUIRE", x, "EXCLUSIVE", b, "WAIT", "20000"}));
   std::array<pollfd, 2> wait = {{{left.descriptor(), POLLIN, 0}, {right.descriptor(), POLLIN, 0}}};
-  require(poll(wait.data(), wait.size(), kTimeoutSeconds * 1'000) > 0, "no client gets a response");
+  require(poll(wait.data(), wait.size(), kTimeoutSeconds * 1'000) > 0,
+          "both deadlocked clients timed out waiting for a response");
   const bool left_first = wait[0].revents != 0;
   RedisClient& victim = left_first ? left : right;
   const std::string& owner = left_first ? a : b;

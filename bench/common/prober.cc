@@ -175,7 +175,7 @@ void Prober::run() {
       }
     }
   }
-  require(!is_waited_for(), "a probe gets no response");
+  require(!is_waited_for(), "a latency probe timed out waiting for a response");
 }
 
 void Prober::ask_due(Link& link, Instant now) {
@@ -195,7 +195,7 @@ void Prober::hear(Link& link) {
   size_t at = 0;
   while (const size_t whole = resp_size(std::string_view(link.answer).substr(at))) {
     if (link.answer.compare(at, 3, link.writes ? "+OK" : "$10") != 0) {
-      fail("a probe got the response " + link.answer.substr(at));
+      fail("a latency probe got an unexpected response: " + link.answer.substr(at));
     }
     probes_.push_back({link.waiting.front(), now - link.waiting.front(), link.writes});
     link.waiting.pop_front();

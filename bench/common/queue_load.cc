@@ -341,7 +341,8 @@ class QueueLoad {
     worker.asked.pop_front();
     const Time::time_point now = Time::now();
     if (!worker.wire->is_good(answer)) {
-      require(options_.fault != nullptr, "a client got the response " + std::string(answer));
+      require(options_.fault != nullptr,
+              "a client got an unexpected response: " + std::string(answer));
       cut(worker);  // try another node
     } else if (asked == Asked::kSend) {
       confirm_sent(worker, now);

@@ -33,7 +33,7 @@ void require(bool holds, std::string_view otherwise) {
 
 Proof::Proof(std::string_view what, uint64_t found, uint64_t expected)
     : text_(std::to_string(found) + " " + std::string(what)) {
-  require(expected > 0, "the workload did nothing: it expects 0 " + std::string(what));
+  require(expected > 0, "the workload did nothing that can be verified: 0 " + std::string(what));
   require(found == expected, text_ + ", but " + std::to_string(expected) + " were expected");
 }
 
@@ -276,8 +276,8 @@ int run_bench(const Arguments& arguments, const char* about,
   fs::remove_all(directory);
   report.tell_times();
   if (report.rows().empty()) {
-    std::fprintf(stderr, "bench %s: no row begins with '%s'\n", arguments.name.c_str(),
-                 arguments.only.c_str());
+    std::fprintf(stderr, "bench %s: no measurement has an ID that begins with '%s'\n",
+                 arguments.name.c_str(), arguments.only.c_str());
     return 2;
   }
   if (!arguments.json.empty() && !report.write_json(arguments.json)) {

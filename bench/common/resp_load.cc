@@ -51,7 +51,8 @@ class Commands final : public Conversation {
         return Heard::kPart;
       }
       if (!answer.starts_with(workload_.response)) {
-        fail(workload_.words[0] + " got the response " + std::string(answer.substr(0, size)));
+        fail(workload_.words[0] +
+             " got an unexpected response: " + std::string(answer.substr(0, size)));
       }
       answer.remove_prefix(size);
     }

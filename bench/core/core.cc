@@ -576,8 +576,8 @@ bool check_only(const Arguments& arguments) {
       known.append(" ").append(id);
     }
   }
-  std::fprintf(stderr, "bench core: there is no row %s; the rows are:%s\n", arguments.only.c_str(),
-               known.c_str());
+  std::fprintf(stderr, "bench core: unknown measurement %s; valid IDs are:%s\n",
+               arguments.only.c_str(), known.c_str());
   return false;
 }
 

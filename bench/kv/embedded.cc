@@ -327,7 +327,7 @@ class FollowerReads {
     host_.await("the reads", [this] { return answered_ == runs_ * kReadsOfRun; });
     require(std::ranges::none_of(host_.node->group_ids(),
                                  [this](GroupId id) { return host_.node->group(id)->leads(); }),
-            "the node has become a leader");
+            "the node became a leader while follower reads were being measured");
     std::ranges::sort(took_);
     return took_[runs_ / 2];
   }

@@ -142,7 +142,7 @@ class Sessions {
   void wait_until_at_most(size_t waiting) {
     const Instant end = clock_.now() + kSessionTimeout;
     while (waiting_ > waiting) {
-      require(clock_.now() < end, "a session gets no response");
+      require(clock_.now() < end, "a session timed out waiting for a response");
       take_answers(clock_.now() + Duration::millis(10));
     }
   }
@@ -197,7 +197,7 @@ class Sessions {
       return;
     }
     if (!session.answer.starts_with(session.writes ? "+OK" : "$100")) {
-      fail("a session got the response " + session.answer);
+      fail("a session got an unexpected response: " + session.answer);
     }
     session.waits = false;
     --waiting_;

@@ -383,7 +383,7 @@ class RedisBench {
     });
     const int64_t took_ms = std::lround(micros_since(begin) / 1e3);
     require(arguments_.quick ? response == ":1\r\n" : response.starts_with("-") && took_ms > 4'900,
-            "the script got the response " + response);
+            "the script returned an unexpected response: " + response);
     const bool is_right =
         client.ask({"GET", "script"}) == bulk(arguments_.quick ? "changed" : "undone");
     report_.add({"turn_script", "longest wait of a PING during a script, 1 node", longest, "ms", 20,

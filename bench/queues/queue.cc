@@ -140,7 +140,7 @@ class QueueBench {
   // RabbitMQ and NATS get the same batched workload, each over its own protocol. Like Quorate, they
   // confirm a message only after a majority has synced it. They are slow to start, so --quick skips
   // them unless --only selects them.
-  static constexpr const char* kTooSlow = "too slow for --quick; --only measures it";
+  static constexpr const char* kTooSlow = "too slow for --quick; select it with --only to run it";
   void against_rabbitmq() {
     if (!arguments_.wants("queue_rabbitmq")) {
       return;

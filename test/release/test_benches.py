@@ -65,7 +65,7 @@ def test_each_row_works_in_its_smallest_size(directory):
 
 
 @pytest.mark.parametrize("response, complaint", [
-    (b"-ERR no room", "LPUSH got the response -ERR no room"),
+    (b"-ERR no room", "LPUSH got an unexpected response: -ERR no room"),
     (b":1", "0 elements in the list, but 50 were expected")], ids=["error", "nothing_stored"])
 def test_a_row_that_measures_nothing_fails_the_run(directory, response, complaint):
     server = pathlib.Path(directory, "redis-server")
