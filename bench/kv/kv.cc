@@ -142,7 +142,7 @@ class Sessions {
   void wait_until_at_most(size_t waiting) {
     const Instant end = clock_.now() + kSessionTimeout;
     while (waiting_ > waiting) {
-      require(clock_.now() < end, "a session gets no response");
+      require(clock_.now() < end, "a session timed out waiting for a response");
       take_answers(clock_.now() + Duration::millis(10));
     }
   }
@@ -197,7 +197,7 @@ class Sessions {
       return;
     }
     if (!session.answer.starts_with(session.writes ? "+OK" : "$100")) {
-      fail("a session got the response " + session.answer);
+      fail("a session got an unexpected response: " + session.answer);
     }
     session.waits = false;
     --waiting_;
@@ -222,8 +222,8 @@ std::vector<SessionResult> run_sessions(uint16_t port, const SessionLoad& load) 
   // Run the clients on a separate thread. If the main thread took the real-time priority, the
   // servers that it starts later would inherit it.
   std::thread client([&] {
-    // Use a real-time priority, because real clients on other machines would not have to wait for a
-    // core behind the servers.
+    // Use a real-time priority, so that the clients do not compete with the servers for a core.
+    // Real clients would run on other machines.
     (void)take_rank(1);
     results = Sessions(port, load).run();
   });
@@ -345,7 +345,8 @@ class KvBench {
   // Measures tail latency at fixed request rates, because latency under saturation says little. The
   // load runs at 3,000 requests per second and, in a full run, at higher rates until p99.9 exceeds
   // the target. 30 % of the requests are writes, so the disk's tail latency dominates at any rate.
-  // The result includes that latency; the note also shows it alone, from measure_bare_round().
+  // For comparison, the note in the report also gives the tail latency of the hardware alone, from
+  // measure_bare_round().
   void sessions() {
     constexpr double kBarMs = 5;
     const bool wants_rates =

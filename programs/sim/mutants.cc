@@ -30,7 +30,7 @@ constexpr MutantRow kTable[] = {
     {"commit_old_term_by_counting", "figure_8", 100,
      "a leader commits an entry of an older term by counting replicas"},
     {"partial_batch_counted_whole", "figure_8", 40,
-     "an acknowledgement of some entries counts for the leader's whole log"},
+     "a partial acknowledgement is treated as covering the leader's whole log"},
     {"appends_without_agreeing", "figure_8", 20,
      "a follower does not check the term of the previous entry"},
     {"single_appends_without_agreeing", "lone_commands", 100,
@@ -65,7 +65,7 @@ constexpr MutantRow kTable[] = {
     {"reads_before_own_entry", "handover", 150,
      "a new leader serves reads before it has committed an entry of its term"},
     {"follower_reads_without_asking", "leases", 20, "a follower reads without asking the leader"},
-    {"stale_round_serves_reads", "late_answers", 60, "an old read index serves a newer read"},
+    {"stale_round_serves_reads", "late_answers", 60, "a read reuses an outdated read index"},
     {"bounds_are_ignored", "leases", 20, "a bounded read ignores its staleness limit"},
     // Bugs in applying entries and in recognizing retries.
     {"forgotten_dedup_in_snapshot", "snapshots", 20, "the session table is not in the snapshot"},
@@ -123,16 +123,17 @@ constexpr MutantRow kTable[] = {
     {"queue_forgets_ids", "queues", 20, "messages are not deduplicated by their id"},
     {"queue_forgets_the_dead", "queues", 40, "a message is dropped instead of dead-lettered"},
     {"queue_queries_trust_the_copy", "partitions", 200,
-     "a node that lags shows one partition as the whole queue"},
+     "a lagging node reports one partition as if it were the whole queue"},
     // Bugs in the stream service.
     {"stream_takes_stale_tokens", "streams", 40,
      "a worker can still update a job that was reassigned"},
     {"stream_forgets_checkpoints", "streams", 20, "a restarted job ignores its checkpoint"},
     {"stream_skips_checkpoints", "streams", 20, "a checkpoint is accepted out of sequence"},
     {"stream_repeats_the_hopeless", "streams", 20, "a job is retried after a permanent failure"},
-    {"stream_loses_jobs", "streams", 20, "the jobs of a lost worker wait for an hour"},
+    {"stream_loses_jobs", "streams", 20, "a dead worker's jobs are reassigned an hour late"},
     {"stream_ignores_heartbeats", "streams", 20, "a worker's lease expires despite its heartbeats"},
-    // Bugs in the cache. Each breaks the rule of docs/internals/cache.md whose number it names.
+    // Bugs in the cache. Each description starts with the number of the violated rule in
+    // docs/internals/cache.md.
     {"cache_serves_without_a_lease", "cached", 20,
      "1: a cached value is served after the lease has expired"},
     {"cache_leases_ignore_drift", "cached", 60, "2: a caching node uses its lease for too long"},
@@ -154,7 +155,7 @@ constexpr MutantRow kTable[] = {
     {"cache_debtors_get_leases", "cached_links", 20,
      "12: a node's lease is renewed although its acknowledgement is overdue"},
     {"cache_any_acknowledgement_counts", "cached", 100,
-     "14: an acknowledgement counts for a different invalidation"},
+     "14: an acknowledgement is matched to the wrong invalidation"},
     {"cache_sessions_survive_elections", "cached_exiles", 100,
      "15: a re-elected leader reuses the lease sessions of its earlier term"},
     {"cache_reads_join_earlier_ones", "cached", 60,
@@ -198,7 +199,7 @@ constexpr MutantRow kTable[] = {
     {"task_counts_late_results", "tasks", 40, "the result of a superseded attempt is accepted"},
     {"task_loses_tasks_of_lost_workers", "tasks", 20,
      "the tasks of a lost worker are retried only after a day"},
-    {"task_ignores_locks", "tasks", 20, "two tasks with the same lock run at a time"},
+    {"task_ignores_locks", "tasks", 20, "two tasks with the same lock run concurrently"},
     {"task_overloads_workers", "tasks", 20, "a worker gets tasks beyond its capacity"},
     {"task_forgets_the_order", "tasks", 20, "tasks do not wait for their dependencies"},
     {"task_ignores_heartbeats", "tasks", 20, "a worker's lease expires despite its heartbeats"},
@@ -215,8 +216,9 @@ struct Hunt {
   std::string how;
 };
 
-// Runs seeds with the mutant enabled until one fails. That seed is then run without the mutant. If
-// it still fails, it proves nothing about the mutant, and reveals a bug in the plan or in the code.
+// Runs seeds with the mutant (a deliberate bug) enabled until a seed fails, and then reruns that
+// seed without the mutant. If the seed still fails, the mutant was not the cause: there is a real
+// bug in the plan or in the code.
 Hunt hunt(const std::vector<Plan>& plans, const Plan& plan, const MutantRow& row, size_t jobs) {
   RunnerOptions options;
   options.plan = row.plan;

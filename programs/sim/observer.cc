@@ -49,7 +49,7 @@ std::string Promises::note(NodeId from, GroupId group, const raft::Message& mess
   if (vote != nullptr) {
     if (message.term == made.voted_in && message.to != made.candidate) {
       return who(from, group) + "votes for node " + std::to_string(message.to.value()) +
-             " in term " + std::to_string(message.term.value()) + ", and voted for node " +
+             " in term " + std::to_string(message.term.value()) + ", but already voted for node " +
              std::to_string(made.candidate.value());
     }
     if (message.term > made.voted_in) {
@@ -79,7 +79,7 @@ std::string Promises::check(NodeId id, GroupId group, const raft::Node& raft) co
            std::to_string(made.voted_in.value());
   }
   if (raft.term() == made.acked_in && raft.last_index() < made.acked) {
-    return who(id, group) + "was restarted and has entries up to " +
+    return who(id, group) + "was restarted and has entries only up to " +
            std::to_string(raft.last_index().value()) + ", but had acknowledged " +
            std::to_string(made.acked.value());
   }
@@ -158,8 +158,8 @@ void Observer::observe(NodeId id) {
   }
 }
 
-// Checks that a restarted or newly created replica still has the votes and entries that it has
-// promised to others.
+// Checks that a restarted or newly created replica still remembers the vote that it cast, and still
+// has the entries that it acknowledged.
 void Observer::meet(NodeId id, const node::Group& group) {
   if (group.raft().suspect()) {
     promises_.forget(id, group.id());  // the replica knows that its disk was lost
@@ -252,7 +252,7 @@ void Observer::check_leader(NodeId id, const node::Group& group, const History& 
   }
   if (raft.last_index().value() < newest) {
     report(id, group,
-           "was elected with last entry " + text(raft.last_index()) + ", but " +
+           "was elected with a log that ends at index " + text(raft.last_index()) + ", but index " +
                std::to_string(newest) + " is committed");
     return;
   }
@@ -310,9 +310,9 @@ void Observer::check_commit(NodeId id, const node::Group& group, Seen& seen) {
   seen.commit = raft.commit();
 }
 
-// Checks that the replica uses the newest configuration in its log, even if that is not committed.
-// Raft needs this so that any two majorities overlap. A violation would cause visible harm only in
-// a rare sequence of restarts and elections, so the rule itself is checked.
+// Checks that the replica uses the newest membership configuration in its log, even an uncommitted
+// one. Raft requires this so that any two majorities overlap. The rule is checked directly, because
+// breaking it has visible effects only after a rare sequence of restarts and elections.
 void Observer::check_config(NodeId id, const node::Group& group, Seen& seen) {
   const raft::Node& raft = group.raft();
   for (Index i = seen.last; i > seen.commit; i = Index(i.value() - 1)) {

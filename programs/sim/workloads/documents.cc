@@ -74,8 +74,8 @@ LockFrontend* Documents::any_lock_frontend() {
 }
 
 void Documents::begin(Client& client) {
-  // The watcher (client 0) never stops, because a write may still be acknowledged late, and the
-  // watch must then see it.
+  // The watcher (client 0) keeps running after the other clients have stopped, because it must also
+  // see writes that are acknowledged late.
   if (stopped_ && idle() && client.number != 0) {
     return;
   }
@@ -232,7 +232,7 @@ void Documents::take_hits(Comparison& comparison, const Status& status, const kv
     const std::string place = ordered_of(hit.item.value, comparison.index) + key;
     comparison.found.push_back(place);
     if (hit.place != place) {
-      complain("the index " + comparison.index + " gives " + key +
+      complain("the index " + comparison.index + " returned " + key +
                " under a value that the document does not have: " +
                std::string(hit.item.value.substr(0, 40)));
     }
@@ -275,8 +275,8 @@ void Documents::end_comparison(const Comparison& comparison) {
   compared_ = compared_ || stopped_;
 }
 
-// Checks that no two documents share a badge. This must hold once the unique index serves lookups,
-// because it is complete by then.
+// Checks that no two documents have the same value in the field "badge", which has a unique index.
+// An index serves lookups only once it is fully built, so no duplicates may exist by then.
 void Documents::check_unique(const Comparison& comparison) {
   if (comparison.index != kBadge || comparison.found_at != comparison.scanned_at) {
     return;
@@ -322,8 +322,8 @@ void Documents::on_changes(const state::ReadMode& mode, const Status& status,
   Revision last = watched_;
   for (const kv::Change& change : list.changes) {
     if (change.revision <= last || change.revision > list.through) {
-      complain("a watch goes from revision " + std::to_string(last.value()) + " to " +
-               std::to_string(change.revision.value()));
+      complain("a watch is out of order: it went from revision " + std::to_string(last.value()) +
+               " to " + std::to_string(change.revision.value()));
     }
     last = change.revision;
     seen_[change.revision] = {std::string(change.key), std::string(change.value)};
@@ -340,15 +340,17 @@ void Documents::check_for_lost(Revision from, Revision through) {
        ++write) {
     const auto seen = seen_.find(write->first);
     if (seen == seen_.end() || seen->second != write->second) {
-      complain("the watch " + std::string(seen == seen_.end() ? "missed" : "saw another") +
-               " write of " + write->second.first + " at revision " +
-               std::to_string(write->first.value()));
+      complain(
+          "the watch " +
+          std::string(seen == seen_.end() ? "missed the" : "saw a wrong key or value for the") +
+          " write of " + write->second.first + " at revision " +
+          std::to_string(write->first.value()));
     }
   }
 }
 
-// Restarts the watch at the newest revision, after it was told that its position is compacted. The
-// writes in between need not be seen any more.
+// Restarts the watch at the newest revision, after the server has reported that the watch's
+// position was compacted. The watch is not required to see the writes that it skips.
 void Documents::restart_watch(Client& client, LockFrontend& via) {
   const uint64_t step = client.step;
   via.kv().stats_of(kHome, {.keyspace = kSpace}, {.timeout = kTimeout},
@@ -373,7 +375,7 @@ bool Documents::idle() {
 }
 
 std::string Documents::unfinished() {
-  return std::string(compared_ ? "" : "no index could be compared; ") +
+  return std::string(compared_ ? "" : "no index has been compared with a scan; ") +
          "the watch is at revision " + std::to_string(watched_.value()) + " of " +
          std::to_string(newest_.value());
 }

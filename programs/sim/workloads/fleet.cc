@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// The users of the task workload, who submit runs, cancel some, and follow all of them until they
-// end. The workers are in workers.cc.
+// The simulated users of the task service. They submit runs (named sets of tasks), cancel some of
+// them, and watch each run's events until it ends. The simulated workers are in workers.cc.
 #include "programs/sim/workloads/fleet.h"
 
 #include <algorithm>
@@ -112,7 +112,7 @@ void Fleet::send(uint64_t number) {
                       send(number);
                     } else if (!answer.ok() && sent.is_cancelled &&
                                answer.status().code() == Code::kPreconditionFailed) {
-                      // The run was cancelled; the rest cannot be submitted.
+                      // The run was cancelled, so its remaining tasks can no longer be submitted.
                       sent.tasks.resize(sent.sent);
                     }
                   });
@@ -235,7 +235,7 @@ void Fleet::check_proof(Run& run, const task::Proof& proof,
   });
   const bool was_reported = task::is_success(proof.verdict) || task::is_failure(proof.verdict);
   if (was_reported && (lease == leases_.end() || lease->second.reported != proof.verdict)) {
-    complain(name + " has a verdict that nobody reported");
+    complain(name + " has a result that no worker reported");
   }
   if (proof.token.none() || proof.task.value() > run.tasks.size()) {
     return;

@@ -10,8 +10,8 @@ namespace {
 
 using Kind = kv::Change::Kind;
 
-// While a node's clock is being corrected, it runs up to 1/kSlewShare fast or slow. The TTL checks
-// allow for that.
+// While a node's clock is being corrected (slewed), it runs too fast or too slow by up to one part
+// in kSlewShare. The TTL checks tolerate this error.
 constexpr int64_t kSlewShare = 8;
 // The tolerance for a key that expires early because the clocks of two successive leaders differ.
 constexpr Duration kApart = Duration::millis(200);
@@ -100,8 +100,8 @@ std::string StoreJudge::judge(const Truth& truth, const Group& group) const {
   return why;
 }
 
-// Replays the change with this revision on the model of the keys, and checks it. Returns a
-// violation, or "".
+// Applies the change with this revision to the checker's model of the keyspace, and checks that the
+// change was valid. Returns a description of the violation, or "".
 std::string StoreJudge::happen(Case& it, uint64_t revision) const {
   const Event& event = it.truth.events[revision - 1];
   if (!event.is_ours || !is_of_a_key(event.kind)) {
@@ -166,7 +166,8 @@ std::string StoreJudge::judge_put(const Case& it, uint64_t revision) const {
 std::string StoreJudge::judge(const Case& it, const Search& search) const {
   const std::string name = search.by_owner ? "the unique index" : "an index";
   if (search.revision < search.floor) {
-    return name + " was read" + at(search.revision) + ", behind " + std::to_string(search.floor);
+    return name + " was read" + at(search.revision) + ", older than the required revision " +
+           std::to_string(search.floor);
   }
   std::set<std::string> seen;
   // The replica had applied this revision, so its clock was at least at the revision's timestamp.
@@ -223,9 +224,9 @@ std::string StoreJudge::judge(const Case& it, const Got& got) {
       return got.key + " was read long after it had expired" + at(got.floor);
     }
   }
-  // Check for a stale read: if the key had a change after the returned value but before the read
-  // began, the read should have seen it. A missing key is accepted if the key may have expired or
-  // been deleted.
+  // Check for a stale read: the key must not have changed between the revision that the read
+  // returned and the start of the read. A result of "not found" is accepted if the key may have
+  // expired or been deleted.
   for (uint64_t revision = got.floor; revision > got.modified; --revision) {
     const Event& event = it.truth.events[revision - 1];
     if (event.is_ours && event.key == got.key && is_of_a_key(event.kind)) {
@@ -254,7 +255,8 @@ std::string StoreJudge::judge(const Case& it, const Refusal& refusal) {
       }
     }
   }
-  return refusal.key + " was refused for a unique value that nobody had between revisions " +
+  return refusal.key +
+         " was rejected as a duplicate, but no other key had its value between revisions " +
          std::to_string(refusal.floor) + " and " + std::to_string(last);
 }
 
