@@ -27,7 +27,7 @@ constexpr Parameter kFenceParameter = {"fence", In::kQuery, "string",
                                        "LOCK=TOKEN: reject the write if a later holder of the lock "
                                        "has written here. Alternative: the header Quorate-Fence."};
 constexpr Parameter kDomainParameter = {"fence_domain", In::kQuery, "integer",
-                                        "The domain of the fence's lock (0)."};
+                                        "The domain of the fence's lock (default: 0)."};
 constexpr Parameter kConsistencyParameter = {
     "consistency", In::kQuery, "string", "linearizable (default), follower, bounded, eventual."};
 constexpr Parameter kBoundParameter = {

@@ -70,9 +70,9 @@ std::vector<Event> EventWatch::update(StatusUpdate update) {
                        "Version " + update.status.version);
     if (update.status.start_damages != 0) {
       event.weight = Weight::kWarning;
-      event.detail += "; " +
-                      count_of(update.status.start_damages, "damaged place", "damaged places") +
-                      " on its disk";
+      event.detail +=
+          "; " + count_of(update.status.start_damages, "corrupted section", "corrupted sections") +
+          " on its disk";
     }
   }
   check_nodes(update);
