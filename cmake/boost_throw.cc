@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-// In code that is compiled without exceptions, Boost calls these functions instead of throwing. The
-// linker may choose that copy of an inline function for a folder that catches exceptions, so they
-// throw instead of ending the program.
+// In code that is compiled without exceptions, Boost calls these functions to report an error. They
+// must throw rather than abort, because code that catches Boost's exceptions can reach them too:
+// the linker keeps only one copy of each inline Boost function, and may pick the copy that was
+// compiled without exceptions.
 #include <boost/assert/source_location.hpp>
 #include <stdexcept>
 

@@ -75,7 +75,8 @@ elseif(QUORATE_PROFILE STREQUAL "use")
   # has not reached is still optimized for speed, not for size.
   set(QUORATE_HOT -fprofile-use -fprofile-correction -fprofile-partial-training
                   -Wno-missing-profile -flto=auto)
-  add_link_options(-Wno-stringop-overflow)  # as above; the compiler now runs in the link
+  # The compiler now also runs in the link step, where it would repeat the false warnings above.
+  add_link_options(-Wno-stringop-overflow -Wno-stringop-overread)
 endif()
 add_link_options(${QUORATE_HOT})
 if(QUORATE_PROFILE)

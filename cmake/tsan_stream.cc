@@ -26,8 +26,9 @@ void* run(void* pointer) {
 
 extern "C" {
 
-// The sanitizer does not see the atomic operations inside the libraries: those of reference counts,
-// and those by which DuckDB's own threads pass on the work of a COPY.
+// Suppresses false race reports. ThreadSanitizer cannot see atomic operations in uninstrumented
+// libraries. So it misses the synchronization of reference counts, and that between the DuckDB
+// threads that run a COPY.
 const char* __tsan_default_suppressions() {
   return "race:_Sp_counted_ptr_inplace<duckdb::\n"
          "race:pthread_rwlock_destroy\n"  // only librdkafka has such locks
@@ -37,8 +38,9 @@ const char* __tsan_default_suppressions() {
          "race:duckdb::PhysicalCopyToFile\n";
 }
 
-// librdkafka uses C11 threads, which the sanitizer does not intercept, and in which it crashes.
-// These replacements call POSIX threads, whose types have the same layout in glibc.
+// librdkafka uses C11 threads. ThreadSanitizer does not intercept the C11 functions, and crashes in
+// threads that they create. The replacements below call the POSIX thread functions, whose types
+// have the same layout in glibc.
 int thrd_create(thrd_t* thread, thrd_start_t function, void* argument) {
   return result_of(pthread_create(thread, nullptr, run, new Start{function, argument}));
 }
